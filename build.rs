@@ -5,43 +5,54 @@
 //! guards against mistakes, not against tampering: anybody who can change the sources can also
 //! change the record.
 
-/// The variables for `checked_build.rs`.
+/// The values that this script passes to `checked_build.rs` in environment variables.
 #[derive(Default)]
-struct Build {
+struct BuildInfo {
     digest: String,
     checked: bool,
     verdict: String,
-    scopes: (String, String),
+    /// The number of scopes that passed the check. Empty if unknown.
+    scopes_checked: String,
+    /// The number of all scopes. Empty if unknown.
+    scopes_total: String,
     dependencies: String,
 }
 
 #[cfg(feature = "checked")]
-fn build() -> Build {
+fn build_info() -> BuildInfo {
     use paxos_digest::protocol::{self, Judged, RECORD};
 
     println!("cargo::rerun-if-changed={RECORD}");
     let record = RECORD.as_ref();
     let Judged { digest, checked, verdict } =
         protocol::judge(&protocol::watched_packages(), record, std::env::var_os("RUSTC"));
-    let scopes = protocol::scopes(record).map(|it| (it.checked.to_string(), it.total.to_string())).unwrap_or_default();
-    Build { digest, checked, verdict, scopes, dependencies: protocol::dependencies(record).join(",") }
+    let (scopes_checked, scopes_total) =
+        protocol::scopes(record).map(|it| (it.checked.to_string(), it.total.to_string())).unwrap_or_default();
+    BuildInfo {
+        digest,
+        checked,
+        verdict,
+        scopes_checked,
+        scopes_total,
+        dependencies: protocol::dependencies(record).join(","),
+    }
 }
 
 #[cfg(not(feature = "checked"))]
-fn build() -> Build {
+fn build_info() -> BuildInfo {
     println!("cargo::rerun-if-changed=Cargo.toml");
     let verdict = "NOT checked as far as this binary can tell, since it was built without its feature `checked`";
-    Build { digest: "unknown".into(), verdict: verdict.into(), ..Build::default() }
+    BuildInfo { digest: "unknown".into(), verdict: verdict.into(), ..BuildInfo::default() }
 }
 
 fn main() {
-    let Build { digest, checked, verdict, scopes: (passed, total), dependencies } = build();
+    let BuildInfo { digest, checked, verdict, scopes_checked, scopes_total, dependencies } = build_info();
     let name = format!("protocol {}", digest.get(..16).unwrap_or(&digest));
     println!("cargo::rustc-env=PAXOS_PROTOCOL_DIGEST={digest}");
     println!("cargo::rustc-env=PAXOS_PROTOCOL_CHECKED={checked}");
     println!("cargo::rustc-env=PAXOS_PROTOCOL_NAME={name}");
     println!("cargo::rustc-env=PAXOS_PROTOCOL_TOLD={name}: {verdict}");
-    println!("cargo::rustc-env=PAXOS_SCOPES_CHECKED={passed}");
-    println!("cargo::rustc-env=PAXOS_SCOPES_TOTAL={total}");
+    println!("cargo::rustc-env=PAXOS_SCOPES_CHECKED={scopes_checked}");
+    println!("cargo::rustc-env=PAXOS_SCOPES_TOTAL={scopes_total}");
     println!("cargo::rustc-env=RECORDED_DEPENDENCIES={dependencies}");
 }

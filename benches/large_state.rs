@@ -1,9 +1,12 @@
-//! The cost of a write to an embedded machine, by the size of its plain `BTreeMap`.
+//! Measures how the cost of a write to an embedded state machine depends on the size of its state,
+//! which is a plain `BTreeMap`.
 //!
-//! One node runs for each size, with a subscriber. A client writes to them in turn, one write at a
-//! time, until the largest has taken three more snapshots. Batches would spread their cost over
-//! more writes. Last, a second node joins each.
-//! Exits with 1 if a ratio is above 2.
+//! For each size, one node runs with one subscriber. A client writes to the nodes in turn, until
+//! each has taken three more snapshots. It sends one write at a time, because batches would spread
+//! the cost of a snapshot over more writes. Finally, a second node joins each cluster.
+//!
+//! The exit status is 1 if a write at any size takes more than twice the CPU time of a write at the
+//! smallest size.
 
 #![allow(clippy::disallowed_methods, reason = "it measures time")]
 
@@ -15,7 +18,8 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 const SIZES: [u64; 3] = [10, 100_000, 1_000_000];
-/// The writes to one node before the next has its turn. No snapshot falls on the end of a turn.
+/// The number of writes to one node before the client moves to the next. It is chosen so that no
+/// snapshot coincides with the end of a turn.
 const TURN: u64 = 4096;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -64,7 +68,7 @@ fn free_address() -> std::io::Result<String> {
     Ok(std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string())
 }
 
-/// The CPU time of this process.
+/// Returns the CPU time that this process has used.
 fn cpu() -> Result<Duration, Box<dyn Error>> {
     let stat = procfs::process::Process::myself()?.stat()?;
     Ok(Duration::from_secs(stat.utime + stat.stime) / u32::try_from(procfs::ticks_per_second())?)
@@ -72,8 +76,9 @@ fn cpu() -> Result<Duration, Box<dyn Error>> {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<ExitCode, Box<dyn Error>> {
-    let (data, config) = (tempfile::tempdir()?, Config::new("bench", ["127.0.0.1:0"]));
-    let mut all = Vec::new();
+    let data = tempfile::tempdir()?;
+    let config = Config::new("bench", ["127.0.0.1:0"]);
+    let mut runs = Vec::new();
     for size in SIZES {
         let state = Backup::of(Names((0..size).map(|key| (key, format!("customer {key}"))).collect()));
         let node = Node::<Names>::restore(&config, state, &free_address()?, data.path().join(size.to_string())).await?;
@@ -82,11 +87,12 @@ async fn main() -> Result<ExitCode, Box<dyn Error>> {
         }
         let mut states = node.handle().states();
         tokio::spawn(async move { while states.changed().await.is_ok() && states.query(()).await.is_ok() {} });
-        all.push((size, node, Measured::default()));
+        runs.push((size, node, Measured::default()));
     }
-    while all.iter().any(|(.., it)| it.snapshots.len() <= 3) {
-        for (size, node, measured) in &mut all {
-            let (before, status) = (cpu()?, node.status());
+    while runs.iter().any(|(.., measured)| measured.snapshots.len() <= 3) {
+        for (size, node, measured) in &mut runs {
+            let before = cpu()?;
+            let status = node.status();
             for write in measured.writes..measured.writes + TURN {
                 let begin = Instant::now();
                 node.write((write * 2_654_435_761 % *size, format!("name {write}"))).await?;
@@ -99,20 +105,23 @@ async fn main() -> Result<ExitCode, Box<dyn Error>> {
     }
     println!("| entries | writes | snapshots | CPU for a write, µs | ratio | longest pause, ms | join, s |");
     println!("|---|---|---|---|---|---|---|");
-    let ratio = |it: &Measured| it.cpu.div_duration_f64(all[0].2.cpu);
-    for (size, node, it) in &all {
-        let (ticket, begin) = (node.handle().add(&free_address()?).await?, Instant::now());
+    let ratio = |measured: &Measured| measured.cpu.div_duration_f64(runs[0].2.cpu);
+    for (size, node, measured) in &runs {
+        let ticket = node.handle().add(&free_address()?).await?;
+        let begin = Instant::now();
         let new = Node::<Names>::join(&config, ticket, data.path().join(format!("{size}-new"))).await?;
         let applied = node.status().borrow().applied;
-        tokio::time::timeout(Duration::from_secs(600), new.status().wait_for(|it| it.applied >= applied)).await??;
-        let (snapshots, micros) = (it.snapshots.len() - 1, it.cpu.as_micros() / u128::from(it.writes));
+        tokio::time::timeout(Duration::from_secs(600), new.status().wait_for(|status| status.applied >= applied))
+            .await??;
+        let snapshots = measured.snapshots.len() - 1;
+        let micros = measured.cpu.as_micros() / u128::from(measured.writes);
         println!(
             "| {size} | {} | {snapshots} | {micros} | {:.2} | {} | {:.1} |",
-            it.writes,
-            ratio(it),
-            it.longest.as_millis(),
+            measured.writes,
+            ratio(measured),
+            measured.longest.as_millis(),
             begin.elapsed().as_secs_f64()
         );
     }
-    Ok(u8::from(all.iter().any(|(.., it)| ratio(it) > 2.0)).into())
+    Ok(u8::from(runs.iter().any(|(.., measured)| ratio(measured) > 2.0)).into())
 }

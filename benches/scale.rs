@@ -1,4 +1,4 @@
-//! How long a node with many keys takes to start, and how much memory it then needs.
+//! Measures how long a node with many keys takes to start, and how much memory it then needs.
 //!
 //! ```bash
 //! # 1,000,000 keys, each written in a slot of its own
@@ -36,10 +36,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const VALUE_BYTES: usize = 100;
+/// The maximum size of the database, in bytes.
 const ROOM: usize = 16 << 30;
 const SECONDS_MAX: f64 = 5.0;
 const RATIO_MAX: f64 = 3.0;
 
+/// A network that drops all messages, because the measured node runs alone.
 struct Nobody;
 
 impl Peers for Nobody {
@@ -48,11 +50,12 @@ impl Peers for Nobody {
 
 fn main() -> Result<ExitCode, Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let number = |at: usize, otherwise: u64| arguments.get(at).map_or(Ok(otherwise), |text| text.parse::<u64>());
+    let number = |at: usize, default: u64| arguments.get(at).map_or(Ok(default), |text| text.parse::<u64>());
     if arguments.first().is_some_and(|first| first == "start") {
         return start(Path::new(&arguments[1]), number(2, 0)?, number(3, 0)?);
     }
-    let (keys, per_slot) = (number(0, 1_000_000)?, number(1, 1)?.max(1));
+    let keys = number(0, 1_000_000)?;
+    let per_slot = number(1, 1)?.max(1);
     let directory = tempfile::tempdir()?;
     let (stored, live) = data(keys, per_slot);
     let slots = stored.decided;
@@ -60,7 +63,8 @@ fn main() -> Result<ExitCode, Box<dyn Error>> {
     store.load()?;
     store.commit(&stored)?;
     drop(store);
-    let (snapshot, first) = (stored.snapshot.applied, stored.first());
+    let snapshot = stored.snapshot.applied;
+    let first = stored.first();
     drop(stored);
     println!("{keys} keys in {slots} slots, {} MB of live data", live / 1_000_000);
     println!("a snapshot of slot {snapshot}, and the log from slot {first} on");
@@ -77,7 +81,8 @@ fn main() -> Result<ExitCode, Box<dyn Error>> {
 /// bytes per key.
 fn data(keys: u64, per_slot: u64) -> (Stored, u64) {
     let session = SessionId { slot: 0, position: 0 };
-    let (options, rules) = (Options::default(), Configuration::of_voters(3));
+    let options = Options::default();
+    let rules = Configuration::of_voters(3);
     let mut durable = Durable::<Machine> { promised: Ballot { round: 1, node: 0.into() }, ..Durable::default() };
     let mut executor = Executor::<Machine>::default();
     let mut live = 0;
@@ -86,7 +91,8 @@ fn data(keys: u64, per_slot: u64) -> (Stored, u64) {
     for slot in 0..slots {
         let first = slot.saturating_sub(1) * per_slot + 1;
         let operations = (first..(first + per_slot).min(keys + 1)).map(|number| {
-            let (key, val) = (format!("key{number:08}"), "v".repeat(VALUE_BYTES));
+            let key = format!("key{number:08}");
+            let val = "v".repeat(VALUE_BYTES);
             live += (key.len() + val.len() + 64) as u64;
             let put = Put { key: key.into(), val: val.into(), ver: None };
             let act = Act::Apply(Command::Write { puts: vec![put], atomic: false });
@@ -142,20 +148,21 @@ fn start(directory: &Path, slots: u64, live: u64) -> Result<ExitCode, Box<dyn Er
     Ok(if seconds <= SECONDS_MAX && ratio <= RATIO_MAX { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// The processor time that this process has used. On a busy machine that is less than the time that
-/// has passed.
+/// Returns the CPU time that this process has used, in seconds. On a busy machine it is less than
+/// the elapsed time.
 fn cpu_seconds() -> Result<f64, Box<dyn Error>> {
     const TICKS: f64 = 100.0;
     let stat = std::fs::read_to_string("/proc/self/stat")?;
-    let fields = stat.rsplit_once(')').ok_or("no name")?.1.split_whitespace();
+    let fields = stat.rsplit_once(')').ok_or("/proc/self/stat has no process name")?.1.split_whitespace();
     let ticks: Vec<f64> = fields.skip(11).take(2).map(str::parse).collect::<Result<_, _>>()?;
     Ok(ticks.iter().sum::<f64>() / TICKS)
 }
 
-/// The resident memory of this process without mapped files, in bytes.
+/// Returns the resident memory of this process, excluding mapped files, in bytes.
 fn anonymous_bytes() -> Result<u64, Box<dyn Error>> {
     let status = std::fs::read_to_string("/proc/self/status")?;
-    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).ok_or("no RssAnon")?;
+    let line =
+        status.lines().find_map(|line| line.strip_prefix("RssAnon:")).ok_or("/proc/self/status has no RssAnon line")?;
     let kib: u64 = line.trim().trim_end_matches("kB").trim().parse()?;
     Ok(kib << 10)
 }

@@ -1,4 +1,4 @@
-//! How much throughput a cluster loses when its nodes record every step (`node --trace`).
+//! Measures how much throughput a cluster loses when its nodes record every step (`node --trace`).
 //!
 //! ```bash
 //! # 5 rounds of 5 seconds each way
@@ -22,10 +22,10 @@ use std::time::{Duration, Instant};
 
 const CLIENTS: u64 = 64;
 const KEYS: u64 = 10_000;
-/// The least throughput with a trace, as a part of the throughput without one.
+/// The minimum acceptable throughput with tracing, as a fraction of the throughput without it.
 const RATIO_MIN: f64 = 0.9;
 
-/// Writes a second of a new cluster, over `time`.
+/// Starts a new cluster, writes to it for `time`, and returns the writes per second.
 fn throughput(traced: bool, time: Duration) -> f64 {
     let mut cluster = Cluster::new(3, &[]);
     let traces = cluster.directory.path().join("traces").display().to_string();
@@ -46,17 +46,20 @@ fn median(mut rates: Vec<f64>) -> f64 {
 
 fn main() -> Result<ExitCode, Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let number = |at: usize, otherwise: u64| arguments.get(at).map_or(Ok(otherwise), |text| text.parse::<u64>());
-    let (rounds, seconds) = (number(0, 5)?.max(1), number(1, 5)?.max(1));
-    let (mut without, mut with) = (Vec::new(), Vec::new());
+    let number = |at: usize, default: u64| arguments.get(at).map_or(Ok(default), |text| text.parse::<u64>());
+    let rounds = number(0, 5)?.max(1);
+    let seconds = number(1, 5)?.max(1);
+    let mut untraced_rates = Vec::new();
+    let mut traced_rates = Vec::new();
     for round in 1..=rounds {
         let time = Duration::from_secs(seconds);
-        let (plain, traced) = (throughput(false, time), throughput(true, time));
+        let plain = throughput(false, time);
+        let traced = throughput(true, time);
         println!("round {round}: {plain:.0} writes/s without a trace, {traced:.0} with one");
-        without.push(plain);
-        with.push(traced);
+        untraced_rates.push(plain);
+        traced_rates.push(traced);
     }
-    let ratio = median(with) / median(without);
+    let ratio = median(traced_rates) / median(untraced_rates);
     println!("with a trace, throughput is {ratio:.3} of that without one, by the medians");
     Ok(if ratio >= RATIO_MIN { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -1,8 +1,8 @@
-//! Parses the command line of a binary, so that data is not taken for a request for help, and `~`
-//! in a path is the home directory.
+//! Parses the command line of a binary with `clap`, with two changes: data is never mistaken for a
+//! request for help, and `~` in a path expands to the home directory.
 //!
-//! `clap` prints the help and exits with 0 at the first word that begins with `-h`. A script that
-//! stores the password `-hunter2` would believe that it was stored.
+//! `clap` prints the help and exits with status 0 at the first argument that begins with `-h`. A
+//! script that stores the password `-hunter2` would then assume that the write succeeded.
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::error::ErrorKind;
@@ -12,16 +12,17 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 /// The options that print a text instead of running the command.
-const HELP: [&str; 4] = ["-h", "-V", "--help", "--version"];
+const HELP_OPTIONS: [&str; 4] = ["-h", "-V", "--help", "--version"];
 
-/// Like [`Parser::parse`], but exits with 2 if a word that asks for help may be data.
+/// Parses the command line like [`Parser::parse`], but exits with status 2 if an argument that
+/// looks like a request for help may be data.
 pub fn parse<Cli: Parser>() -> Cli {
     command_manual::write_if_asked::<Cli>();
-    let words: Vec<OsString> = std::env::args_os().collect();
-    let matches = with_home(Cli::command()).try_get_matches_from(&words);
+    let arguments: Vec<OsString> = std::env::args_os().collect();
+    let matches = with_home_expansion(Cli::command()).try_get_matches_from(&arguments);
     matches.and_then(|matches| Cli::from_arg_matches(&matches)).unwrap_or_else(|error| {
-        if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) && may_be_data::<Cli>(&words) {
-            // The word is not shown, since it may be a secret.
+        if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) && may_be_data::<Cli>(&arguments) {
+            // The message does not show the argument, since it may be a secret.
             let why = "an argument looks like a request for help or for the version, but may be data; nothing was done\n\n  \
                        tip: put data that begins with '-' after '--', or join it to its option with '='\n  \
                        tip: for help, put '--help' alone after the name of the command\n";
@@ -31,9 +32,10 @@ pub fn parse<Cli: Parser>() -> Cli {
     })
 }
 
-/// Lets [`crate::typed::path`] read every path of `command` and its subcommands.
-fn with_home(command: Command) -> Command {
-    command.mut_subcommands(with_home).mut_args(|argument| {
+/// Makes every path argument of `command` and its subcommands expand `~`, with
+/// [`crate::typed::path`].
+fn with_home_expansion(command: Command) -> Command {
+    command.mut_subcommands(with_home_expansion).mut_args(|argument| {
         if argument.get_value_parser().type_id() == TypeId::of::<PathBuf>() {
             argument.value_parser(PathBufValueParser::new().map(crate::typed::path))
         } else {
@@ -42,21 +44,23 @@ fn with_home(command: Command) -> Command {
     })
 }
 
-/// Whether the first of `words` that asks for help may have been meant as data.
-fn may_be_data<Cli: Parser>(words: &[OsString]) -> bool {
-    let asks = |word: &OsString| HELP.iter().any(|option| word.as_encoded_bytes().starts_with(option.as_bytes()));
-    let Some(at) = (1..words.len()).find(|at| asks(&words[*at])) else { return false };
-    let is_last_and_exact = at + 1 == words.len() && HELP.iter().any(|option| words[at] == *option);
-    // What would a plain word mean in its place?
+/// Returns whether the first argument that looks like a request for help may have been meant as
+/// data.
+fn may_be_data<Cli: Parser>(arguments: &[OsString]) -> bool {
+    let asks_for_help =
+        |word: &OsString| HELP_OPTIONS.iter().any(|option| word.as_encoded_bytes().starts_with(option.as_bytes()));
+    let Some(at) = (1..arguments.len()).find(|at| asks_for_help(&arguments[*at])) else { return false };
+    let is_last_and_exact = at + 1 == arguments.len() && HELP_OPTIONS.iter().any(|option| arguments[at] == *option);
+    // Parse again with an ordinary word in its place, to see whether data is valid there.
     let mut command = Cli::command();
-    match command.try_get_matches_from_mut(words[..at].iter().chain([&"x".into()])) {
+    match command.try_get_matches_from_mut(arguments[..at].iter().chain([&"x".into()])) {
         Err(error) => error.kind() != ErrorKind::InvalidSubcommand && !is_last_and_exact,
         // `kv get --help` must stay a request for help.
-        Ok(matches) => !(is_last_and_exact && (at == 1 || has_one_operand(&command, &matches, &words[at - 1]))),
+        Ok(matches) => !(is_last_and_exact && (at == 1 || has_one_operand(&command, &matches, &arguments[at - 1]))),
     }
 }
 
-/// Whether the innermost subcommand is called `name`, and has exactly one operand.
+/// Returns whether the innermost subcommand is called `name` and has exactly one operand.
 fn has_one_operand(command: &Command, matches: &ArgMatches, name: &OsString) -> bool {
     if let Some((inner, matches)) = matches.subcommand() {
         return command.find_subcommand(inner).is_some_and(|inner| has_one_operand(inner, matches, name));

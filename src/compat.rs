@@ -1,4 +1,5 @@
-//! The public paths of the releases, as re-exports of what is now in other modules and crates.
+//! Keeps the public paths of earlier releases valid, by re-exporting items that have since moved to
+//! other modules and crates.
 //!
 //! An old path and its new one refer to the same item, so a program may use both.
 
@@ -13,13 +14,13 @@ pub use paxos_runtime::util::private_files;
 pub use paxos_runtime::{addresses, node, storage, tls, transport};
 pub use text_file;
 
-/// Now [`maintenance`].
+/// The former name of [`maintenance`].
 #[deprecated(note = "now `maintenance`")]
 pub mod upkeep {
     pub use super::maintenance::*;
 }
 
-/// Now [`crate::checked_build`].
+/// The former name of [`crate::checked_build`].
 #[deprecated(note = "now `checked_build`")]
 pub mod protocol {
     pub use super::checked_build::*;

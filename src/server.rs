@@ -38,33 +38,33 @@ const REQUESTS_TIMEOUT: Duration = Duration::from_secs(5);
 /// the loop ended.
 const LAST_ERRORS_TIMEOUT: Duration = Duration::from_millis(500);
 /// A joining node warns if no peer has connected within this time, and repeats the warning every
-/// [`UNKNOWN_AGAIN`].
-const UNKNOWN_TIME: Duration = Duration::from_secs(3);
-const UNKNOWN_AGAIN: Duration = Duration::from_secs(30);
+/// [`NO_PEER_WARNING_INTERVAL`].
+const NO_PEER_WARNING_DELAY: Duration = Duration::from_secs(3);
+const NO_PEER_WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A running node.
 pub struct Server {
-    /// Where clients reach it.
+    /// The address at which clients reach the node.
     pub address: SocketAddr,
-    /// The same as the beginning of a URL, or the URL of its Unix socket if it has no TCP port.
+    /// `address` as a base URL, or the URL of the node's Unix socket if it has no TCP port.
     url: String,
-    running: Box<dyn Runs>,
+    running: Box<dyn RunningNode>,
     /// Tells the HTTP interface to stop.
     stop: watch::Sender<bool>,
     http: Task<()>,
-    /// Only a member of `paxos-etcd` has phases.
+    /// The lifecycle phase of a `paxos-etcd` member. `None` under `node`.
     pub(crate) phase: Option<watch::Receiver<Phase>>,
 }
 
-/// A running node of either machine.
-trait Runs: Send + Sync {
+/// A running node, independent of the type of its state machine.
+trait RunningNode: Send + Sync {
     fn timeouts(&self) -> Timeouts;
     fn status(&self) -> watch::Receiver<Status>;
     fn failure(&mut self) -> BoxFuture<'_, Failure>;
     fn stop(&mut self) -> BoxFuture<'_, Ended>;
 }
 
-impl<M: Hosted> Runs for Running<M> {
+impl<M: Hosted> RunningNode for Running<M> {
     fn timeouts(&self) -> Timeouts {
         self.node.timeouts()
     }
@@ -82,13 +82,14 @@ impl<M: Hosted> Runs for Running<M> {
     }
 }
 
-/// Node `index` of the file `config`.
-pub(crate) fn in_file(nodes: &[NodeConfig], index: usize) -> NodeIdentity {
+/// Returns the identity of the node at `index` among the `nodes` of a configuration file.
+pub(crate) fn identity_in_config(nodes: &[NodeConfig], index: usize) -> NodeIdentity {
     let member = |node: &NodeConfig| Member { rpc: node.rpc.clone(), store: node.store.clone() };
     NodeIdentity { number: index as u64, file: nodes.iter().map(member).collect(), cluster_id: 0 }
 }
 
-pub(crate) fn joining((number, cluster_id): (u64, u64)) -> NodeIdentity {
+/// Returns the identity of a node that joins a running cluster.
+pub(crate) fn identity_of_joining_node(number: u64, cluster_id: u64) -> NodeIdentity {
     NodeIdentity { number, file: Vec::new(), cluster_id }
 }
 
@@ -104,11 +105,19 @@ impl Server {
         metrics: PrometheusHandle,
         trace: Option<Trace<Mvcc>>,
     ) -> Result<Server, String> {
-        Ok(Server::run((&config.into(), index), in_file(&config.nodes, index), (store, pins), sockets, metrics, trace)?)
+        Ok(Server::run(
+            &config.into(),
+            index,
+            identity_in_config(&config.nodes, index),
+            (store, pins),
+            sockets,
+            metrics,
+            trace,
+        )?)
     }
 
-    /// Starts a node that joins a cluster. `joins` has its number, and the cluster's ID or 0 if
-    /// that is not known. `config` lists only this node.
+    /// Starts a node that joins a cluster. `joins` holds the node's number and the cluster ID,
+    /// which is 0 if unknown. `config` lists only this node.
     pub fn join_mvcc(
         config: &Config,
         joins: (u64, u64),
@@ -118,7 +127,16 @@ impl Server {
         metrics: PrometheusHandle,
         trace: Option<Trace<Mvcc>>,
     ) -> Result<Server, String> {
-        Ok(Server::run((&config.into(), 0), joining(joins), (store, pins), sockets, metrics, trace)?)
+        let (number, cluster_id) = joins;
+        Ok(Server::run(
+            &config.into(),
+            0,
+            identity_of_joining_node(number, cluster_id),
+            (store, pins),
+            sockets,
+            metrics,
+            trace,
+        )?)
     }
 
     /// Like [`Server::start_mvcc`], for a node that supports feature level 1 at most.
@@ -132,8 +150,9 @@ impl Server {
         trace: Option<Trace>,
     ) -> Result<Server, String> {
         Ok(Server::run(
-            (&config.into(), index),
-            in_file(&config.nodes, index),
+            &config.into(),
+            index,
+            identity_in_config(&config.nodes, index),
             (Box::new(store), pins),
             sockets.into(),
             metrics,
@@ -151,15 +170,25 @@ impl Server {
         metrics: PrometheusHandle,
         trace: Option<Trace>,
     ) -> Result<Server, String> {
-        Ok(Server::run((&config.into(), 0), joining(joins), (Box::new(store), pins), sockets.into(), metrics, trace)?)
+        let (number, cluster_id) = joins;
+        Ok(Server::run(
+            &config.into(),
+            0,
+            identity_of_joining_node(number, cluster_id),
+            (Box::new(store), pins),
+            sockets.into(),
+            metrics,
+            trace,
+        )?)
     }
 
     /// Starts the node with this `identity`, whose options are those of `config.nodes[index]`.
     ///
-    /// Only generic functions call it for the released machine. So a program that doesn't use
-    /// those does not compile the runtime for it.
+    /// Only generic functions call this with the legacy state machine, so a binary that does not
+    /// use those functions does not compile the runtime for that state machine.
     pub(crate) fn run<M: Hosted>(
-        (config, index): (&Options, usize),
+        config: &Options,
+        index: usize,
         identity: NodeIdentity,
         (store, pins): (Box<dyn Store<M>>, Pins),
         sockets: NodeSockets,
@@ -175,12 +204,12 @@ impl Server {
             store: store.identity().store.to_string(),
             members: identity.file.clone(),
             data: config.nodes[index].data.clone(),
-            started: started(),
+            started: start_time(),
         };
         let is_on_loopback = sockets.are_on_loopback();
         let NodeSockets { peers, datagrams, clients } = sockets;
         let client_ports = || config.serving.ports.iter().filter(|it| it.audience != Audience::Peers);
-        // It is set only if clients have no TCP port.
+        // This is `Some` only if clients have no TCP port.
         let unix_socket = client_ports().next().filter(|_| client_ports().all(|it| it.is_unix));
         let address = match unix_socket {
             Some(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
@@ -188,10 +217,10 @@ impl Server {
         };
         let mut running = Running::launch((config, index), identity, (store, pins), (peers, datagrams), trace)?;
         if about.members.is_empty() {
-            running.spawn(warn_if_unknown(running.pins.clone(), about.node));
+            running.spawn(warn_until_peer_connects(running.pins.clone(), about.node));
         }
         let (stop, stopped) = watch::channel(false);
-        let service = Service::start(&mut running, (config, !is_on_loopback), about, metrics, stopped);
+        let service = Service::start(&mut running, config, !is_on_loopback, about, metrics, stopped);
         let is_plain = client_ports().find(|it| !it.is_unix).or(unix_socket).is_some_and(|it| it.is_plain);
         let is_encrypted = !is_plain && config.tls.as_ref().is_some_and(|tls| tls.clients == TlsMode::Required);
         let url = match unix_socket {
@@ -207,12 +236,12 @@ impl Server {
         Ok(Server { address, url, running: Box::new(running), stop, http, phase })
     }
 
-    /// Where clients reach it, as the beginning of a URL.
+    /// Returns the base URL at which clients reach the node.
     pub fn url(&self) -> String {
         self.url.clone()
     }
 
-    /// What the node reports about itself.
+    /// Returns a receiver of the status that the node reports about itself.
     pub fn status(&self) -> watch::Receiver<Status> {
         self.running.status()
     }
@@ -226,7 +255,7 @@ impl Server {
         self.running.failure()
     }
 
-    /// Stops the node as described at the top of this file.
+    /// Stops the node gracefully, in the order that the module documentation describes.
     pub fn stop(mut self) -> BoxFuture<'static, Ended> {
         Box::pin(async move {
             let _ = self.stop.send(true);
@@ -242,20 +271,20 @@ impl Server {
     }
 }
 
-/// Says what may be wrong while no node of the cluster has come to a node that joins.
-async fn warn_if_unknown(pins: Arc<Pins>, number: u64) {
-    tokio::time::sleep(UNKNOWN_TIME).await;
+/// Logs the likely causes, repeatedly, until a peer has connected to this joining node.
+async fn warn_until_peer_connects(pins: Arc<Pins>, number: u64) {
+    tokio::time::sleep(NO_PEER_WARNING_DELAY).await;
     while !pins.roster.knows_any_peer() {
         tracing::warn!(
             "no node of the cluster has connected to this one. Was node {number} added with `kv member add`, at the address --rpc, and \
              are --cluster and --cluster-id those that it printed? The others connect neither to a second node {number} nor to one that \
-             was removed. If they use TLS, this node needs --config, with the options for that"
+             was removed. If they use TLS, this node needs --config with the TLS options"
         );
-        tokio::time::sleep(UNKNOWN_AGAIN).await;
+        tokio::time::sleep(NO_PEER_WARNING_INTERVAL).await;
     }
 }
 
 #[allow(clippy::disallowed_methods, reason = "the uptime is shown; nothing depends on it")]
-fn started() -> Instant {
+fn start_time() -> Instant {
     Instant::now()
 }

@@ -11,17 +11,18 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::{fs, panic};
 
-/// What a build in the workspace `root` finds out, with the record in the file `record`.
-fn judged(root: &Path, record: &Path) -> Judged {
+/// Returns the verdict that the build script would reach for the workspace `root` and the record
+/// file `record`.
+fn build_verdict(root: &Path, record: &Path) -> Judged {
     judge(&MODEL.map(|(name, directory)| (name, root.join(directory))), record, None)
 }
 
-fn judged_here() -> Judged {
-    judged(Path::new(env!("CARGO_MANIFEST_DIR")), Path::new(RECORD))
+fn verdict_here() -> Judged {
+    build_verdict(Path::new(env!("CARGO_MANIFEST_DIR")), Path::new(RECORD))
 }
 
-/// A workspace like this one: the model as it is.
-fn copy() -> tempfile::TempDir {
+/// Copies the model's sources to a temporary workspace.
+fn copy_model() -> tempfile::TempDir {
     let from = Path::new(env!("CARGO_MANIFEST_DIR"));
     let to = tempfile::tempdir().expect("a temporary directory");
     for (_, directory) in MODEL {
@@ -44,15 +45,15 @@ fn copy_directory(from: &Path, to: &Path) {
 }
 
 #[test]
-fn a_tree_is_checked_exactly_if_its_record_is_of_it() {
-    let root = copy();
+fn a_build_is_checked_only_if_the_record_matches_its_sources() {
+    let root = copy_model();
     let file = root.path().join("record.json");
     let record = |content: Value| fs::write(&file, content.to_string()).expect("it can be written");
-    let judged = || judged(root.path(), &file);
-    let first = judged();
+    let build_verdict = || build_verdict(root.path(), &file);
+    let first = build_verdict();
     assert!(!first.checked && first.digest.len() == 64, "there is no record: {first:?}");
     record(json!({"protocol": first.digest}));
-    assert!(judged().checked);
+    assert!(build_verdict().checked);
     for (file, from, to, counts) in [
         ("model/consensus/src/replica/paxos/acceptor.rs", "//! ", "//! Corrected: ", false),
         ("model/consensus/src/replica/paxos/acceptor.rs", "{\n", "{ /* corrected */\n\n", false),
@@ -65,16 +66,16 @@ fn a_tree_is_checked_exactly_if_its_record_is_of_it() {
         let before = fs::read_to_string(&path).expect("it can be read");
         assert!(before.contains(from), "{file} has no {from}");
         fs::write(&path, before.replacen(from, to, 1)).expect("it can be written");
-        let changed = judged();
+        let changed = build_verdict();
         assert_eq!(changed.checked, !counts, "{file}: {from} to {to}");
         assert!(changed.verdict.starts_with(if counts { "NOT checked" } else { "checked" }), "{changed:?}");
         fs::write(&path, before).expect("it can be written");
-        assert!(judged().checked, "{file} as it was");
+        assert!(build_verdict().checked, "{file} as it was");
     }
     fs::write(&file, "{").expect("it can be written");
-    assert!(!judged().checked, "a record that cannot be read");
+    assert!(!build_verdict().checked, "a record that cannot be read");
     fs::remove_dir_all(root.path().join("model/src")).expect("it can be removed");
-    let unknown = judged();
+    let unknown = build_verdict();
     assert!(!unknown.checked && unknown.digest == "unknown" && unknown.verdict.contains("cannot read"), "{unknown:?}");
 }
 
@@ -85,14 +86,14 @@ fn each_crate_has_a_digest_of_its_own_and_the_verdict_names_the_one_that_changed
         ("storage/src/journal.rs", "paxos-storage"),
         ("store/src/range.rs", "paxos-store"),
     ] {
-        let root = copy();
+        let root = copy_model();
         let record = root.path().join("record.json");
         let packages = MODEL.map(|(name, directory)| (name, root.path().join(directory)));
         let crates = paxos_digest::sources(&packages, |_| true).and_then(|sources| paxos_digest::crates(&sources));
         fs::write(&record, json!({"crates": crates.expect("they can be read")}).to_string())
             .expect("it can be written");
         fs::write(root.path().join("model").join(file), "fn other() {}").expect("it can be written");
-        let verdict = judged(root.path(), &record).verdict;
+        let verdict = build_verdict(root.path(), &record).verdict;
         assert!(verdict.contains(&format!("records another {name}; ")), "{verdict}");
     }
 }
@@ -102,7 +103,7 @@ fn the_verdict_counts_the_scopes_of_the_record() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let directory = tempfile::tempdir().expect("a temporary directory");
     let record = directory.path().join("record.json");
-    let digest = judged_here().digest;
+    let digest = verdict_here().digest;
     for (larger, says) in [
         (json!([]), "checked, 2 of 5 scopes, 1 of them exhausted, 0 by seeded runs and 1 by lists of cases, "),
         (json!([{}, {}]), "checked, 4 of 5 scopes, 3 of them exhausted, "),
@@ -110,8 +111,8 @@ fn the_verdict_counts_the_scopes_of_the_record() {
         let content = json!({"protocol": digest, "scopes": [{}, {}], "larger": larger, "all_larger": ["a", "b", "c"],
             "seeded": 0, "cases": 1});
         fs::write(&record, content.to_string()).expect("it can be written");
-        let judged = judged(root, &record);
-        assert!(judged.checked && judged.verdict.starts_with(says), "{judged:?}");
+        let build_verdict = build_verdict(root, &record);
+        assert!(build_verdict.checked && build_verdict.verdict.starts_with(says), "{build_verdict:?}");
     }
 }
 
@@ -124,8 +125,8 @@ fn another_compiler_is_named_and_the_build_stays_checked() {
     let digest = protocol::protocol(&packages, "rustc of last year").expect("it can be read");
     let content = json!({"protocol": digest, "compiler": "rustc of last year"});
     fs::write(&record, content.to_string()).expect("it can be written");
-    let judged = judged(root, &record);
-    assert!(judged.checked && judged.verdict.contains(", not rustc of last year"), "{judged:?}");
+    let build_verdict = build_verdict(root, &record);
+    assert!(build_verdict.checked && build_verdict.verdict.contains(", not rustc of last year"), "{build_verdict:?}");
     let unknown = judge(&packages, &record, Some("false".into()));
     assert!(unknown.checked && unknown.verdict.ends_with("is unknown"), "{unknown:?}");
 }
@@ -136,7 +137,7 @@ fn a_crate_knows_whether_its_arithmetic_panics_at_an_overflow() {
     let panics = panic::catch_unwind(|| black_box(u8::MAX) + black_box(1)).is_err();
     assert_eq!(known, panics);
     assert_eq!(paxos::model::OVERFLOW_CHECKS, Some(true), "the profiles of this workspace say so");
-    assert_eq!(checked_build::CHECKED, judged_here().checked);
+    assert_eq!(checked_build::CHECKED, verdict_here().checked);
 }
 
 fn run(arguments: &[&str]) -> Output {
@@ -144,8 +145,8 @@ fn run(arguments: &[&str]) -> Output {
 }
 
 #[test]
-fn the_built_node_says_what_it_is() {
-    let here = judged_here();
+fn the_node_reports_its_protocol_digest_and_whether_it_is_checked() {
+    let here = verdict_here();
     let version = String::from_utf8(run(&["--version"]).stdout).expect("it is text");
     let scopes = protocol::scopes(Path::new(RECORD)).expect("the record names all scopes");
     let scopes = here.checked.then_some((scopes.checked, scopes.total));
@@ -169,7 +170,7 @@ fn the_built_node_says_what_it_is() {
 #[test]
 fn a_node_that_must_be_checked_starts_only_if_it_is() {
     let mut cluster = Cluster::new(1, &[]);
-    let here = judged_here();
+    let here = verdict_here();
     if here.checked {
         cluster.start_with(0, &["--require-checked"]);
         assert_eq!(until("a status", || cluster.status(0))["protocol"]["checked"], Value::Bool(true));

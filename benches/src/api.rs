@@ -17,7 +17,7 @@ pub(crate) const PREFIX: &str = "key/";
 pub(crate) const PREFIX_END: &str = "key0";
 /// The largest answer that is accepted over gRPC, in bytes.
 pub(crate) const MESSAGE_MAX: usize = 256 << 20;
-/// The most bytes of values in a request that writes several keys.
+/// The maximum total size of the values in a request that writes several keys, in bytes.
 const BULK_BYTES: usize = 256 << 10;
 
 /// How a client talks to a node.
@@ -28,15 +28,16 @@ pub(crate) enum Protocol {
 }
 
 impl Protocol {
-    /// How many values of `bytes` bytes [`Caller::put_all`] takes at once.
+    /// Returns how many values of `bytes` bytes fit into one call of [`Caller::put_all`].
     pub(crate) fn bulk(self, bytes: usize) -> u64 {
-        // etcd's limit for a transaction, and ours for a request of a restore.
-        let most = if self == Protocol::Grpc { 128 } else { 32 };
-        (BULK_BYTES / bytes.max(1)).clamp(1, most) as u64
+        // etcd allows 128 operations in a transaction, and our HTTP API allows 32 entries in a
+        // restore request.
+        let values_max = if self == Protocol::Grpc { 128 } else { 32 };
+        (BULK_BYTES / bytes.max(1)).clamp(1, values_max) as u64
     }
 }
 
-/// The URL of the node at `address` for gRPC, and the options for TLS.
+/// Returns the gRPC URL of the node at `address`, and the TLS options if `tls` is set.
 fn endpoint(tls: bool, address: &str) -> Result<(String, Option<TlsOptions>)> {
     if !tls {
         return Ok((format!("http://{address}"), None));
@@ -45,19 +46,20 @@ fn endpoint(tls: bool, address: &str) -> Result<(String, Option<TlsOptions>)> {
     Ok((format!("https://{address}"), Some(tls)))
 }
 
-/// The same as [`endpoint`], in the form that [`Client::connect`] takes.
+/// Like [`endpoint`], but returns the options in the form that [`Client::connect`] takes.
 pub(crate) fn options(tls: bool, address: &str) -> Result<(String, ConnectOptions)> {
     let (url, tls) = endpoint(tls, address)?;
     Ok((url, tls.into_iter().fold(ConnectOptions::new(), ConnectOptions::with_tls)))
 }
 
-/// A gRPC client with a connection of its own.
+/// Connects an `etcd-client` client, which gets its own connection.
 pub(crate) async fn connect(tls: bool, address: &str) -> Result<Client> {
     let (url, options) = options(tls, address)?;
     Ok(Client::connect([url], Some(options)).await?)
 }
 
-/// A connection for calls that `etcd-client` lacks, or makes too slowly. It is ready for one.
+/// Opens a raw gRPC connection, and waits until it is ready for a call. It is used for calls that
+/// `etcd-client` lacks or makes too slowly.
 pub(crate) async fn grpc(tls: bool, address: &str) -> Result<Grpc<Channel>> {
     let (url, tls) = endpoint(tls, address)?;
     let mut endpoint = Endpoint::from_shared(url)?;
@@ -69,9 +71,9 @@ pub(crate) async fn grpc(tls: bool, address: &str) -> Result<Grpc<Channel>> {
     Ok(client)
 }
 
-/// The revision of the store that an answer names.
+/// Returns the store's revision from a response header.
 pub(crate) fn revision(header: Option<&ResponseHeader>) -> Result<i64> {
-    Ok(header.context("an answer without a header")?.revision())
+    Ok(header.context("a response has no header")?.revision())
 }
 
 /// A client of one API. An HTTP client has a connection of its own; several gRPC clients may share
@@ -146,7 +148,7 @@ impl Caller {
     }
 }
 
-/// The name of the key number `key`. Names sort as their numbers do.
+/// Returns the name of the key number `key`. Names sort in the same order as their numbers.
 pub(crate) fn name(key: u64) -> String {
     format!("{PREFIX}{key:08}")
 }

@@ -15,20 +15,20 @@ use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
 const NODES: usize = 3;
-/// The longest time until a new cluster has a leader.
+/// How long to wait for a cluster to have a leader.
 const START_TIME: Duration = Duration::from_secs(30);
-/// The longest time in which a node must say whether it leads.
+/// The timeout for asking a node whether it is the leader.
 const STATUS_TIME: Duration = Duration::from_secs(1);
-/// The limit of each store, of both systems. No benchmark writes as much.
+/// The maximum size of a node's database in both systems, in MiB. No benchmark reaches it.
 const STORE_MAX_MIB: u64 = 8192;
-/// The option with which our node lets a client turn on users, as etcd does.
+/// The flag that lets clients enable authentication on our node, as they can on etcd.
 const ETCD_AUTH: &str = "--etcd-auth";
 
 /// The system that is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum System {
     Ours,
-    /// At feature level 1, which has no revisions.
+    /// Our node at feature level 1, which has no revisions.
     OursLevel1,
     /// Another binary of our node, such as that of a release.
     Baseline,
@@ -36,7 +36,7 @@ pub(crate) enum System {
 }
 
 impl System {
-    /// The system's name in the report.
+    /// Returns the system's name in the report.
     pub(crate) fn name(self) -> &'static str {
         match self {
             System::Ours => "ours",
@@ -47,7 +47,7 @@ impl System {
     }
 }
 
-/// The paths of the programs, and of the directory for their data.
+/// The paths of the server binaries, and of the directory for their data.
 #[derive(Clone, Debug)]
 pub(crate) struct Paths {
     pub(crate) node: PathBuf,
@@ -57,6 +57,7 @@ pub(crate) struct Paths {
 }
 
 impl Paths {
+    /// Returns the path of the server binary for `system`.
     pub(crate) fn program(&self, system: System) -> &Path {
         match (system, &self.baseline) {
             (System::Etcd, _) => &self.etcd,
@@ -65,7 +66,8 @@ impl Paths {
         }
     }
 
-    /// Whether `system` has etcd's users and passwords. Older releases of our node do not.
+    /// Returns whether `system` supports etcd's users and passwords. Older releases of our node do
+    /// not.
     pub(crate) fn has_etcd_users(&self, system: System) -> bool {
         let help = || Command::new(self.program(system)).arg("--help").output();
         system == System::Etcd || help().is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains(ETCD_AUTH))
@@ -78,23 +80,24 @@ pub(crate) struct Cluster {
     tls: bool,
     launcher: Launcher,
     servers: Vec<Server>,
-    /// The address of each node for clients, as `HOST:PORT`.
+    /// The client address of each node, as `HOST:PORT`.
     addresses: Vec<String>,
-    /// The index of the node that led when it was last looked for.
+    /// The index of the leader, as last found by [`Cluster::find_leader`].
     leader: usize,
     _directory: TempDir,
 }
 
 impl Cluster {
-    /// Starts the nodes, and waits until one of them leads. With `tls`, all connections have TLS,
-    /// and a client may turn on users.
+    /// Starts the nodes, and waits until one of them is the leader. With `tls`, all connections are
+    /// encrypted, and a client may enable authentication.
     pub(crate) async fn start(system: System, paths: &Paths, tls: bool) -> Result<Cluster> {
         let directory = tempfile::Builder::new().prefix("versus-").tempdir_in(&paths.directory)?;
         let mut launcher = Launcher::new(directory.path());
-        let [peers, clients] = [(); 2].map(|()| (0..NODES).map(|_| launcher.address()).collect::<Vec<_>>());
+        let peers: Vec<_> = (0..NODES).map(|_| launcher.address()).collect();
+        let clients: Vec<_> = (0..NODES).map(|_| launcher.address()).collect();
         let commands = match system {
-            System::Etcd => etcd(&paths.etcd, &launcher, &peers, &clients, tls)?,
-            _ => ours(paths.program(system), &launcher, &peers, &clients, system, tls)?,
+            System::Etcd => etcd_commands(&paths.etcd, &launcher, &peers, &clients, tls)?,
+            _ => our_commands(paths.program(system), &launcher, &peers, &clients, system, tls)?,
         };
         let mut servers = Vec::new();
         for (index, mut command) in commands.into_iter().enumerate() {
@@ -106,7 +109,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Waits until a node says that it leads. Returns whether it is another one than before.
+    /// Waits until a node reports that it is the leader. Returns whether the leader has changed.
     pub(crate) async fn find_leader(&mut self) -> Result<bool> {
         let begin = Instant::now();
         while begin.elapsed() < START_TIME {
@@ -121,34 +124,34 @@ impl Cluster {
             }
             sleep(Duration::from_millis(20)).await;
         }
-        bail!("no node of {:?} leads after {START_TIME:?}", self.system)
+        bail!("the {:?} cluster has no leader after {START_TIME:?}", self.system)
     }
 
     pub(crate) fn has_tls(&self) -> bool {
         self.tls
     }
 
-    /// The protocol through which the store is filled: gRPC, if the nodes serve it.
+    /// Returns the protocol for filling the store: gRPC if the nodes serve it, and otherwise HTTP.
     pub(crate) fn protocol(&self) -> Protocol {
         if self.system == System::OursLevel1 { Protocol::Http } else { Protocol::Grpc }
     }
 
-    /// The index of the leader.
+    /// Returns the leader's index.
     pub(crate) fn leader(&self) -> usize {
         self.leader
     }
 
-    /// The address of the leader for clients.
+    /// Returns the leader's client address.
     pub(crate) fn address(&self) -> &str {
         &self.addresses[self.leader]
     }
 
-    /// The addresses of all other nodes for clients.
+    /// Returns the client addresses of the followers.
     pub(crate) fn others(&self) -> Vec<String> {
         self.addresses.iter().filter(|address| *address != self.address()).cloned().collect()
     }
 
-    /// The processes of all nodes.
+    /// Returns the processes of all nodes.
     pub(crate) fn servers(&self) -> &[Server] {
         &self.servers
     }
@@ -159,7 +162,8 @@ impl Cluster {
     }
 }
 
-fn ours(
+/// Writes the configuration file of our cluster, and returns the command that starts each node.
+fn our_commands(
     program: &Path,
     launcher: &Launcher,
     peers: &[String],
@@ -172,7 +176,7 @@ fn ours(
         options.push(("initial_feature_level", json!(1)));
     }
     if tls {
-        let file = |name| credentials().map(|made| made.file(name));
+        let file = |name| credentials().map(|credentials| credentials.file(name));
         let tls =
             json!({"certificate": file("node{node}.pem")?, "key": file("node{node}.key")?, "ca": file("ca.pem")?});
         options.push(("tls", tls));
@@ -188,7 +192,14 @@ fn ours(
     Ok((0..NODES).map(command).collect())
 }
 
-fn etcd(program: &Path, launcher: &Launcher, peers: &[String], clients: &[String], tls: bool) -> Result<Vec<Command>> {
+/// Returns the command that starts each member of an etcd cluster.
+fn etcd_commands(
+    program: &Path,
+    launcher: &Launcher,
+    peers: &[String],
+    clients: &[String],
+    tls: bool,
+) -> Result<Vec<Command>> {
     let scheme = if tls { "https" } else { "http" };
     let url = |address: &str| format!("{scheme}://{address}");
     let members: Vec<String> = peers.iter().enumerate().map(|(at, peer)| format!("n{at}={}", url(peer))).collect();
@@ -206,11 +217,12 @@ fn etcd(program: &Path, launcher: &Launcher, peers: &[String], clients: &[String
             "--log-level=error".into(),
         ]);
         if tls {
-            let made = credentials()?;
-            let (certificate, key) = (made.file(&format!("node{index}.pem")), made.file(&format!("node{index}.key")));
+            let credentials = credentials()?;
+            let certificate = credentials.file(&format!("node{index}.pem"));
+            let key = credentials.file(&format!("node{index}.key"));
             command.arg("--cert-file").arg(&certificate).arg("--key-file").arg(&key);
             command.arg("--peer-cert-file").arg(&certificate).arg("--peer-key-file").arg(&key);
-            command.arg("--peer-client-cert-auth").arg("--peer-trusted-ca-file").arg(made.file("ca.pem"));
+            command.arg("--peer-client-cert-auth").arg("--peer-trusted-ca-file").arg(credentials.file("ca.pem"));
         }
         Ok(command)
     };
@@ -222,18 +234,18 @@ pub(crate) fn check_etcd(program: &Path) -> Result<()> {
     let output = Command::new(program).arg("--version").output().with_context(|| program.display().to_string())?;
     let text = String::from_utf8_lossy(&output.stdout);
     let version = text.lines().find_map(|line| line.strip_prefix("etcd Version: "));
-    let version = version.with_context(|| format!("{} does not print a version of etcd", program.display()))?;
+    let version = version.with_context(|| format!("{} --version does not print an etcd version", program.display()))?;
     let numbers: Vec<u32> = version.split('.').map_while(|number| number.parse().ok()).collect();
     if numbers[..] < [3, 5][..] {
         bail!(
-            "{} is etcd {version}, but the reference is 3.5 or later: benches/versus_etcd fetches it without --etcd",
+            "{} is etcd {version}, but 3.5 or later is required: run benches/versus_etcd without --etcd to download it",
             program.display()
         );
     }
     Ok(())
 }
 
-/// Whether the node at `address` says that it leads.
+/// Asks the node at `address` whether it is the leader.
 async fn leads(system: System, tls: bool, address: &str) -> Result<bool> {
     let mut connection = Connection::open(address, tls).await?;
     let request = if system != System::Etcd {
@@ -243,12 +255,12 @@ async fn leads(system: System, tls: bool, address: &str) -> Result<bool> {
     };
     let (status, body) = connection.exchange(&request).await?;
     if status != 200 {
-        bail!("{address} answers {status}");
+        bail!("{address} answered with HTTP status {status}");
     }
-    let said: Value = serde_json::from_slice(body).context("its status is no JSON")?;
+    let report: Value = serde_json::from_slice(body).context("the node's status is not valid JSON")?;
     Ok(if system != System::Etcd {
-        said["role"] == "leader"
+        report["role"] == "leader"
     } else {
-        said["leader"].is_string() && said["leader"] == said["header"]["member_id"]
+        report["leader"].is_string() && report["leader"] == report["header"]["member_id"]
     })
 }

@@ -1,4 +1,4 @@
-//! Certificates for the runs in which everything is encrypted. Both systems have the same ones.
+//! Creates the certificates for benchmarks with TLS. Both systems use the same certificates.
 
 use crate::launcher::Launcher;
 use anyhow::{Context, Result, bail};
@@ -11,32 +11,33 @@ use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
-/// The directory with the certificates, and what a client needs of them.
+/// The directory that holds the certificates, and the TLS configuration for clients.
 pub(crate) struct Credentials {
     directory: TempDir,
-    /// The authority, as text.
+    /// The CA certificate, as PEM text.
     pub(crate) ca: Vec<u8>,
     pub(crate) client: ClientConfig,
 }
 
 static CREDENTIALS: OnceLock<Credentials> = OnceLock::new();
 
-/// The certificates of this run.
+/// Returns the certificates that [`Credentials::make`] has created.
 pub(crate) fn credentials() -> Result<&'static Credentials> {
-    CREDENTIALS.get().context("no certificates were made")
+    CREDENTIALS.get().context("the certificates have not been created yet")
 }
 
 impl Credentials {
-    /// Lets `node` make certificates for three nodes on this machine.
+    /// Runs the `certs` command of the binary `node`, to create certificates for three nodes on
+    /// this machine.
     pub(crate) fn make(node: &Path) -> Result<()> {
         let directory = tempfile::tempdir()?;
         let launcher = Launcher::new(directory.path());
-        // No node listens at these ports: a certificate names only the host.
+        // The ports are placeholders, because a certificate names only the host.
         let entry = |node| launcher.entry(node, format!("127.0.0.1:{}", 1 + node), format!("127.0.0.1:{}", 11 + node));
         launcher.configure((0..3).map(entry).collect(), &[])?;
-        let made = Command::new(node).arg("certs").arg(launcher.config()).current_dir(&directory).output()?;
-        if !made.status.success() {
-            bail!("no certificates: {}", String::from_utf8_lossy(&made.stderr));
+        let output = Command::new(node).arg("certs").arg(launcher.config()).current_dir(&directory).output()?;
+        if !output.status.success() {
+            bail!("cannot create the certificates: {}", String::from_utf8_lossy(&output.stderr));
         }
         let ca = fs::read(directory.path().join("tls/ca.pem"))?;
         let mut roots = RootCertStore::empty();
@@ -51,7 +52,7 @@ impl Credentials {
         Ok(())
     }
 
-    /// The path of a file: `ca.pem`, `node0.pem`, `node0.key` and so on.
+    /// Returns the path of a generated file, such as `ca.pem`, `node0.pem` or `node0.key`.
     pub(crate) fn file(&self, name: &str) -> PathBuf {
         self.directory.path().join("tls").join(name)
     }

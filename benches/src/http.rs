@@ -18,12 +18,12 @@ pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
-/// A connection for one request after another.
+/// An HTTP/1.1 connection that carries one request at a time.
 pub(crate) struct Connection {
     stream: Box<dyn Stream>,
-    /// The bytes of the present answer that have arrived.
+    /// The bytes of the current response that have arrived so far.
     answer: Vec<u8>,
-    /// The body of an answer that came in chunks, joined.
+    /// The reassembled body of a chunked response.
     body: Vec<u8>,
 }
 
@@ -38,7 +38,8 @@ pub(crate) fn request(method: &str, path: &str, body: &str) -> Vec<u8> {
     format!("{method} {path} HTTP/1.1\r\nhost: localhost\r\ncontent-length: {}\r\n\r\n{body}", body.len()).into_bytes()
 }
 
-/// Connects to `address`, which is `HOST:PORT`. With TLS, it asks for the protocol `alpn`.
+/// Connects to `address`, which is `HOST:PORT`. With TLS, offers the application protocol `alpn` in
+/// the handshake.
 pub(crate) async fn dial(address: &str, tls: bool, alpn: Option<&[u8]>) -> Result<Box<dyn Stream>> {
     let stream = TcpStream::connect(address).await.with_context(|| format!("cannot connect to {address}"))?;
     stream.set_nodelay(true)?;
@@ -62,9 +63,9 @@ impl Connection {
         self.stream.write_all(request).await?;
         self.stream.flush().await?;
         self.answer.clear();
-        let (status, begin, length) = loop {
+        let Head { status, body_start: begin, length } = loop {
             self.read().await?;
-            if let Some(head) = head(&self.answer)? {
+            if let Some(head) = parse_head(&self.answer)? {
                 break head;
             }
         };
@@ -82,14 +83,16 @@ impl Connection {
         }
     }
 
-    async fn read_chunks(&mut self, mut at: usize) -> Result<()> {
+    /// Reads a chunked body into `self.body`. The first chunk starts at `offset` in `self.answer`.
+    async fn read_chunks(&mut self, mut offset: usize) -> Result<()> {
         self.body.clear();
         loop {
-            match httparse::parse_chunk_size(&self.answer[at..]) {
-                Ok(httparse::Status::Complete((line, size))) => {
-                    let (begin, size) = (at + line, usize::try_from(size)?);
+            match httparse::parse_chunk_size(&self.answer[offset..]) {
+                Ok(httparse::Status::Complete((size_line_bytes, size))) => {
+                    let begin = offset + size_line_bytes;
+                    let size = usize::try_from(size)?;
                     if size > ANSWER_MAX {
-                        bail!("a chunk of {size} bytes");
+                        bail!("a response chunk of {size} bytes is too large");
                     }
                     // A line break follows each chunk, even the last one, which is empty.
                     let end = begin + size + 2;
@@ -97,20 +100,20 @@ impl Connection {
                         self.read().await?;
                     }
                     self.body.extend_from_slice(&self.answer[begin..begin + size]);
-                    at = end;
+                    offset = end;
                     if size == 0 {
                         return Ok(());
                     }
                 }
                 Ok(httparse::Status::Partial) => self.read().await?,
-                Err(error) => bail!("an answer with a wrong chunk: {error}"),
+                Err(error) => bail!("a response has a malformed chunk: {error}"),
             }
         }
     }
 
     async fn read(&mut self) -> Result<()> {
         if self.answer.len() > ANSWER_MAX {
-            bail!("an answer of more than {ANSWER_MAX} bytes");
+            bail!("a response is larger than {ANSWER_MAX} bytes");
         }
         self.answer.reserve(READ_BYTES);
         if self.stream.read_buf(&mut self.answer).await? == 0 {
@@ -120,9 +123,16 @@ impl Connection {
     }
 }
 
-/// Parses the head of the response in `bytes`. Returns the status, the offset of the body in
-/// `bytes`, and the body's length. Returns `None` if the head has not arrived completely.
-fn head(bytes: &[u8]) -> Result<Option<(u16, usize, Length)>> {
+/// What the client needs from the status line and the headers of a response.
+struct Head {
+    status: u16,
+    /// The offset of the body from the start of the response, in bytes.
+    body_start: usize,
+    length: Length,
+}
+
+/// Parses the head of the response in `bytes`. Returns `None` if it has not arrived completely.
+fn parse_head(bytes: &[u8]) -> Result<Option<Head>> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut response = httparse::Response::new(&mut headers);
     let httparse::Status::Complete(begin) = response.parse(bytes)? else { return Ok(None) };
@@ -134,5 +144,6 @@ fn head(bytes: &[u8]) -> Result<Option<(u16, usize, Length)>> {
             length = Length::Chunked;
         }
     }
-    Ok(Some((response.code.context("an answer without a status")?, begin, length)))
+    let status = response.code.context("a response has no HTTP status")?;
+    Ok(Some(Head { status, body_start: begin, length }))
 }

@@ -1,5 +1,6 @@
-//! Keeps many leases alive as etcd's Go client does: all leases of a client share one stream, and
-//! twice a second it renews those that were last renewed a third of their TTL ago or earlier.
+//! Measures lease renewals. It renews leases as etcd's Go client does: all leases of a client share
+//! one stream, and twice a second the client renews the leases whose last renewal is at least a
+//! third of their TTL old.
 
 use crate::api::{connect, grpc};
 use crate::cluster::Cluster;
@@ -19,6 +20,7 @@ use tonic_prost::ProstCodec;
 
 /// The number of streams that renew the leases, each on a connection of its own.
 const STREAMS: usize = 4;
+/// The number of tasks that grant the leases concurrently.
 const GRANTERS: usize = 128;
 const TTL_SECONDS: i64 = 10;
 const TICK: Duration = Duration::from_millis(500);
@@ -44,8 +46,9 @@ struct Renewed {
     ttl: i64,
 }
 
-/// A stream of `LeaseKeepAlive`. The crate `etcd-client` takes a stream for each lease, so this one
-/// is opened with `tonic`, on which that crate is built.
+/// A `LeaseKeepAlive` stream that renews many leases. The crate `etcd-client` opens a separate
+/// stream for each lease, so this one is opened directly with `tonic`, on which that crate is
+/// built.
 struct Keeper {
     leases: Vec<i64>,
     requests: mpsc::Sender<Renewal>,
@@ -65,7 +68,7 @@ impl Keeper {
         Ok(Keeper { leases, requests, answers })
     }
 
-    /// Renews the leases from `begin` on, and returns the latencies.
+    /// Renews one batch of leases per tick, starting at the time `begin`. Returns the latencies.
     async fn run(mut self, begin: Instant) -> Result<Vec<Duration>> {
         let mut latencies = Vec::new();
         let batches = self.leases.chunks(self.leases.len().div_ceil(PERIOD)).cycle();
@@ -84,8 +87,9 @@ impl Keeper {
     }
 }
 
+/// Waits for the response to one renewal. Fails if the lease has expired.
 async fn renewed(answers: &mut Streaming<Renewed>) -> Result<()> {
-    let answer = answers.message().await?.context("a stream of renewals has ended")?;
+    let answer = answers.message().await?.context("a keep-alive stream ended unexpectedly")?;
     ensure!(answer.ttl > 0, "lease {} has expired", answer.id);
     Ok(())
 }
@@ -93,15 +97,17 @@ async fn renewed(answers: &mut Streaming<Renewed>) -> Result<()> {
 /// Grants `leases` leases, and measures their renewals. Fails if a lease expires.
 pub(crate) async fn keep_alive(cluster: &Cluster, leases: usize) -> Result<Measured> {
     let limit = TICK * u32::try_from(TICKS)? + 4 * REQUEST_TIME;
-    timeout(limit, grant_and_renew(cluster, leases)).await.context("the leases take too long")?
+    timeout(limit, grant_and_renew(cluster, leases)).await.context("timed out granting and renewing the leases")?
 }
 
 async fn grant_and_renew(cluster: &Cluster, leases: usize) -> Result<Measured> {
     let share = |part: usize, parts: usize| (1..=leases as i64).skip(part).step_by(parts);
     let mut client = connect(cluster.has_tls(), cluster.address()).await?;
-    let (mut granters, granting) = (JoinSet::new(), Instant::now());
+    let mut granters = JoinSet::new();
+    let grants_started = Instant::now();
     for granter in 0..GRANTERS {
-        let (mut client, ids) = (client.lease_client(), share(granter, GRANTERS));
+        let mut client = client.lease_client();
+        let ids = share(granter, GRANTERS);
         granters.spawn(async move {
             for id in ids {
                 client.grant(TTL_SECONDS, Some(LeaseGrantOptions::new().with_id(id))).await?;
@@ -112,13 +118,14 @@ async fn grant_and_renew(cluster: &Cluster, leases: usize) -> Result<Measured> {
     while let Some(ended) = granters.join_next().await {
         ended??;
     }
-    let seconds = granting.elapsed().as_secs_f64();
+    let seconds = grants_started.elapsed().as_secs_f64();
     ensure!(seconds < TTL_SECONDS as f64, "granting took {seconds:.0} s, longer than the TTL: is the machine busy?");
     let mut keepers = Vec::new();
     for stream in 0..STREAMS {
         keepers.push(Keeper::open(cluster, share(stream, STREAMS).collect()).await?);
     }
-    let (meter, begin) = (Meter::start(cluster)?, Instant::now());
+    let meter = Meter::start(cluster)?;
+    let begin = Instant::now();
     let mut running = JoinSet::new();
     for (stream, keeper) in keepers.into_iter().enumerate() {
         running.spawn(keeper.run(begin + TICK.mul_f64(stream as f64 / STREAMS as f64)));

@@ -1,5 +1,6 @@
-//! Loads from ordinary clients: the crate `etcd-client`, or our HTTP API. Each client sends its
-//! next request once the previous one is answered. These clients also fill the stores.
+//! Generates load with ordinary clients: the crate `etcd-client`, or a client of our HTTP API. Each
+//! client sends its next request once the previous one is answered. These clients also fill the
+//! store before a measurement.
 
 use crate::api::{Caller, Protocol, callers, name};
 use crate::cluster::Cluster;
@@ -11,12 +12,12 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use tokio::time::{sleep_until, timeout, timeout_at};
 
-/// The longest time that a request may take.
+/// The timeout of a request.
 pub(crate) const REQUEST_TIME: Duration = Duration::from_secs(15);
 /// The number of clients that fill a store.
 const FILLERS: usize = 8;
 
-/// The time in which requests are measured.
+/// The time interval in which requests are measured.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Window {
     begin: Instant,
@@ -24,7 +25,7 @@ pub(crate) struct Window {
 }
 
 impl Window {
-    /// A window that begins after `warm`, and lasts for `time`.
+    /// Returns a window that begins after the warm-up time `warm`, and lasts for `time`.
     pub(crate) fn after(warm: Duration, time: Duration) -> Window {
         let begin = Instant::now() + warm;
         Window { begin, end: begin + time }
@@ -53,8 +54,9 @@ impl Window {
 
     /// Returns the latencies of all `clients`. Fails if they run long after the end of this window.
     pub(crate) async fn collect(self, mut clients: JoinSet<Result<Vec<Duration>>>) -> Result<Vec<Duration>> {
-        let (deadline, mut all) = ((self.end + REQUEST_TIME).into(), Vec::new());
-        while let Some(ended) = timeout_at(deadline, clients.join_next()).await.context("a request takes too long")? {
+        let deadline = (self.end + REQUEST_TIME).into();
+        let mut all = Vec::new();
+        while let Some(ended) = timeout_at(deadline, clients.join_next()).await.context("a request timed out")? {
             all.push(ended??);
         }
         Ok(all.concat())
@@ -97,7 +99,8 @@ impl Load {
     }
 
     async fn client(self, mut caller: Caller, mut dice: Dice, window: Window) -> Result<Vec<Duration>> {
-        let (mut sent, mut latencies) = (Instant::now(), Vec::new());
+        let mut sent = Instant::now();
+        let mut latencies = Vec::new();
         while sent < window.end {
             match self.operation {
                 Operation::Put => caller.put(dice.below(self.keys), &self.val).await?,
@@ -107,7 +110,10 @@ impl Load {
                 }
                 Operation::Keys => {
                     let bytes = caller.keys().await? as u64;
-                    ensure!(bytes >= self.keys * name(0).len() as u64, "an answer of {bytes} bytes lacks keys");
+                    ensure!(
+                        bytes >= self.keys * name(0).len() as u64,
+                        "a listing of {bytes} bytes is too short to contain all keys"
+                    );
                 }
             }
             let now = Instant::now();
@@ -122,31 +128,33 @@ impl Load {
 
 /// Writes `val` to each key numbered below `keys`, with many keys in a request.
 pub(crate) async fn fill(cluster: &Cluster, keys: u64, val: &Arc<str>) -> Result<()> {
-    let step = cluster.protocol().bulk(val.len());
-    write(cluster, FILLERS, keys, step, val).await.context("filling the store")
+    let keys_per_request = cluster.protocol().bulk(val.len());
+    write(cluster, FILLERS, keys, keys_per_request, val).await.context("filling the store")
 }
 
-/// Writes `val` to each key numbered below `keys`, with one put for each, from `clients` clients.
+/// Writes `val` to each key numbered below `keys`, with one put per key. `clients` clients share
+/// the work.
 pub(crate) async fn put_each(cluster: &Cluster, clients: usize, keys: u64, val: &Arc<str>) -> Result<()> {
     write(cluster, clients, keys, 1, val).await
 }
 
-async fn write(cluster: &Cluster, clients: usize, keys: u64, step: u64, val: &Arc<str>) -> Result<()> {
+async fn write(cluster: &Cluster, clients: usize, keys: u64, keys_per_request: u64, val: &Arc<str>) -> Result<()> {
     let next = Arc::new(AtomicU64::new(0));
     let mut tasks = JoinSet::new();
     for mut caller in callers(cluster.protocol(), cluster.has_tls(), cluster.address(), clients).await? {
-        let (next, val) = (next.clone(), val.clone());
+        let next = next.clone();
+        let val = val.clone();
         tasks.spawn(async move {
             loop {
-                let key = next.fetch_add(step, Ordering::Relaxed);
+                let key = next.fetch_add(keys_per_request, Ordering::Relaxed);
                 if key >= keys {
                     return anyhow::Ok(());
                 }
-                let written = match step {
+                let written = match keys_per_request {
                     1 => timeout(REQUEST_TIME, caller.put(key, &val)).await,
-                    _ => timeout(REQUEST_TIME, caller.put_all(key..keys.min(key + step), &val)).await,
+                    _ => timeout(REQUEST_TIME, caller.put_all(key..keys.min(key + keys_per_request), &val)).await,
                 };
-                written.context("a request takes too long")??;
+                written.context("a request timed out")??;
             }
         });
     }
@@ -156,14 +164,15 @@ async fn write(cluster: &Cluster, clients: usize, keys: u64, step: u64, val: &Ar
     Ok(())
 }
 
-/// A value of `bytes` characters. They are chosen so that no API has to escape them.
+/// Returns a pseudo-random value of `bytes` characters, none of which needs escaping in any API.
 pub(crate) fn value(bytes: usize) -> Arc<str> {
     let mut dice = Dice::of(bytes as u64);
     let letter = |_| char::from(b"abcdefghijklmnopqrstuvwxyz012345"[dice.below(32) as usize]);
     (0..bytes).map(letter).collect::<String>().into()
 }
 
-/// Pseudo-random numbers, which are the same in every run (xorshift64).
+/// A pseudo-random number generator (xorshift64). The same seed gives the same numbers in every
+/// run.
 pub(crate) struct Dice(u64);
 
 impl Dice {
@@ -171,6 +180,7 @@ impl Dice {
         Dice(seed.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1)
     }
 
+    /// Returns the next pseudo-random number in `0..end`.
     pub(crate) fn below(&mut self, end: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;

@@ -1,4 +1,4 @@
-//! What is measured of each load: how much was done, its latencies, and who used the CPUs.
+//! Measures a load: its throughput, its latencies, and the CPU time of each process.
 
 use crate::cluster::Cluster;
 use crate::process::{THREADS, machine_cpu, own_cpu};
@@ -27,7 +27,7 @@ pub(crate) struct Measured {
 }
 
 impl Measured {
-    /// Adds requests that took `latencies`.
+    /// Records one answered request for each of `latencies`.
     pub(crate) fn record(&mut self, latencies: &[Duration]) -> Result<()> {
         for latency in latencies {
             self.latencies.record(u64::try_from(latency.as_micros())?.clamp(1, LATENCY_MAX_US))?;
@@ -36,23 +36,23 @@ impl Measured {
         Ok(())
     }
 
-    /// Requests or events per second.
+    /// Returns the requests or events per second.
     pub(crate) fn rate(&self) -> f64 {
         self.count as f64 / self.seconds
     }
 
-    /// A quantile of the latencies, in milliseconds.
+    /// Returns a quantile of the latencies, in milliseconds.
     pub(crate) fn latency_ms(&self, quantile: f64) -> f64 {
         self.latencies.value_at_quantile(quantile) as f64 / 1000.0
     }
 
-    /// Divides `seconds` among the requests or events, and returns microseconds.
+    /// Converts a total of `seconds` into microseconds per request or event.
     pub(crate) fn each_us(&self, seconds: f64) -> f64 {
         seconds * 1e6 / self.count.max(1) as f64
     }
 }
 
-/// CPU time that was used up to some moment, with the same fields as [`Measured`].
+/// A reading of the CPU time used so far. The arrays have the same layout as in [`Measured`].
 pub(crate) struct Meter {
     at: Instant,
     cpu: [Duration; 4],
@@ -65,16 +65,17 @@ impl Meter {
         let mut used = Meter { at: Instant::now(), cpu: Default::default(), threads: Default::default() };
         used.cpu[0] = own_cpu()?;
         for (index, server) in cluster.servers().iter().enumerate() {
-            let who = usize::from(index != cluster.leader());
-            used.cpu[1 + who] += server.cpu()?;
-            let threads = used.threads[who].iter_mut().zip(server.cpu_of_threads()?);
+            // 0 for the leader, 1 for a follower.
+            let role = usize::from(index != cluster.leader());
+            used.cpu[1 + role] += server.cpu()?;
+            let threads = used.threads[role].iter_mut().zip(server.cpu_of_threads()?);
             threads.for_each(|(sum, one)| *sum += one);
         }
         used.cpu[3] = machine_cpu()?.saturating_sub(used.cpu.iter().sum());
         Ok(used)
     }
 
-    /// Ends the measurement. The caller adds what was done in it.
+    /// Ends the measurement. The caller fills in the count and the latencies.
     pub(crate) fn stop(self, cluster: &Cluster) -> Result<Measured> {
         let after = Meter::start(cluster)?;
         Ok(Measured {
@@ -82,12 +83,12 @@ impl Meter {
             latencies: Histogram::new_with_bounds(1, LATENCY_MAX_US, 3)?,
             seconds: (after.at - self.at).as_secs_f64(),
             cpu: since(after.cpu, self.cpu),
-            threads: [0, 1].map(|who| since(after.threads[who], self.threads[who])),
+            threads: [0, 1].map(|role| since(after.threads[role], self.threads[role])),
         })
     }
 }
 
-/// The seconds that were used between two moments.
+/// Returns, for each counter, the CPU seconds used between two readings.
 fn since<const N: usize>(after: [Duration; N], before: [Duration; N]) -> [f64; N] {
     std::array::from_fn(|at| after[at].saturating_sub(before[at]).as_secs_f64())
 }

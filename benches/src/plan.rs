@@ -1,7 +1,8 @@
 //! Decides what is measured, and in which order.
 //!
-//! In each round of a row, the systems are measured one right after the other. Their order changes
-//! with each round, so that background load on the machine does not always slow down the same one.
+//! A row of the report is one workload, which is measured in several rounds. In each round, the
+//! systems are measured one right after the other. Their order rotates between rounds, so that
+//! background load on the machine does not always slow down the same system.
 
 use crate::api::Protocol;
 use crate::cluster::{Paths, System};
@@ -17,23 +18,29 @@ pub(crate) struct Plan {
     pub(crate) systems: Vec<System>,
     pub(crate) rows: Vec<Row>,
     pub(crate) rounds: usize,
-    /// Whether the open loops are measured.
+    /// Whether tail latencies are measured too. They use an open loop, which sends requests at a
+    /// fixed rate.
     pub(crate) tails: bool,
-    /// Requests per second of the open loops, in place of half of the highest rate.
+    /// The rate of the open loops, in requests per second. The default is half of the reference
+    /// system's highest rate.
     pub(crate) rate: Option<f64>,
     /// The number of keys that are written and read.
     pub(crate) keys: u64,
+    /// The warm-up time before each measurement.
     pub(crate) warm: Duration,
+    /// The duration of each measurement.
     pub(crate) time: Duration,
 }
 
 impl Plan {
-    /// Measures all rows. A measurement that fails is noted in the report, and the others go on.
+    /// Measures all rows. A failed measurement is noted in the report, and does not stop the
+    /// others.
     pub(crate) async fn run(&self, report: &mut Report) {
         for row in &self.rows {
             self.rounds_of(report, *row, None).await;
         }
-        // An open loop has no number of clients, so rows that differ only in it share one.
+        // An open loop ignores the number of clients, so rows that differ only in that number share
+        // one open-loop measurement.
         for (index, row) in self.rows.iter().enumerate().filter(|(_, row)| self.tails && row.has_tail()) {
             if !self.rows[index + 1..].iter().any(|later| later.has_requests_of(*row))
                 && let Some(rate) = self.rate.or_else(|| Some(report.highest_rate(*row, self.reference())? / 2.0))
@@ -43,13 +50,17 @@ impl Plan {
         }
     }
 
-    /// The system whose highest rate sets that of the open loops.
+    /// Returns the system whose highest throughput determines the rate of the open loops.
     pub(crate) fn reference(&self) -> System {
-        [System::Etcd, System::Baseline].into_iter().find(|it| self.systems.contains(it)).unwrap_or(System::Ours)
+        [System::Etcd, System::Baseline]
+            .into_iter()
+            .find(|system| self.systems.contains(system))
+            .unwrap_or(System::Ours)
     }
 
     async fn rounds_of(&self, report: &mut Report, row: Row, rate: Option<f64>) {
-        let mut systems: Vec<System> = self.systems.iter().copied().filter(|it| self.supports(*it, row)).collect();
+        let mut systems: Vec<System> =
+            self.systems.iter().copied().filter(|system| self.supports(*system, row)).collect();
         for _ in 0..self.rounds {
             for system in systems.iter().copied() {
                 let name = format!("{} ({}), {}", row.name, row.describe(rate), system.name());

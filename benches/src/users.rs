@@ -1,4 +1,4 @@
-//! Turns a cluster's users on and off through etcd's API, in the same way for both systems.
+//! Enables and disables authentication through etcd's API, in the same way for both systems.
 
 use crate::api::{PREFIX, connect, name, options};
 use crate::cluster::Cluster;
@@ -10,8 +10,8 @@ const ROOT: &str = "root";
 const USER: &str = "bench";
 const PASSWORD: &str = "password";
 
-/// Makes the cluster require a login. Returns the token of a user who may read and write only the
-/// keys of the loads. It is not `root`, whose permissions need no check.
+/// Enables authentication. Returns the token of a user who may read and write only the benchmark's
+/// keys. The benchmark does not use `root`, because its requests would skip the permission checks.
 pub(crate) async fn enable(cluster: &Cluster) -> Result<String> {
     let mut client = connect(cluster.has_tls(), cluster.address()).await?;
     client.role_add(USER).await?;
@@ -21,11 +21,14 @@ pub(crate) async fn enable(cluster: &Cluster) -> Result<String> {
         client.user_grant_role(user, user).await?;
     }
     client.auth_enable().await?;
-    ensure!(client.get(name(0), None).await.is_err(), "the cluster has users, but answers without a token");
+    ensure!(
+        client.get(name(0), None).await.is_err(),
+        "authentication is enabled, but a read without a token succeeded"
+    );
     Ok(client.auth_client().authenticate(USER.into(), PASSWORD.into()).await?.token().to_owned())
 }
 
-/// Lets everybody use the cluster again, so that [`Cluster::find_leader`] needs no token.
+/// Disables authentication again, so that [`Cluster::find_leader`] needs no token.
 pub(crate) async fn disable(cluster: &Cluster) -> Result<()> {
     let (url, options) = options(cluster.has_tls(), cluster.address())?;
     Client::connect([url], Some(options.with_user(ROOT, PASSWORD))).await?.auth_disable().await?;

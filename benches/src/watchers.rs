@@ -1,5 +1,5 @@
-//! Watchers that verify what they get: each revision of the store exactly once and in order, or no
-//! event at all if they watch keys that nobody writes.
+//! Watchers that verify the events they receive. A watcher of the written keys must see each
+//! revision exactly once and in order. A watcher of other keys must see no event at all.
 
 use crate::api::{PREFIX, PREFIX_END, connect, name, revision};
 use crate::cluster::Cluster;
@@ -18,23 +18,25 @@ use tokio::time::timeout;
 /// The watchers share this many streams, each on a connection of its own. etcd's Go client also
 /// puts many watches on one stream.
 const STREAMS: usize = 10;
-/// The number of puts in a burst of [`fan_out`], and the number of clients that send them.
+/// The number of puts in a burst of [`fan_out`].
 const BURST: u64 = 500;
+/// The number of clients that send a burst.
 const WRITERS: usize = 16;
-/// The longest time until all watches are created, or until all events have arrived.
+/// The timeout for creating all watches, and for the arrival of all events.
 const CATCH_UP_TIME: Duration = Duration::from_secs(120);
 
 /// What a group of watchers watches.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Interest {
-    /// All keys. Their values have `bytes` bytes.
+    /// All keys that the benchmark writes. `bytes` is the expected size of each value.
     Prefix { bytes: usize, prev_kv: bool },
-    /// Single keys and prefixes, half of each, that sort between the keys that are written.
+    /// Keys that are never written, but sort between the written ones. Half of the watchers watch a
+    /// single key, and half watch a prefix.
     OtherKeys,
 }
 
 impl Interest {
-    /// The request of watcher `number`.
+    /// Builds the request that creates the watch of watcher `number`.
     fn request(self, number: usize, watch_id: i64) -> Create {
         let (key, range_end, prev_kv) = match self {
             Interest::Prefix { prev_kv, .. } => (PREFIX.into(), PREFIX_END.into(), prev_kv),
@@ -45,7 +47,7 @@ impl Interest {
     }
 }
 
-/// The events that have arrived at all watchers together.
+/// Counts the events that all watchers together have received.
 #[derive(Default)]
 struct Tally {
     events: AtomicU64,
@@ -54,14 +56,15 @@ struct Tally {
     reached: Notify,
 }
 
-/// Running watchers. They end when this is dropped. Each write must change one key meanwhile.
+/// A group of running watchers, which stop when this value is dropped. While they run, each write
+/// to the store must change exactly one key.
 pub(crate) struct Watchers {
     /// The number of events that each revision causes.
     events_each: u64,
     /// The revision of the store when the watches were created.
     began: i64,
     client: KvClient,
-    tally: Arc<Tally>,
+    counter: Arc<Tally>,
     streams: JoinSet<Result<()>>,
 }
 
@@ -70,35 +73,36 @@ impl Watchers {
     pub(crate) async fn start(cluster: &Cluster, interest: Interest, count: usize) -> Result<Watchers> {
         let mut client = connect(cluster.has_tls(), cluster.address()).await?.kv_client();
         let began = current_revision(&mut client).await?;
-        let (tally, mut streams) = (Arc::<Tally>::default(), JoinSet::new());
-        let each = count.div_ceil(STREAMS);
-        for first in (0..count).step_by(each) {
-            let watches = each.min(count - first);
-            // The ID 0 would let the server choose.
+        let counter = Arc::<Tally>::default();
+        let mut streams = JoinSet::new();
+        let watches_per_stream = count.div_ceil(STREAMS);
+        for first in (0..count).step_by(watches_per_stream) {
+            let watches = watches_per_stream.min(count - first);
+            // Watch IDs start at 1, because 0 would let the server choose the ID.
             let requests = (first..first + watches).zip(1..).map(|(number, id)| interest.request(number, id));
             let opened = timeout(CATCH_UP_TIME, WatchStream::open(cluster, requests.collect()));
-            let answers = opened.await.context("creating watches takes too long")??;
-            streams.spawn(verify(answers, interest, vec![began; watches], tally.clone()));
+            let answers = opened.await.context("timed out creating the watches")??;
+            streams.spawn(verify(answers, interest, vec![began; watches], counter.clone()));
         }
         let events_each = if matches!(interest, Interest::OtherKeys) { 0 } else { count as u64 };
-        Ok(Watchers { events_each, began, client, tally, streams })
+        Ok(Watchers { events_each, began, client, counter, streams })
     }
 
-    /// Waits until each watcher has every event so far, and returns the number of all events. Fails
-    /// if a watcher has got a wrong event, or has ended.
+    /// Waits until every watcher has received all events up to the current revision, and returns
+    /// the total number of events. Fails if a watcher has received a wrong event, or has ended.
     pub(crate) async fn caught_up(&mut self) -> Result<u64> {
         let awaited = self.events_each * u64::try_from(current_revision(&mut self.client).await? - self.began)?;
-        self.tally.awaited.store(awaited, SeqCst);
+        self.counter.awaited.store(awaited, SeqCst);
         let arrived = async {
-            while self.tally.events.load(SeqCst) < awaited {
-                self.tally.reached.notified().await;
+            while self.counter.events.load(SeqCst) < awaited {
+                self.counter.reached.notified().await;
             }
         };
         tokio::select! {
             biased;
-            Some(ended) = self.streams.join_next() => ended?.and_then(|()| bail!("a stream of watches has ended")),
+            Some(ended) = self.streams.join_next() => ended?.and_then(|()| bail!("a watch stream ended unexpectedly")),
             arrived = timeout(CATCH_UP_TIME, arrived) => {
-                let events = self.tally.events.load(SeqCst);
+                let events = self.counter.events.load(SeqCst);
                 arrived.with_context(|| format!("only {events} of {awaited} events arrived"))?;
                 Ok(awaited)
             }
@@ -107,43 +111,48 @@ impl Watchers {
 }
 
 async fn current_revision(client: &mut KvClient) -> Result<i64> {
-    revision(timeout(REQUEST_TIME, client.get(PREFIX, None)).await.context("a request takes too long")??.header())
+    revision(timeout(REQUEST_TIME, client.get(PREFIX, None)).await.context("a request timed out")??.header())
 }
 
-/// Reads a stream until something is wrong. `seen` has the last revision of each of its watches.
-async fn verify(mut answers: WatchStream, interest: Interest, mut seen: Vec<i64>, tally: Arc<Tally>) -> Result<()> {
+/// Checks the events of a stream, and returns only on an error. `seen` holds the last revision that
+/// each watch of the stream has received.
+async fn verify(mut answers: WatchStream, interest: Interest, mut seen: Vec<i64>, counter: Arc<Tally>) -> Result<()> {
     loop {
         let answer = answers.next().await?;
         for event in &answer.events {
-            let Interest::Prefix { bytes, prev_kv } = interest else { bail!("an event of a key that nobody wrote") };
+            let Interest::Prefix { bytes, prev_kv } = interest else {
+                bail!("received an event for a key that was never written")
+            };
             let index = usize::try_from(answer.watch_id - 1).ok();
-            let last = index.and_then(|index| seen.get_mut(index)).context("an event of an unknown watch")?;
+            let last = index.and_then(|index| seen.get_mut(index)).context("received an event for an unknown watch")?;
             let [entry, previous] = records(event)?;
-            let entry = entry.context("an event without a key")?;
+            let entry = entry.context("received an event without a key")?;
             ensure!(entry.mod_revision == *last + 1, "revision {} follows {last} in a watch", entry.mod_revision);
-            ensure!(entry.value_bytes == bytes, "an event with a wrong value");
+            ensure!(entry.value_bytes == bytes, "received an event whose value has the wrong size");
             let previous = previous.map(|previous| previous.value_bytes);
-            ensure!(previous == prev_kv.then_some(bytes), "an event with a wrong prev_kv");
+            ensure!(previous == prev_kv.then_some(bytes), "received an event with a wrong prev_kv");
             *last += 1;
         }
         let events = answer.events.len() as u64;
-        let before = tally.events.fetch_add(events, SeqCst);
-        if (before + 1..=before + events).contains(&tally.awaited.load(SeqCst)) {
-            tally.reached.notify_one();
+        let before = counter.events.fetch_add(events, SeqCst);
+        if (before + 1..=before + events).contains(&counter.awaited.load(SeqCst)) {
+            counter.reached.notify_one();
         }
     }
 }
 
-/// Measures the events that `count` watchers of one prefix get, for at least `time`. The puts come
-/// in bursts, and a burst ends when every watcher has all its events, so no backlog is left out.
+/// Measures the delivery of events to `count` watchers of one prefix, for at least `time`. The puts
+/// are sent in bursts. A burst ends only when every watcher has received all its events, so the
+/// measurement includes any backlog.
 pub(crate) async fn fan_out(cluster: &Cluster, count: usize, val: &Arc<str>, time: Duration) -> Result<Measured> {
     let mut watchers = Watchers::start(cluster, Interest::Prefix { bytes: val.len(), prev_kv: false }, count).await?;
     put_each(cluster, WRITERS, BURST / 10, val).await?;
-    let warm = watchers.caught_up().await?;
-    let (meter, begin) = (Meter::start(cluster)?, Instant::now());
+    let warm_up_events = watchers.caught_up().await?;
+    let meter = Meter::start(cluster)?;
+    let begin = Instant::now();
     loop {
         put_each(cluster, WRITERS, BURST, val).await?;
-        let count = watchers.caught_up().await? - warm;
+        let count = watchers.caught_up().await? - warm_up_events;
         if begin.elapsed() >= time {
             return Ok(Measured { count, ..meter.stop(cluster)? });
         }

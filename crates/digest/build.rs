@@ -1,4 +1,5 @@
-//! Finds the record of the check. A package has a copy beside its manifest: see `readme` there.
+//! Locates the record of the last model check. A published package has its own copy next to its
+//! manifest: see the `readme` key in that manifest.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");

@@ -1,5 +1,6 @@
-//! Computes the digest of the protocol, which each trace names. Whether that protocol was checked
-//! is left to the build script of `paxos`, so that a new record does not rebuild this crate.
+//! Computes the digest of the protocol, which every trace records. The build script of `paxos`
+//! verifies that this protocol was model-checked. That is not done here, so that a new record of
+//! the check does not rebuild this crate.
 
 #[cfg(feature = "checked")]
 fn digest() -> Option<String> {

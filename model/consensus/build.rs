@@ -1,4 +1,5 @@
-//! Exports the sources that this crate is compiled from.
+//! Passes a snapshot of this crate's source files to the build scripts of the crates that depend on
+//! it. The crate `source_snapshot` explains why.
 
 fn main() -> std::io::Result<()> {
     source_snapshot::export("model/consensus")

@@ -6,9 +6,10 @@
 //! second implementation of the protocol.
 //!
 //! Begin with [`replica`], which follows a write and a read step by step. [`mvcc`] is the key-value
-//! state machine, [`kv`] its form below feature level 2, and [`machine`] says what another one must
-//! provide. [`identity`] decides which disks may take part. `docs/internals/code-map.md` says where
-//! to look for what, and `spec/README.md` has the guarantees. `docs/glossary.md` has the terms.
+//! state machine, and [`kv`] is its legacy form below feature level 2. [`machine`] defines what any
+//! other state machine must provide. [`identity`] decides which disks may take part.
+//! `docs/internals/code-map.md` is a guide to the code, `spec/README.md` lists the guarantees, and
+//! `docs/glossary.md` defines the terms.
 //!
 //! Sources of the protocol:
 //!

@@ -1,12 +1,13 @@
-//! Compares the key-value store with a simple reference implementation, its twin. The twin keeps
-//! all data in plain maps and scans them in full for each search.
+//! Compares the key-value store with a simple reference model, which keeps all data in plain maps
+//! and scans them in full for each search.
 
 use paxos_model::kv::{Answer, Command, Entry, FLOOR_MAX, Kv, Put, Query, Reply, VERSION_MAX, Written};
 use paxos_model::machine::StateMachine;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
-/// The twin: every key that was written and not collected since, with its value and version.
+/// The reference model. It holds the value and version of every key that was written and has not
+/// been collected since.
 #[derive(Clone, Default)]
 struct ReferenceModel {
     entries: BTreeMap<String, (String, u64)>,
@@ -134,7 +135,7 @@ proptest! {
 }
 
 #[test]
-fn no_version_is_above_the_highest() {
+fn no_write_raises_a_version_above_the_maximum() {
     let mut kv = Kv::default();
     let mut write = |val: &str, ver| {
         let puts = vec![Put { key: "k".into(), val: val.into(), ver }];
@@ -152,6 +153,6 @@ fn no_version_is_above_the_highest() {
     assert_eq!(
         kv.apply(&Command::Collect { keep: 0 }),
         Reply::Collected(0),
-        "with such a floor no absent key could be written"
+        "the tombstone stays, because no absent key could be written if the floor rose to its version"
     );
 }

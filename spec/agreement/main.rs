@@ -18,17 +18,18 @@ Exit status: 0 if agreement holds, 1 if the check fails, 2 for a wrong argument 
 did not finish.";
 
 const INTRODUCTION: &str = "\
-Searching every state of the replica that nodes run, in stateright's own ActorModel. Messages are
+Searching every state of the production replica code, in stateright's own ActorModel. Messages are
 reordered or lost. \"2+1+0 ballots\" means that node 0 may try to lead twice, and node 1 once.
 ";
 
 const CONCLUSION: &str = "
 Shown: within these bounds, at most one value is chosen in a slot, that is, accepted by a majority
-in one ballot, and a replica decides only that value. In each scope, rival leaders do propose
-different values, and two ballots do choose. In the first, leaders and a follower do decide.
+in one ballot, and a replica decides only that value. The result is not vacuous: each scope has runs
+in which rival leaders propose different values, and runs in which a value is chosen in two ballots.
+The first scope also has runs in which leaders and a follower decide.
 The model and its properties are in spec/agreement/src/actor_model.rs.
 
-Not shown: what clients are answered. `cargo run --bin check` adds that, with longer logs,
+Not shown: the responses to clients. `cargo run --bin check` adds that, with longer logs,
 duplicated messages, linearizable reads and writes, progress, snapshots, membership changes, lost
 disks, storage and the key-value store.
 
@@ -39,7 +40,8 @@ Next: step through it in a browser: cargo run --bin agreement explore
 
 /// A scope takes seconds, but a bug in the replica can make the number of states infinite.
 const TIME_LIMIT: Duration = Duration::from_secs(60);
-/// Next to the Explorer's. Stateright's own examples use 3000, but so does `conf/kvstore.json`.
+/// The UI's port, adjacent to the Explorer's. Stateright's own examples use 3000, but
+/// `conf/kvstore.json` uses that port too.
 const PORT: u16 = 8301;
 
 fn main() -> ExitCode {
@@ -58,9 +60,10 @@ fn main() -> ExitCode {
     }))
 }
 
-/// Searches the default scopes up to the first that fails, and returns the exit status.
+/// Searches the default scopes until one fails, and returns the exit status.
 fn check(out: &mut dyn Write) -> io::Result<u8> {
-    // To find the steps to a panic, the search causes it several times.
+    // Print only the first panic: the search triggers it several times to find the steps that lead
+    // to it.
     let print_panic = std::panic::take_hook();
     let first = Once::new();
     std::panic::set_hook(Box::new(move |panic| first.call_once(|| print_panic(panic))));
@@ -84,7 +87,8 @@ fn check(out: &mut dyn Write) -> io::Result<u8> {
                 return writeln!(out, "\nFAILED: {reason}.").map(|()| 1);
             }
             Verdict::NotWitnessed(event) => {
-                return writeln!(out, "\nFAILED: there is no run in which {event}, so nothing is shown.").map(|()| 1);
+                return writeln!(out, "\nFAILED: there is no run in which {event}, so the search proves nothing.")
+                    .map(|()| 1);
             }
             Verdict::OutOfTime => {
                 let seconds = TIME_LIMIT.as_secs();
@@ -96,17 +100,18 @@ fn check(out: &mut dyn Write) -> io::Result<u8> {
     writeln!(out, "{CONCLUSION}\nPASSED: agreement holds in all {states} states.").map(|()| 0)
 }
 
-#[allow(clippy::disallowed_types, reason = "a browser has sockets")]
+#[allow(clippy::disallowed_types, reason = "the UI is served over a socket")]
 fn explore(name: &str, out: &mut dyn Write) -> io::Result<u8> {
     let Some(scope) = SCOPES.iter().find(|scope| scope.name == name) else {
         let known = SCOPES.map(|scope| scope.name).join(", ");
         return Err(io::Error::other(format!("there is no scope {name:?}; the scopes are {known}")));
     };
-    // Stateright binds its own socket, and panics if the port is in use.
+    // Find a free port first, because stateright binds its own socket and panics if the port is in
+    // use.
     let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
     let address = bind(PORT).or_else(|_| bind(0))?.local_addr()?;
     let server = std::thread::spawn(move || serve(scope.bounds, address));
-    // It does not say when it listens.
+    // Stateright does not report when it is listening, so try to connect until it is.
     while !server.is_finished() {
         if std::net::TcpStream::connect(address).is_ok() {
             writeln!(out, "Stateright's UI shows {name} at http://{address}/ until Ctrl-C.")?;

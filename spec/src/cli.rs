@@ -44,9 +44,9 @@ pub static SCOPES: &(dyn Catalogue + Sync) = &crate::scopes::run::Scopes;
 
 /// Runs `check` with the arguments, the streams and the working directory of this process.
 ///
-/// With `CHECK_RECORD=verify` in the environment, a run without arguments is `--verify`: CI needs
-/// one search for the README's command and the record. `CHECK_RECORD=renew` does the same, but
-/// writes the record if the sources have changed.
+/// With `CHECK_RECORD=verify` in the environment, a run without arguments behaves like `--verify`.
+/// CI can then test the README's command and verify the record in a single search.
+/// `CHECK_RECORD=renew` does the same, but writes the record if the sources have changed.
 pub fn main(catalogue: &dyn Catalogue) -> ExitCode {
     command_manual::write_if_asked::<Arguments>();
     let mut out = std::io::stdout();
@@ -54,7 +54,7 @@ pub fn main(catalogue: &dyn Catalogue) -> ExitCode {
     let manifest = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut console = Console {
         root: manifest.parent().unwrap_or(manifest),
-        // Relative, so that the names of files that are printed can be typed as they stand.
+        // A relative path, so that printed file names can be pasted into a command.
         directory: Path::new(""),
         out_is_terminal: out.is_terminal(),
         err_is_terminal: err.is_terminal(),
@@ -82,29 +82,29 @@ fn run(catalogue: &dyn Catalogue, arguments: &[OsString], console: &mut Console<
 }
 
 fn dispatch(catalogue: &dyn Catalogue, arguments: &[OsString], console: &mut Console<'_>) -> Result<u8, String> {
-    let misused = |error: clap::Error| format!("{}; `check --help` shows the usage", one_line(&error.to_string()));
+    let usage_error = |error: clap::Error| format!("{}; `check --help` shows the usage", one_line(&error.to_string()));
     let mut parsed = match Arguments::try_parse_from(arguments) {
         Ok(parsed) => parsed,
         Err(error) if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) => {
             console.say(error.to_string().trim_end());
             return Ok(0);
         }
-        Err(error) => return Err(misused(error)),
+        Err(error) => return Err(usage_error(error)),
     };
     if let Some(Command::Run(own)) = &mut parsed.command
         && let Some(file) = &own.file
     {
         (own.bounds, own.events) = bounds::read(file).map_err(|why| format!("{}: {why}", file.display()))?;
-        // Options count more than the lines of the file.
-        parsed.try_update_from(arguments).map_err(misused)?;
+        // Command-line options override the lines of the file.
+        parsed.try_update_from(arguments).map_err(usage_error)?;
     }
-    let is_of_sources = matches!(
+    let needs_store_sources = matches!(
         parsed.command,
         Some(Command::Original | Command::Mutants { .. } | Command::Simulate { scope: None, .. })
     ) || parsed.check.record
         || parsed.check.verify;
-    if is_of_sources && !catalogue.is_recorded() {
-        return Err("that is about the sources of the key-value store, and not about this machine".into());
+    if needs_store_sources && !catalogue.is_recorded() {
+        return Err("this command applies only to the key-value store, not to this state machine".into());
     }
     match parsed.command {
         None => check::run(catalogue, &parsed.check, console),
@@ -138,13 +138,13 @@ fn dispatch(catalogue: &dyn Catalogue, arguments: &[OsString], console: &mut Con
     }
 }
 
-/// The argument parser's message on one line, without the usage that follows it.
+/// Returns clap's error message on one line, without the usage text that follows it.
 fn one_line(message: &str) -> String {
     let message = message.strip_prefix("error: ").unwrap_or(message);
-    let said =
+    let lines =
         message.lines().take_while(|line| !line.starts_with("Usage:")).map(str::trim).filter(|line| !line.is_empty());
-    let told = said.filter(|line| !line.starts_with("For more information")).collect::<Vec<_>>().join(" ");
-    told.replace(" tip: ", "; ")
+    let joined = lines.filter(|line| !line.starts_with("For more information")).collect::<Vec<_>>().join(" ");
+    joined.replace(" tip: ", "; ")
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
-//! The check that the replica keeps its rules: the command line, reports, the Explorer, trace
-//! replay and the mutant runner. The rules themselves are the crate [`paxos_rules`], re-exported
-//! here.
+//! The tools of the model check: the command line, reports, the Explorer, trace replay and the
+//! mutant runner. The properties and scopes that they check are defined in the crate
+//! [`paxos_rules`], which is re-exported here.
 //!
 //! `cargo run --bin check` visits the scopes of the key-value store. To check the replicas of a
 //! state machine of your own, name some of its commands and queries:

@@ -6,7 +6,7 @@
 //! check) in which the violation must be found. For each mutant:
 //!
 //! 1. Its edits are applied to a copy of the workspace, and the checker is built there
-//!    (`workshop.rs`). To save build time, mutants that change only function bodies are compiled
+//!    (`build_directory.rs`). To save build time, mutants that change only function bodies are compiled
 //!    into one program and selected at run time (`joined.rs`).
 //! 2. The checker runs on the named scope. It must exit with status 1 and report the named property
 //!    as violated. A patch that names neither must violate any property in a default scope.
@@ -58,7 +58,7 @@ pub(crate) fn run(
     let chosen: Vec<&Mutant> = mutants.iter().collect();
     let page = console.root.join(matrix::PAGE);
     if write {
-        // Writing the table must not fail after the long run.
+        // Check now that the table can be written, so that this cannot fail after the long run.
         matrix::replaced(&read(&page)?, "")?;
         files::ensure_writable(&page)?;
     }
@@ -122,18 +122,18 @@ fn refute(workshop: &Workshop, program: &Program, mutant: &Mutant, small: bool, 
         row.seconds.reduced = began.elapsed().as_secs_f64();
         return first_violation(&run?, row);
     }
-    let judged = |reductions| {
+    let timed_check = |reductions| {
         let began = now();
         let run = workshop.check(program, &[&mutant.scope], mutant.alone.then_some(&mutant.property), reductions);
         (run.and_then(|run| judge(&run, mutant)), began.elapsed().as_secs_f64())
     };
     let reduced;
-    (reduced, row.seconds.reduced) = judged(true);
-    (row.steps, row.states) = reduced?;
+    (reduced, row.seconds.reduced) = timed_check(true);
+    Refutation { steps: row.steps, states: row.states } = reduced?;
     if small {
         let unreduced;
-        (unreduced, row.seconds.unreduced) = judged(false);
-        let (_, states) = unreduced.map_err(|error| format!("without reductions, {error}"))?;
+        (unreduced, row.seconds.unreduced) = timed_check(false);
+        let Refutation { states, .. } = unreduced.map_err(|error| format!("without reductions, {error}"))?;
         row.states_without_reductions = Some(states);
     }
     Ok(())
@@ -154,16 +154,24 @@ fn first_violation(run: &RunReport, row: &mut Row) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that `run` found a violation of the property that the mutant names. If so, returns the
-/// number of steps in the counterexample and the number of states visited.
-fn judge(run: &RunReport, mutant: &Mutant) -> Result<(usize, u64), String> {
+/// The size of the search that refuted a mutant.
+#[derive(Debug, PartialEq, Eq)]
+struct Refutation {
+    /// The number of steps in the counterexample.
+    steps: usize,
+    /// The number of distinct states visited.
+    states: u64,
+}
+
+/// Checks that `run` found a violation of the property that the mutant names.
+fn judge(run: &RunReport, mutant: &Mutant) -> Result<Refutation, String> {
     let Some(scope) = run.scopes.iter().find(|scope| scope.name == mutant.scope) else {
         return Err(format!("the report has no scope `{}`", mutant.scope));
     };
     let violated: Vec<&str> = having(scope, Verdict::Violated).collect();
     if violated.contains(&mutant.property.as_str()) && run.exit_status == 1 {
         let example = run.counterexamples.iter().find(|example| example.property == mutant.property);
-        return Ok((example.map_or(0, |example| example.steps), scope.unique_states));
+        return Ok(Refutation { steps: example.map_or(0, |example| example.steps), states: scope.unique_states });
     }
     let names: Vec<&str> = scope.properties.iter().map(|property| property.name.as_str()).collect();
     Err(if !names.contains(&mutant.property.as_str()) {

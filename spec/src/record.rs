@@ -1,5 +1,5 @@
-//! Records which sources last passed the model check (a *green* run). The record holds digests of
-//! the sources, and the number of states found in each scope.
+//! Records which sources last passed the model check. The record holds digests of the sources, and
+//! the number of states found in each scope.
 //!
 //! The record is committed to git. When a node is built, the digest of the model's sources is
 //! compared with the recorded one. So the node can report whether its protocol was checked. The
@@ -91,10 +91,10 @@ struct Stored {
     /// The crates that the checker's model was compiled with, each as `NAME VERSION`.
     #[serde(default)]
     dependencies: Vec<String>,
-    /// How many of the default scopes are seeded runs. No larger one is.
+    /// How many of the default scopes are seeded random runs. No larger scope is of this kind.
     #[serde(default)]
     seeded: usize,
-    /// The same for lists of cases.
+    /// How many of the default scopes are lists of cases.
     #[serde(default)]
     cases: usize,
 }
@@ -146,7 +146,7 @@ pub fn fingerprint(root: &Path) -> Result<Fingerprint, String> {
 }
 
 fn sources(root: &Path) -> Result<Sources, String> {
-    // An installed program has only itself.
+    // An installed binary has no sources beside it.
     if !root.join(MODEL[0].1).exists() {
         return Err(format!("the sources that this binary was built from are not in {}", root.display()));
     }
@@ -169,8 +169,8 @@ pub fn write(
     write_with_names(root, digests, scopes, larger, all_larger)
 }
 
-/// Like [`write()`], with the names of all larger scopes. Without them, those of an old record with
-/// the same fingerprint stay.
+/// Like [`write()`], and also records the names of all larger scopes. If `all_larger` is `None`,
+/// keeps the names from an old record with the same fingerprint.
 pub(crate) fn write_with_names(
     root: &Path,
     Digests { fingerprint, crates }: Digests,
@@ -189,8 +189,9 @@ pub(crate) fn write_with_names(
     store(root, &Stored { record, all_larger: all_larger.or(old_names), crates, dependencies, seeded, cases })
 }
 
-/// Adds the `larger` scopes, which have passed like the default `scopes`. Changes nothing if the
-/// record has another fingerprint, or other counts for one of them: [`verify`] reports both.
+/// Adds the `larger` scopes to the record, after they and the default `scopes` have passed. Changes
+/// nothing if the record has a different fingerprint, or different counts for one of these scopes.
+/// [`verify`] reports both cases.
 pub(crate) fn add(
     root: &Path,
     fingerprint: &Fingerprint,
@@ -206,7 +207,7 @@ pub(crate) fn add(
         return Ok(());
     }
     record.larger.extend(counts(&new));
-    // The file is the same in whichever order its scopes have passed.
+    // Sort, so that the file does not depend on the order in which the scopes passed.
     record.larger.sort_by_key(|scope| all_larger.iter().position(|name| *name == scope.name));
     store(root, &Stored { all_larger: Some(all_larger), ..stored })
 }
@@ -276,8 +277,8 @@ fn counts(scopes: &[ScopeReport]) -> Vec<RecordedScope> {
     scopes.iter().map(count).collect()
 }
 
-/// The recorded number of transitions of each scope, whatever sources the record is of. Empty if
-/// the record cannot be read.
+/// Returns the recorded number of transitions of each scope, even if the sources have changed
+/// since. The result is empty if the record cannot be read.
 pub(crate) fn transitions(root: &Path) -> BTreeMap<String, u64> {
     let records = read(root).ok().flatten().into_iter().map(|stored| stored.record);
     let scopes = records.flat_map(|record| record.scopes.into_iter().chain(record.larger));

@@ -37,11 +37,11 @@ fn two_values_with_a_quorum_each_are_a_disagreement_whatever_their_ballots() {
             record.disagrees()
         };
         assert!(!vote(0, 0, 1, 1) && !vote(1, 0, 1, 1), "one value is chosen");
-        assert!(!vote(1, 0, 2, 1) && !vote(2, 0, 2, 1), "and chosen again");
-        assert!(!vote(0, 1, 1, 2) && !vote(2, 1, 1, 2), "another in another slot");
-        assert!(!vote(2, 0, 3, 2), "a vote for another is none");
-        assert!(!vote(0, 0, 4, 2), "nor are two in two ballots");
-        assert!(vote(2, 0, 4, 2), "but two in one");
+        assert!(!vote(1, 0, 2, 1) && !vote(2, 0, 2, 1), "the same value is chosen again");
+        assert!(!vote(0, 1, 1, 2) && !vote(2, 1, 1, 2), "another value is chosen in another slot");
+        assert!(!vote(2, 0, 3, 2), "one vote for another value is no disagreement");
+        assert!(!vote(0, 0, 4, 2), "two votes in different ballots are no disagreement");
+        assert!(vote(2, 0, 4, 2), "two votes in one ballot choose a second value");
     }
 }
 
@@ -49,8 +49,8 @@ fn two_values_with_a_quorum_each_are_a_disagreement_whatever_their_ballots() {
 /// description of a violation must still name the ballot of each of the two values.
 #[test]
 fn a_violation_names_both_values_with_their_ballots() {
-    let judge = catalogue::find("one-slot-three-owners").expect("it is in the catalogue").judge();
-    assert!(judge.collapse, "the record of this scope forgets");
+    let checker = catalogue::find("one-slot-three-owners").expect("it is in the catalogue").judge();
+    assert!(checker.collapse, "this scope forgets the votes for a chosen value");
     let vote = |(node, round, tag): (usize, u64, u8)| Effect {
         node: node.into(),
         votes: vec![(0, ballot(round), Some(value(tag)))],
@@ -63,9 +63,9 @@ fn a_violation_names_both_values_with_their_ballots() {
         answering: None,
     };
     let votes = [(0, 1, 1), (1, 1, 1), (1, 2, 2), (2, 2, 2)];
-    assert_eq!(judge.disagreement(votes[..3].iter().copied().map(vote)), None);
+    assert_eq!(checker.disagreement(votes[..3].iter().copied().map(vote)), None);
     assert_eq!(
-        judge.disagreement(votes.map(vote)).as_deref(),
+        checker.disagreement(votes.map(vote)).as_deref(),
         Some("in slot 0 `put k=v as s0.0#1` was chosen at ballot 1.0, `put k=v as s0.0#2` was chosen at ballot 2.0")
     );
 }

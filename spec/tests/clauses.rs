@@ -7,7 +7,7 @@
 //! clauses. TLC checks the counts for the TLA+ clauses, and `proof/changes.py` for the formulas of
 //! the proof.
 
-#![allow(clippy::disallowed_types, reason = "the order of a set of states is not looked at")]
+#![allow(clippy::disallowed_types, reason = "the order of a set of states does not matter")]
 
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_spec::refinement::explore::Instance;
@@ -24,7 +24,7 @@ pub(crate) fn read(path: &str) -> String {
 
 /// The number that follows `before` in `text`.
 fn number(text: &str, before: &str) -> usize {
-    let (_, after) = text.split_once(before).unwrap_or_else(|| panic!("it says {before:?}"));
+    let (_, after) = text.split_once(before).unwrap_or_else(|| panic!("the text lacks {before:?}"));
     let digits: String = after.trim_start().chars().take_while(|c| c.is_ascii_digit() || *c == ',').collect();
     digits.replace(',', "").parse().unwrap_or_else(|error| panic!("after {before:?}: {error}"))
 }
@@ -99,15 +99,15 @@ fn changes(bounds: &Instance, state: &Protocol<u8>, found: &mut HashSet<Protocol
 }
 
 /// Compares the numbers of states for one scope of TLC.
-fn judge(scope: &str) {
+fn compare_violation_counts(scope: &str) {
     let module = read("Changes.tla");
     let scope = read(&format!("scopes/{scope}.cfg"));
-    let bounds = Instance::of_scope(&scope).expect("it has all bounds");
-    let (_, table) = scope.split_once("Breaks <- ").expect("it says where it is said in how many");
+    let bounds = Instance::of_scope(&scope).expect("the scope defines all bounds");
+    let (_, table) = scope.split_once("Breaks <- ").expect("the scope names its table of counts");
     let table = format!("{} ==", table.lines().next().expect("a name"));
-    let (_, breaks) = module.split_once(&table).expect("it says in how many");
+    let (_, breaks) = module.split_once(&table).expect("the module defines the table of counts");
     let (_, breaks) = breaks.split_once('[').expect("a record");
-    let breaks = breaks.split(']').next().expect("a part");
+    let breaks = breaks.split(']').next().expect("`split` yields at least one part");
     let expected = breaks.split(',').map(|line| {
         let (name, _) = line.split_once("|->").expect("a clause and a number");
         (name.trim(), number(line, "|->"))
@@ -129,8 +129,8 @@ fn judge(scope: &str) {
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn each_is_broken_in_as_many_states_as_in_the_module() {
-    judge("changes-one-slot");
-    judge("changes-two-slots");
-    judge("changes-members");
+fn each_clause_is_violated_in_as_many_states_as_in_tla() {
+    compare_violation_counts("changes-one-slot");
+    compare_violation_counts("changes-two-slots");
+    compare_violation_counts("changes-members");
 }

@@ -1,4 +1,4 @@
-//! Starts `check explore` as a child process, and asks it for what a browser would.
+//! Starts `check explore` as a child process, and sends it the requests that a browser would.
 
 #![allow(clippy::disallowed_types, reason = "a browser has sockets")]
 
@@ -9,7 +9,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 /// How long a server may take to answer.
-const PATIENCE: Duration = Duration::from_secs(60);
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The child process. It ends with the test.
 struct Explorer {
@@ -20,7 +20,7 @@ struct Explorer {
 }
 
 impl Explorer {
-    fn of(scope: &str) -> Self {
+    fn start_for(scope: &str) -> Self {
         let mut child = Command::new(env!("CARGO_BIN_EXE_check"))
             .args(["explore", scope, "--address", "127.0.0.1:0"])
             .stdout(Stdio::piped())
@@ -37,7 +37,7 @@ impl Explorer {
 
     fn get(&self, path: &str) -> String {
         let mut stream = TcpStream::connect(&self.address).expect("it listens once it has said so");
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(READ_TIMEOUT)).unwrap();
         write!(stream, "GET {path} HTTP/1.0\r\nHost: {}\r\n\r\n", self.address).unwrap();
         let mut answer = String::new();
         stream.read_to_string(&mut answer).unwrap();
@@ -64,7 +64,7 @@ fn text<'a>(value: &'a Value, key: &str) -> &'a str {
 
 #[test]
 fn states_actions_properties_and_diagrams_are_served() {
-    let explorer = Explorer::of("two-slots-two-ballots");
+    let explorer = Explorer::start_for("two-slots-two-ballots");
     assert!(explorer.get("/").contains("<title>Stateright Explorer</title>"));
 
     let status = explorer.json("/.status");
@@ -93,8 +93,8 @@ fn states_actions_properties_and_diagrams_are_served() {
 }
 
 #[test]
-fn the_page_gets_each_state_of_a_path_and_is_told_which_step_is_gone() {
-    let explorer = Explorer::of("two-slots-two-ballots");
+fn the_page_gets_each_state_of_a_path_and_learns_which_step_is_no_longer_possible() {
+    let explorer = Explorer::start_for("two-slots-two-ballots");
     assert!(explorer.get("/walk").contains("<title>Explorer</title>"));
     let start = explorer.json("/walk/data?steps=");
     assert_eq!(start["about"]["scope"], "two-slots-two-ballots");
@@ -107,7 +107,7 @@ fn the_page_gets_each_state_of_a_path_and_is_told_which_step_is_gone() {
     assert_eq!((text(elected, "link"), &elected["step"]["actor"]), (link, &Value::from("node 0")));
     assert_eq!((&elected["nodes"][0]["role"], &elected["nodes"][0]["promised"]), (&"prepares".into(), &"1.0".into()));
     assert!(elected["rules"].as_array().unwrap().iter().all(|rule| rule["broken"].is_null()), "{elected}");
-    // The same step at another place is found by the check of its name.
+    // A step whose index has changed is still found, through the checksum of its name.
     let moved = format!("9{link}");
     assert_eq!(explorer.json(&format!("/walk/data?steps={moved}"))["moments"], next["moments"]);
     let gone = explorer.json(&format!("/walk/data?steps={link}/0.none"));
@@ -117,7 +117,7 @@ fn the_page_gets_each_state_of_a_path_and_is_told_which_step_is_gone() {
 
 #[test]
 fn a_scope_with_a_script_and_clients_is_served() {
-    let explorer = Explorer::of("local-reads");
+    let explorer = Explorer::start_for("local-reads");
     let start = &explorer.json("/.states/")[0];
     let state = text(start, "state");
     for expected in ["  role: leader in 1.0\n", "  session s1.0: a client's", "client 3\n", "request(#0, local read k)"]
@@ -128,12 +128,16 @@ fn a_scope_with_a_script_and_clients_is_served() {
 }
 
 #[test]
-fn a_port_in_use_is_one_line_and_status_2() {
+fn a_port_in_use_prints_one_line_and_exits_with_status_2() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let arguments = ["explore", "one-replica", "--address", &address];
     let output = Command::new(env!("CARGO_BIN_EXE_check")).args(arguments).output().unwrap();
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert_eq!((output.status.code(), output.stdout.len(), said.lines().count()), (Some(2), 0, 1), "{said}");
-    assert!(said.contains(&address), "{said}");
+    let stderr_text = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(
+        (output.status.code(), output.stdout.len(), stderr_text.lines().count()),
+        (Some(2), 0, 1),
+        "{stderr_text}"
+    );
+    assert!(stderr_text.contains(&address), "{stderr_text}");
 }

@@ -20,7 +20,7 @@ use std::process::Command;
 const GUARANTEES: &str = "spec/README.md";
 
 pub(crate) fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("spec/ lies in the workspace").to_path_buf()
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("spec/ is in the workspace").to_path_buf()
 }
 
 pub(crate) fn read(file: &str) -> String {
@@ -129,17 +129,17 @@ fn every_property_has_its_row_and_every_row_its_property() {
     assert_eq!(named.len(), properties().len(), "a property has one row");
 }
 
-/// The scopes that the third column of the table of guarantees speaks of.
-fn scopes_of(judged_in: &str) -> BTreeSet<String> {
+/// Returns the scopes that a cell in the third column of the table of guarantees describes.
+fn scopes_of(checked_in: &str) -> BTreeSet<String> {
     let those = |which: &dyn Fn(&paxos_rules::scopes::ScopeInMode) -> bool| {
         set(catalogue::in_modes().iter().filter(|s| which(s)).map(|s| s.name))
     };
-    let first = judged_in.split([',', ':', ';']).next().unwrap_or_default();
+    let first = checked_in.split([',', ':', ';']).next().unwrap_or_default();
     let of_store = paxos_rules::store::messages::scopes();
     let with_store = |names: BTreeSet<String>, which: &dyn Fn(u64) -> bool| {
         &names | &set(of_store.iter().filter(|scope| which(scope.options.snapshot_every)).map(|scope| scope.name))
     };
-    let spoken_of = match first {
+    let described = match first {
         "every scope" => with_store(those(&|_| true), &|_| true),
         "scopes with clients" => with_store(those(&|scope| !scope.judge().scripts.is_empty()), &|_| true),
         "scopes with local reads" => those(&|scope| scope.judge().reads_locally),
@@ -156,34 +156,34 @@ fn scopes_of(judged_in: &str) -> BTreeSet<String> {
         "scopes whose bounds say so" => those(&|scope| scope.bounds().contains("progress checked")),
         "scopes whose bounds name recovery" => those(&|scope| scope.bounds().contains("recovery checked")),
         name if name.starts_with('`') => BTreeSet::new(),
-        other => panic!("which scopes are: {other}"),
+        other => panic!("unknown description of scopes: {other}"),
     };
     let known = scope_names();
-    let named = set(quoted(judged_in).into_iter().filter(|word| known.contains(*word)));
+    let named = set(quoted(checked_in).into_iter().filter(|word| known.contains(*word)));
     if first == "scopes with local reads" {
-        assert_eq!(named, spoken_of, "{judged_in}");
+        assert_eq!(named, described, "{checked_in}");
     }
-    spoken_of.into_iter().chain(named).collect()
+    described.into_iter().chain(named).collect()
 }
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn a_property_is_judged_where_its_row_says() {
+fn a_property_is_checked_in_the_scopes_that_its_row_names() {
     let text = read(GUARANTEES);
     let scopes = Scopes.scopes();
     let replicas = set(catalogue::scopes().iter().map(|scope| scope.name));
     for row in guarantees(&text) {
-        let spoken_of = scopes_of(row[2]);
+        let described = scopes_of(row[2]);
         for name in quoted(row[1]) {
-            let judging = scopes.iter().filter(|scope| Scopes.properties(&scope.name, true).iter().any(|p| p == name));
-            let judging = set(judging.map(|scope| scope.name.as_str()));
+            let checking = scopes.iter().filter(|scope| Scopes.properties(&scope.name, true).iter().any(|p| p == name));
+            let checking = set(checking.map(|scope| scope.name.as_str()));
             // A row must name exactly the scopes that check its property, unless every scope of
             // replicas checks it, as with a rule on steps. The row of such a rule names only the
             // scopes in which the rule has something to check, so a subset is accepted.
-            let exact = !replicas.is_subset(&judging);
-            let missing: Vec<_> = spoken_of.difference(&judging).collect();
-            assert!(missing.is_empty(), "{name} is not judged in {missing:?}");
-            assert!(!exact || judging == spoken_of, "{name} is judged in {judging:?}");
+            let exact = !replicas.is_subset(&checking);
+            let missing: Vec<_> = described.difference(&checking).collect();
+            assert!(missing.is_empty(), "{name} is not checked in {missing:?}");
+            assert!(!exact || checking == described, "{name} is checked in {checking:?}");
         }
     }
 }
@@ -194,7 +194,7 @@ fn every_rule_of_a_replay_has_its_row() {
     let named =
         rows(section(&text, "What must hold")).into_iter().flat_map(|row| quoted(row[1]).into_iter().map(String::from));
     let named: Vec<String> = named.collect();
-    assert_eq!(set(named.clone()), set(replay::names()), "the table of what must hold of what ran");
+    assert_eq!(set(named.clone()), set(replay::names()), "the table of replay rules");
     assert_eq!(named.len(), replay::names().len(), "a rule has one row");
 }
 
@@ -216,7 +216,7 @@ fn every_name_in_backquotes_exists() {
         let text = read(&file);
         let unknown: Vec<&str> =
             quoted(&text).into_iter().filter(|word| is_name(word) && !known.contains(*word)).collect();
-        assert!(unknown.is_empty(), "{file} names what is no scope, property or mutant: {unknown:?}");
+        assert!(unknown.is_empty(), "{file} names unknown scopes, properties or mutants: {unknown:?}");
     }
 }
 
@@ -291,7 +291,7 @@ fn every_command_in_the_documentation_exists() {
                 ["cargo", "run", "--bin", "check" | "agreement"]
                 | ["cargo", "run", "--bin", "agreement", "explore"] => {}
                 ["cargo", "run", "--bin", "check", "--", rest @ ..] | ["cargo", "run", "--bin", "check", rest @ ..] => {
-                    check_takes(rest, &names, line);
+                    assert_check_accepts(rest, &names, line);
                 }
                 ["cargo", "run", "--bin", name, ..] => {
                     let is = |path: String| root().join(path).exists();
@@ -345,7 +345,7 @@ fn every_command_in_the_documentation_exists() {
 
 /// Panics unless the program `check` knows all `arguments`: its subcommands and options, and the
 /// names of scopes and mutants. A word in capitals is a placeholder for any name.
-fn check_takes(arguments: &[&str], names: &BTreeSet<String>, line: &str) {
+fn assert_check_accepts(arguments: &[&str], names: &BTreeSet<String>, line: &str) {
     let subcommand = arguments.first().filter(|first| paxos_spec::cli::SUBCOMMANDS.contains(first));
     let output = Command::new(env!("CARGO_BIN_EXE_check")).args(subcommand).arg("--help").output().expect("check runs");
     assert!(output.status.success(), "`{line}`: {}", String::from_utf8_lossy(&output.stderr));

@@ -1,4 +1,4 @@
-//! A feature level is entered once, however often clients ask for it.
+//! Tests that a cluster enters a feature level only once, however often clients request it.
 
 use paxos_model::kv::{Command, Kv};
 use paxos_model::replica::Options;
@@ -10,14 +10,14 @@ use std::sync::Arc;
 
 #[test]
 fn a_level_that_is_raised_again_leaves_the_settings_as_they_are() {
-    let rules = Configuration::of_voters(3);
+    let members = Configuration::of_voters(3);
     let mut state = Executor::<Kv>::default();
     let mut apply = |slot, operation| {
-        state.apply(slot, &Entry::Batch([operation].into()), &rules);
+        state.apply(slot, &Entry::Batch([operation].into()), &members);
         state.settings.as_deref().cloned()
     };
     let raise = |sequence, window| {
-        let settings = Settings::of_file(&rules, &Options { window, ..Options::default() });
+        let settings = Settings::of_file(&members, &Options { window, ..Options::default() });
         let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence };
         let act: Act<Command> = Act::RaiseLevel(Arc::new(settings));
         Operation::InSession { id, by_node: true, acknowledged_below: 1, act }

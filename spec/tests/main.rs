@@ -1,4 +1,4 @@
-//! The tests of the check from outside, as one program.
+//! The integration tests of `check`, built as one binary.
 //!
 //! The tests of the engine and of the rules are here too. In their own crates they would be built
 //! with optimisation, which takes far longer than most of them run.

@@ -1,4 +1,4 @@
-//! The scopes in which the members change reach the steps that they are made for.
+//! Tests that the scopes with membership changes reach the steps that they were written for.
 
 use paxos_model::replica::Role;
 use paxos_spec::scopes::{Variation, catalogue};
@@ -6,7 +6,7 @@ use stateright::Model;
 
 /// The abstract protocol stores one slot at a time. Here a promise lies between two of them.
 #[test]
-fn one_step_decides_a_change_promises_a_new_ballot_and_decides_on() {
+fn one_step_decides_a_change_promises_a_new_ballot_and_decides_the_next_slot() {
     let scope = catalogue::find("members-amid-decisions").unwrap();
     let system = scope.system(Variation::default()).unwrap();
     // The leader's timer, its heartbeat to the learner, and the learner's answer.

@@ -1,4 +1,4 @@
-//! The README's counterexample is what the check prints.
+//! Tests that the counterexample in the README matches what `check` prints.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! What nodes of the first release wrote is judged like what nodes of this version write.
+//! Tests that `check replay` accepts the traces that nodes of the first release wrote.
 
 use std::path::Path;
 use std::process::Command;
@@ -14,6 +14,6 @@ fn traces_of_the_first_release_are_replayed() {
         .args(["replay", "traces"])
         .output()
         .expect("the program can be started");
-    let told = String::from_utf8_lossy(&replayed.stdout);
-    assert!(replayed.status.success() && told.contains("3 nodes, 3 incarnations"), "{told}");
+    let printed = String::from_utf8_lossy(&replayed.stdout);
+    assert!(replayed.status.success() && printed.contains("3 nodes, 3 incarnations"), "{printed}");
 }

@@ -1,4 +1,5 @@
-//! Finds the scope that varies each field and constant of the model: see `spec/tables/varied.md`.
+//! Finds, for each field and constant of the model, a scope that varies it, and fails if there is
+//! none. See `spec/tables/varied.md`.
 
 mod consensus;
 mod identity;
@@ -13,9 +14,10 @@ use std::path::Path;
 use values::{Layout, Seen};
 
 const PAGE: &str = "spec/tables/varied.md";
-/// This scope only compares a run with itself, so it counts for nothing but the width of numbers.
+/// This scope only compares a run with itself, so it counts only as evidence for the width of
+/// numbers.
 const ONLY_WIDTH: &str = "wide-numbers";
-/// The excuse of a field that names a node.
+/// The reason why a field that holds a node number needs no wide values.
 const NODE: &str = "a node number, below 2^16; only `settings-operations` has large ones";
 
 /// Saves a table for `docs/tools/tables.py`, which puts it into the site.
@@ -37,7 +39,7 @@ fn variants<T: DeserializeOwned>() -> Vec<String> {
 /// Parts of the paths of fields, each with the reason for an exception.
 type Notes = &'static [(&'static str, &'static str)];
 
-/// What each field has been in each scope, by its path.
+/// The values that each field has had in each scope, by the field's path.
 struct Fields {
     layout: &'static Layout,
     all: BTreeMap<String, Vec<(&'static str, Seen)>>,
@@ -102,22 +104,26 @@ impl Fields {
             holes.extend((!is_enough && note.is_empty()).then(|| row.clone()));
             table += &row;
         }
-        assert!(holes.is_empty(), "give these two values, three elements or more than 32 bits:\n{}", holes.concat());
+        assert!(
+            holes.is_empty(),
+            "these fields need two values, three elements or more than 32 bits in some scope:\n{}",
+            holes.concat()
+        );
         save_table(section, &table);
     }
 }
 
-/// Fails unless each numeric constant below `directory` has a mutant.
-/// The `free` ones need none: their names, and why.
-fn assert_constants(section: &str, directory: &str, free: &[(&str, &str)]) {
+/// Fails unless each numeric constant below `directory` has a mutant. `exempt` lists the constants
+/// that need none, each with the reason.
+fn assert_constants(section: &str, directory: &str, exempt: &[(&str, &str)]) {
     let mut mutants = mutant_patch::table::read_all(&root(), paxos_spec::mutants::DIRECTORY).unwrap();
     mutants.retain(|mutant| mutant.edits.iter().all(|edit| edit.file.starts_with(directory)));
     let row = |name: String| {
         let bug = format!("`{name}` is one less");
         let scope = mutants.iter().find(|it| it.bug == bug).and_then(|it| it.scope.as_ref());
-        let why = free.iter().find(|it| it.0 == name).map(|(_, why)| format!("none: {why}"));
-        let told = scope.map(|scope| format!("`{scope}`")).or(why);
-        format!("| `{name}` | {} |\n", told.unwrap_or_else(|| panic!("add a mutant whose bug is: {bug}")))
+        let why = exempt.iter().find(|it| it.0 == name).map(|(_, why)| format!("none: {why}"));
+        let cell = scope.map(|scope| format!("`{scope}`")).or(why);
+        format!("| `{name}` | {} |\n", cell.unwrap_or_else(|| panic!("add a mutant whose bug is: {bug}")))
     };
     let mut rows = Vec::from_iter(constants(&root().join(directory)).into_iter().map(row));
     rows.sort();

@@ -1,7 +1,8 @@
-//! The bytes of an answer, which are made as the client takes them.
+//! Response bodies that are generated lazily, as the client reads them.
 //!
-//! A [`Body`] has parts that are written already, and parts that are written later from the store's
-//! own memory. So an answer costs a chunk and not its size, and other clients run between chunks.
+//! A [`Body`] consists of parts that are already encoded, and parts that are encoded later,
+//! directly from the store's memory. A response therefore needs memory for only one chunk, whatever
+//! its size, and other clients are served between chunks.
 
 use super::shares::Pending;
 use crate::service::{Paged, Pins};
@@ -20,19 +21,22 @@ use tokio::sync::Semaphore;
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
-/// A chunk ends with the part in which it has reached this many bytes.
+/// The target size of a chunk. A chunk may exceed it by one part.
 pub(super) const CHUNK_BYTES: usize = 32 << 10;
-/// A longer value is not copied at once. Base64 needs a multiple of 3.
+/// Values longer than this are not copied in one piece. It must be a multiple of 3, so that the
+/// pieces can be encoded in base64 separately.
 const PART_BYTES: usize = 12 << 10;
-/// The most parts or items for one chunk. Some write nothing.
+/// Maximum number of parts or list items processed for one chunk. This bounds the work even if they
+/// produce no output.
 const STEPS_MAX: usize = 256;
-/// Other tasks run after so many bytes were looked at.
+/// [`total_bytes`] yields to other tasks each time it has scanned this many bytes.
 const TURN_BYTES: usize = 1 << 20;
-/// An answer keeps the state that it is made from. A node that is short of memory gives up one that
-/// has taken this long, unless it is [`Body::pending`] within its connection's share.
+/// An unsent response keeps alive the version of the store that it is generated from. When memory
+/// is short, the node aborts a response that has taken longer than this, unless the response is
+/// [`Body::pending`] and its connection is within its memory share.
 const SLOW: Duration = Duration::from_secs(10);
 
-/// Writes a little with each call, and returns whether more follows.
+/// A closure that appends the next piece of a body on each call, and returns whether more follows.
 trait Later: FnMut(&mut Body) -> bool + Send + Sync {
     fn boxed(&self) -> Box<dyn Later>;
 }
@@ -45,16 +49,16 @@ impl<F: FnMut(&mut Body) -> bool + Clone + Send + Sync + 'static> Later for F {
 
 enum Part {
     Ready(Bytes),
-    Later(Box<dyn Later>),
+    Lazy(Box<dyn Later>),
     External(Arc<dyn Chunks>),
 }
 
 /// A part of a body that another task may change while the client is not reading.
 pub(super) trait Chunks: Send + Sync {
-    /// As [`Body::next_chunk`], and whether more follows.
+    /// Returns the next chunk, like [`Body::next_chunk`], and whether more chunks follow.
     fn next_chunk(&self, bytes: usize) -> (Bytes, bool);
 
-    /// Whether the rest was dropped, so that the answer must break off.
+    /// Whether the remaining chunks were discarded, so that the response must be aborted.
     fn is_given_up(&self) -> bool;
 }
 
@@ -62,29 +66,32 @@ impl Clone for Part {
     fn clone(&self) -> Part {
         match self {
             Part::Ready(bytes) => Part::Ready(bytes.clone()),
-            Part::Later(write) => Part::Later(Later::boxed(&**write)),
+            Part::Lazy(write) => Part::Lazy(Later::boxed(&**write)),
             Part::External(chunks) => Part::External(chunks.clone()),
         }
     }
 }
 
+/// A response body: a queue of parts, followed by a buffer that receives appended bytes.
 #[derive(Clone, Default)]
 pub(super) struct Body {
     parts: VecDeque<Part>,
-    /// The length of `parts`, if that of each was told.
+    /// The total length of `parts` in bytes. It is exact only if each lazy part was added with its
+    /// length.
     length: usize,
-    /// What follows them.
-    pub(super) end: Vec<u8>,
-    /// When the first of several chunks was made.
-    begun: Option<Instant>,
+    /// The encoded bytes that follow `parts`.
+    pub(super) tail: Vec<u8>,
+    /// When sending began, if the body has more than one chunk.
+    started_at: Option<Instant>,
+    /// The resources that the lazy parts keep alive until they are sent.
     pub(super) pins: Pins,
-    /// Set when it begins to be sent.
+    /// The node's memory gauge. It is set when sending begins.
     pub(super) memory: Option<Gauge>,
-    /// Counts it towards its connection until it is sent.
+    /// Accounts the body to its connection until it is sent.
     pub(super) pending: Option<Arc<Pending>>,
 }
 
-/// Shares the memory of `bytes`.
+/// Converts the store's `bytes` to [`Bytes`] without copying them.
 pub(super) fn shared(bytes: mvcc::Bytes) -> Bytes {
     struct Owner(mvcc::Bytes);
 
@@ -97,7 +104,8 @@ pub(super) fn shared(bytes: mvcc::Bytes) -> Bytes {
     if bytes.is_empty() { Bytes::new() } else { Bytes::from_owner(Owner(bytes)) }
 }
 
-/// The same bytes, which keep `guard` until they are written.
+/// Attaches `guard` to `bytes`, so that it is dropped only when the bytes are, after they have been
+/// written to the socket.
 pub(super) fn guarded(bytes: Bytes, guard: impl Send + 'static) -> Bytes {
     struct Owner<G>(Bytes, #[allow(dead_code, reason = "it is only dropped")] G);
 
@@ -110,12 +118,13 @@ pub(super) fn guarded(bytes: Bytes, guard: impl Send + 'static) -> Bytes {
     Bytes::from_owner(Owner(bytes, guard))
 }
 
-/// The sum of `bytes` over all of `items`. Other tasks run meanwhile.
-pub(super) async fn sum<P: Paged>(items: &P, mut bytes: impl FnMut(&P::Item) -> usize) -> usize {
+/// Returns the sum of `bytes` over all `items`. Yields to other tasks periodically.
+pub(super) async fn total_bytes<P: Paged>(items: &P, mut bytes: impl FnMut(&P::Item) -> usize) -> usize {
     let mut items = items.clone();
     let mut sum = 0;
     let mut work = 0;
     while let Some(page) = items.next_page() {
+        // Fetching a page counts as work, even if the page is empty.
         work += TURN_BYTES / 16;
         for item in page.iter().map(Some).chain([None]) {
             if work >= TURN_BYTES {
@@ -123,133 +132,141 @@ pub(super) async fn sum<P: Paged>(items: &P, mut bytes: impl FnMut(&P::Item) -> 
                 yield_now().await;
             }
             let bytes = item.map_or(0, &mut bytes);
-            (sum, work) = (sum + bytes, work + bytes);
+            sum += bytes;
+            work += bytes;
         }
     }
     sum
 }
 
 impl From<Vec<u8>> for Body {
-    fn from(end: Vec<u8>) -> Body {
-        Body { end, ..Body::default() }
+    fn from(tail: Vec<u8>) -> Body {
+        Body { tail, ..Body::default() }
     }
 }
 
 impl Body {
-    /// The same body, to be sent by a node with this `memory`.
-    pub(super) fn within(self, memory: Gauge) -> Body {
+    /// Attaches the node's `memory` gauge, so that sending can react to memory pressure.
+    pub(super) fn with_memory_gauge(self, memory: Gauge) -> Body {
         Body { memory: Some(memory), ..self }
     }
 
-    /// A body that takes its bytes from `chunks`. It does not know its length.
+    /// Creates a body that reads its bytes from `chunks`. Its length is unknown.
     pub(super) fn external(chunks: Arc<dyn Chunks>) -> Body {
         Body { parts: [Part::External(chunks)].into(), ..Body::default() }
     }
 
-    /// The length before the first chunk is taken, if that of each later part was told.
+    /// Returns the length in bytes. It is valid only before the first chunk is taken, and only if
+    /// each lazy part was added with its length.
     pub(super) fn len(&self) -> usize {
-        self.length + self.end.len()
+        self.length + self.tail.len()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.is_written() && self.end.is_empty()
+        self.is_written() && self.tail.is_empty()
     }
 
-    /// Whether all of it is in `end`.
+    /// Whether the whole body is in `tail`, with no queued parts.
     pub(super) fn is_written(&self) -> bool {
         self.parts.is_empty()
     }
 
-    pub(super) fn text(&mut self, text: &str) {
-        self.end.extend_from_slice(text.as_bytes());
+    pub(super) fn push_str(&mut self, text: &str) {
+        self.tail.extend_from_slice(text.as_bytes());
     }
 
-    fn push(&mut self, length: usize, part: Option<Part>) {
-        self.length += self.end.len() + length;
-        if !self.end.is_empty() {
-            self.parts.push_back(Part::Ready(std::mem::take(&mut self.end).into()));
+    /// Moves `tail` into the queue, and then queues `part`, which is `length` bytes long.
+    fn queue_part(&mut self, length: usize, part: Option<Part>) {
+        self.length += self.tail.len() + length;
+        if !self.tail.is_empty() {
+            self.parts.push_back(Part::Ready(std::mem::take(&mut self.tail).into()));
         }
         self.parts.extend(part);
     }
 
     pub(super) fn append(&mut self, mut other: Body) {
         if !other.is_written() {
-            self.push(other.length, None);
+            self.queue_part(other.length, None);
             self.parts.append(&mut other.parts);
             self.pins = self.pins.max(other.pins);
         }
-        self.end.append(&mut other.end);
+        self.tail.append(&mut other.tail);
     }
 
-    /// Appends `bytes` as they are.
-    pub(super) fn raw(&mut self, bytes: &mvcc::Bytes) {
+    /// Appends `bytes` without encoding them. Long values are shared rather than copied.
+    pub(super) fn push_bytes(&mut self, bytes: &mvcc::Bytes) {
         match bytes.len() {
-            ..=PART_BYTES => self.end.extend_from_slice(bytes),
-            length => self.push(length, Some(Part::Ready(shared(bytes.clone())))),
+            ..=PART_BYTES => self.tail.extend_from_slice(bytes),
+            length => self.queue_part(length, Some(Part::Ready(shared(bytes.clone())))),
         }
     }
 
-    /// Appends a string of JSON with `bytes` in base64, or as the text that they are.
-    pub(super) fn string(&mut self, bytes: &mvcc::Bytes, is_text: bool) {
-        /// Returns how many of the `bytes` it has written.
+    /// Appends `bytes` as a JSON string: as escaped text if `is_text`, and otherwise in base64.
+    pub(super) fn push_json_string(&mut self, bytes: &mvcc::Bytes, is_text: bool) {
+        /// Encodes up to [`PART_BYTES`] of `bytes`. Returns the number of input bytes consumed.
         fn write_part(bytes: &[u8], is_text: bool, to: &mut Vec<u8>) -> usize {
             let part = &bytes[..bytes.len().min(PART_BYTES)];
             let start = to.len();
             if !is_text {
                 to.resize(start + part.len().div_ceil(3) * 4, 0);
-                STANDARD.encode_slice(part, &mut to[start..]).expect("there is room");
+                STANDARD.encode_slice(part, &mut to[start..]).expect("the buffer was resized to fit");
                 return part.len();
             }
-            // A character that is cut goes to the next part.
+            // A UTF-8 character that straddles the boundary is left for the next part.
             let text = part.utf8_chunks().next().map_or("", |chunk| chunk.valid());
             serde_json::to_writer(&mut *to, text).expect("text can be written as JSON");
+            // Remove the quotes that serde_json has put around this piece.
             to.pop();
             to.remove(start);
             text.len().max(part.len().min(1))
         }
 
-        self.text("\"");
+        self.push_str("\"");
         if bytes.len() <= PART_BYTES {
-            write_part(bytes, is_text, &mut self.end);
+            write_part(bytes, is_text, &mut self.tail);
         } else {
             let bytes = bytes.clone();
-            let mut done = 0;
+            let mut consumed = 0;
             let write = move |to: &mut Body| {
-                done += write_part(&bytes[done..], is_text, &mut to.end);
-                done < bytes.len()
+                consumed += write_part(&bytes[consumed..], is_text, &mut to.tail);
+                consumed < bytes.len()
             };
-            self.push(0, Some(Part::Later(Box::new(write))));
+            self.queue_part(0, Some(Part::Lazy(Box::new(write))));
         }
-        self.text("\"");
+        self.push_str("\"");
     }
 
-    /// Appends what `write` makes of each of `items`, with `between` between them.
-    pub(super) fn list<P: Paged>(
+    /// Appends a lazy list: `write` encodes each of `items`, and `separator` is placed between
+    /// them. `length` is the encoded length of the whole list, or 0 if the caller does not need
+    /// [`Body::len`].
+    pub(super) fn push_list<P: Paged>(
         &mut self,
-        (mut items, length): (P, usize),
-        between: &'static str,
+        mut items: P,
+        length: usize,
+        separator: &'static str,
         write: impl Fn(&P::Item, &mut Body) + Clone + Send + Sync + 'static,
     ) {
         self.pins = self.pins.max(items.pins());
         let mut page = Vec::new().into_iter();
-        let mut before = "";
+        let mut next_separator = "";
         let write_next = move |to: &mut Body| match page.next() {
             Some(item) => {
-                to.text(std::mem::replace(&mut before, between));
+                to.push_str(std::mem::replace(&mut next_separator, separator));
                 write(&item, to);
                 true
             }
             None => items.next_page().map(|next| page = next.into_iter()).is_some(),
         };
-        self.push(length, Some(Part::Later(Box::new(write_next))));
+        self.queue_part(length, Some(Part::Lazy(Box::new(write_next))));
     }
 
-    /// The next chunk of about `bytes`, which may be empty although more follows.
+    /// Removes and returns the next chunk, of about `bytes` bytes. An empty chunk does not mean
+    /// that the body has ended.
     pub(super) fn next_chunk(&mut self, bytes: usize) -> Bytes {
         if self.is_written() {
-            return std::mem::take(&mut self.end).into();
+            return std::mem::take(&mut self.tail).into();
         }
-        self.push(0, None);
+        self.queue_part(0, None);
         let mut chunk = Vec::new();
         for _ in 0..STEPS_MAX {
             match self.parts.pop_front() {
@@ -267,15 +284,15 @@ impl Body {
                     self.parts.push_front(part);
                     break;
                 }
-                Some(Part::Later(mut write)) => {
+                Some(Part::Lazy(mut write)) => {
                     let mut next = Body::from(std::mem::take(&mut chunk));
                     if write(&mut next) {
-                        self.parts.push_front(Part::Later(write));
+                        self.parts.push_front(Part::Lazy(write));
                     }
                     if next.is_written() {
-                        chunk = next.end;
+                        chunk = next.tail;
                     } else {
-                        next.push(0, None);
+                        next.queue_part(0, None);
                         next.parts.into_iter().rev().for_each(|part| self.parts.push_front(part));
                     }
                 }
@@ -287,35 +304,37 @@ impl Body {
         chunk.into()
     }
 
-    /// All of a body that is known to be small.
+    /// Encodes the whole body into one buffer. Use this only for bodies that are known to be small.
     pub(super) fn into_vec(mut self) -> Vec<u8> {
         let mut all = Vec::new();
         while !self.is_written() {
             all.extend_from_slice(&self.next_chunk(usize::MAX));
         }
-        if all.is_empty() { self.end } else { all }
+        if all.is_empty() { self.tail } else { all }
     }
 
-    /// The length, found by writing all of it in vain. `None` if it is above `most`.
-    pub(super) async fn measure(mut self, most: usize) -> Option<usize> {
+    /// Determines the length by encoding the whole body and discarding the output. Returns `None`
+    /// if the length exceeds `max`, or if the response is aborted.
+    pub(super) async fn measure(mut self, max: usize) -> Option<usize> {
         let mut length = 0;
-        while !self.is_empty() && length <= most {
+        while !self.is_empty() && length <= max {
             length += self.next_chunk(CHUNK_BYTES).len();
             self.pause().await.ok()?;
         }
-        (length <= most).then_some(length)
+        (length <= max).then_some(length)
     }
 
-    /// Lets other tasks run, unless nothing is left. An error says why the answer is given up.
+    /// Yields to other tasks between two chunks. Returns an error with the reason if the response
+    /// must be aborted.
     pub(super) async fn pause(&mut self) -> Result<(), String> {
         if self.is_empty() {
             self.pending = None;
             return Ok(());
         }
-        let is_in_the_way = self.begun.get_or_insert_with(Instant::now).elapsed() > SLOW
+        let is_too_slow = self.started_at.get_or_insert_with(Instant::now).elapsed() > SLOW
             && self.memory.is_some_and(|memory| memory.pressure() >= Pressure::Short)
             && self.pending.as_ref().is_none_or(|pending| pending.share.excess() > 0);
-        if is_in_the_way || matches!(self.parts.front(), Some(Part::External(chunks)) if chunks.is_given_up()) {
+        if is_too_slow || matches!(self.parts.front(), Some(Part::External(chunks)) if chunks.is_given_up()) {
             return Err("the client reads slowly, and the node is short of memory".into());
         }
         yield_now().await;
@@ -323,16 +342,17 @@ impl Body {
     }
 }
 
-/// The chunks of `bodies`. Each is made only once the connection has written the last but one.
+/// Converts `bodies` to a stream of chunks. At most two chunks are in memory at a time: the next
+/// one is generated only after the connection has written an earlier one.
 pub(super) fn chunks(
     bodies: impl Stream<Item = Body> + Send + Sync + 'static,
 ) -> impl Stream<Item = Result<Bytes, String>> + Send + Sync + 'static {
     let state = (Box::pin(bodies), Body::default(), Arc::new(Semaphore::new(2)));
-    unfold(state, |(mut bodies, mut body, turns)| async move {
-        let turn = turns.clone().acquire_owned().await.ok()?;
+    unfold(state, |(mut bodies, mut body, chunk_permits)| async move {
+        let permit = chunk_permits.clone().acquire_owned().await.ok()?;
         loop {
             if let Err(why) = body.pause().await {
-                return Some((Err(why), (bodies, Body::default(), turns)));
+                return Some((Err(why), (bodies, Body::default(), chunk_permits)));
             }
             if body.is_empty() {
                 body = futures_util::StreamExt::next(&mut bodies).await?;
@@ -341,54 +361,86 @@ pub(super) fn chunks(
             let chunk = body.next_chunk(if is_tight { CHUNK_BYTES / 4 } else { CHUNK_BYTES });
             if !chunk.is_empty() {
                 metrics::counter!("paxos_http_sent_bytes_total").increment(chunk.len() as u64);
-                return Some((Ok(guarded(chunk, turn)), (bodies, body, turns)));
+                return Some((Ok(guarded(chunk, permit)), (bodies, body, chunk_permits)));
             }
         }
     })
 }
 
-/// The encodings of the last few events, so that all their watchers share one.
-pub(super) struct Encoded(Mutex<VecDeque<(Vec<EventId>, Bytes)>>);
+/// Caches the encodings of the most recent batches of events, so that a batch is encoded once for
+/// all its watchers.
+pub(super) struct Encoded(Mutex<VecDeque<CachedBatch>>);
 
-/// Tells an event from all others, and says whether it has the previous record.
-type EventId = (Revision, i64, bool, mvcc::Bytes);
+/// The cache key of an event.
+struct EventId {
+    mod_revision: Revision,
+    version: i64,
+    /// Whether the event includes the previous record, which changes its encoding.
+    has_previous: bool,
+    key: mvcc::Bytes,
+}
+
+impl EventId {
+    fn new(event: &Event) -> EventId {
+        EventId {
+            mod_revision: event.record.mod_revision,
+            version: event.record.version,
+            has_previous: event.previous.is_some(),
+            key: event.record.key.clone(),
+        }
+    }
+
+    fn matches(&self, event: &Event) -> bool {
+        self.mod_revision == event.record.mod_revision
+            && self.version == event.record.version
+            && self.has_previous == event.previous.is_some()
+            && self.key == event.record.key
+    }
+}
+
+struct CachedBatch {
+    ids: Vec<EventId>,
+    encoded: Bytes,
+}
 
 impl Encoded {
-    /// The most bytes of events that are kept together.
+    /// Maximum total size of the records in one cached batch, in bytes.
     pub(super) const BYTES_MAX: usize = 2 * CHUNK_BYTES;
+    /// The number of batches in the cache.
     const KEPT: usize = 16;
 
     pub(super) const fn new() -> Encoded {
         Encoded(Mutex::new(VecDeque::new()))
     }
 
-    /// What `write` makes of each of `events`, with `between` between them. `None` if they are too
-    /// large to keep.
-    pub(super) fn of(&self, events: &[Event], between: &str, write: impl Fn(&Event, &mut Body)) -> Option<Bytes> {
-        let is = |(id, it): (&EventId, &Event)| {
-            (id.0, id.1, id.2, &id.3)
-                == (it.record.mod_revision, it.record.version, it.previous.is_some(), &it.record.key)
+    /// Returns the cached encoding of `events`, or encodes them with `write`, separated by
+    /// `separator`. Returns `None` if they are too large to cache.
+    pub(super) fn get_or_encode(
+        &self,
+        events: &[Event],
+        separator: &str,
+        write: impl Fn(&Event, &mut Body),
+    ) -> Option<Bytes> {
+        let has_same_events = |batch: &&CachedBatch| {
+            batch.ids.len() == events.len() && batch.ids.iter().zip(events).all(|(id, event)| id.matches(event))
         };
-        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, bytes)) =
-            kept.iter().find(|(ids, _)| ids.len() == events.len() && ids.iter().zip(events).all(is))
-        {
-            return Some(bytes.clone());
+        let mut batches = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(batch) = batches.iter().find(has_same_events) {
+            return Some(batch.encoded.clone());
         }
         let records = events.iter().flat_map(|event| [&event.record].into_iter().chain(&event.previous));
         if records.map(mvcc::Record::size).sum::<usize>() > Encoded::BYTES_MAX {
             return None;
         }
         let mut body = Body::default();
-        let mut before = "";
+        let mut next_separator = "";
         for event in events {
-            body.text(std::mem::replace(&mut before, between));
+            body.push_str(std::mem::replace(&mut next_separator, separator));
             write(event, &mut body);
         }
         let bytes = Bytes::from(body.into_vec());
-        let id = |it: &Event| (it.record.mod_revision, it.record.version, it.previous.is_some(), it.record.key.clone());
-        kept.truncate(Encoded::KEPT - 1);
-        kept.push_front((events.iter().map(id).collect(), bytes.clone()));
+        batches.truncate(Encoded::KEPT - 1);
+        batches.push_front(CachedBatch { ids: events.iter().map(EventId::new).collect(), encoded: bytes.clone() });
         Some(bytes)
     }
 }
@@ -406,15 +458,15 @@ mod tests {
         for (is_text, bytes) in [(true, 1), (true, CHUNK_BYTES), (false, 1), (false, CHUNK_BYTES)] {
             let mut body = Body::from(b"[".to_vec());
             let mut all = Vec::new();
-            body.list((items.clone(), 0), ",", move |item, to| to.string(item, is_text));
-            body.text("]");
+            body.push_list(items.clone(), 0, ",", move |item, to| to.push_json_string(item, is_text));
+            body.push_str("]");
             while !body.is_empty() {
                 let chunk = body.next_chunk(bytes);
                 assert!(chunk.len() <= bytes + 6 * PART_BYTES, "{}", chunk.len());
                 all.extend(chunk);
             }
-            let shown = texts.iter().map(|text| if is_text { text.to_string() } else { STANDARD.encode(text) });
-            assert_eq!(all, serde_json::to_vec(&Vec::from_iter(shown)).unwrap());
+            let expected = texts.iter().map(|text| if is_text { text.to_string() } else { STANDARD.encode(text) });
+            assert_eq!(all, serde_json::to_vec(&Vec::from_iter(expected)).unwrap());
         }
     }
 }

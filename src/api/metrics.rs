@@ -1,5 +1,5 @@
-//! The metrics of a node, for Prometheus. The documentation lists the metrics, too, and a test
-//! checks that it agrees with the code.
+//! Declares the node's Prometheus metrics, and installs the recorder. `docs/reference/metrics.md`
+//! lists the same metrics, and a test checks that the two agree.
 
 use super::http;
 use crate::service::checked_build;
@@ -26,11 +26,11 @@ pub enum Kind {
 pub struct Metric {
     /// The metric's name.
     pub name: &'static str,
-    /// Its type.
+    /// The metric's type.
     pub kind: Kind,
     /// The names of its labels, separated by commas.
     pub labels: &'static str,
-    /// What it measures.
+    /// A description of what the metric measures.
     pub help: &'static str,
 }
 
@@ -93,13 +93,18 @@ pub const METRICS: &[Metric] = &[
     metric("paxos_memory_full", Kind::Gauge, "node", "1 if puts are rejected for lack of memory"),
     metric("paxos_memory_used_bytes", Kind::Gauge, "node", "memory of the process that counts towards its quota"),
     metric("paxos_memory_quota_bytes", Kind::Gauge, "node", "memory that the process may use"),
-    metric("paxos_data_bytes", Kind::Gauge, "node", "memory that the present keys and the leases need"),
+    metric("paxos_data_bytes", Kind::Gauge, "node", "memory used by the current keys and the leases"),
     metric("paxos_data_limit_bytes", Kind::Gauge, "node", "data size at which the cluster rejects puts"),
     metric("paxos_store_bytes", Kind::Gauge, "node", "bytes that the data directory takes on the disk"),
     metric("paxos_store_damaged", Kind::Gauge, "node", "1 if the last scrub has found damage in the data directory"),
     metric("paxos_scrubs_total", Kind::Counter, "node", "scrubs of the data directory that have ended"),
-    metric("paxos_commit_seconds", Kind::Histogram, "", "time of a commit to the store, synced"),
-    metric("paxos_checkpoint_seconds", Kind::Histogram, "", "time of a checkpoint, which runs beside the commits"),
+    metric("paxos_commit_seconds", Kind::Histogram, "", "duration of a commit to disk, including the sync"),
+    metric(
+        "paxos_checkpoint_seconds",
+        Kind::Histogram,
+        "",
+        "duration of a checkpoint, which runs concurrently with commits",
+    ),
     metric("paxos_writes_failed_total", Kind::Counter, "", "writes that were not decided in time, or lacked space"),
     metric(
         "paxos_peer_connect_failures_total",
@@ -124,7 +129,7 @@ pub const METRICS: &[Metric] = &[
         "paxos_link_utilization",
         Kind::Gauge,
         "node, peer",
-        "part of the time in which the link to a peer is busy: above 0.8 it is saturated; NaN if unknown",
+        "fraction of time that the link to a peer is busy: above 0.8 it is saturated; NaN if unknown",
     ),
     metric("paxos_peer_queue_bytes", Kind::Gauge, "node, peer", "bytes of messages that wait to be sent to a peer"),
     metric(
@@ -143,7 +148,7 @@ pub const METRICS: &[Metric] = &[
         "paxos_peer_store_refused",
         Kind::Gauge,
         "node, peer",
-        "1 if this node refuses a peer that has another store than before: see docs/operate/lost-disk.md",
+        "1 if this node refuses a peer whose disk ID has changed: see docs/operate/lost-disk.md",
     ),
     metric("paxos_peer_sent_bytes_total", Kind::Counter, "", "bytes sent to peers"),
     metric("paxos_peer_received_bytes_total", Kind::Counter, "", "bytes of messages from peers"),
@@ -152,14 +157,14 @@ pub const METRICS: &[Metric] = &[
         "paxos_certificate_days",
         Kind::Gauge,
         "node, file, subject",
-        "days until a certificate expires; `file` names the option of `tls` that has it",
+        "days until a certificate expires; `file` is the `tls` option that refers to it",
     ),
     metric("paxos_log_lines_dropped_total", Kind::Counter, "", "log lines dropped because the output was blocked"),
     metric(
         "paxos_build_info",
         Kind::Gauge,
         "version, protocol, digest, checked",
-        "always 1; which binary runs, as `/status` names it",
+        "always 1; the labels identify the binary, as in `/status`",
     ),
     metric("process_start_time_seconds", Kind::Gauge, "", "when the process started, in seconds since 1970"),
     metric("process_cpu_seconds_total", Kind::Counter, "", "CPU time that the process has used"),
@@ -174,7 +179,7 @@ const BUCKETS: [f64; 14] = [0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.0
 /// is merged.
 const UPKEEP: Duration = Duration::from_secs(5);
 
-/// Starts to record metrics for this process. Must be called within a tokio runtime.
+/// Installs the metrics recorder for this process. Must be called within a tokio runtime.
 pub fn install() -> Result<PrometheusHandle, String> {
     let failed = |error| format!("cannot record metrics: {error}");
     let builder = PrometheusBuilder::new().set_buckets(&BUCKETS).map_err(failed)?;
@@ -208,7 +213,7 @@ fn begin_at_zero() {
             Kind::Counter | Kind::Gauge | Kind::Histogram => {}
         }
     }
-    // The first checkpoint may be far off.
+    // Register this histogram now, because the first checkpoint may not happen for a long time.
     let _ = metrics::histogram!("paxos_checkpoint_seconds");
     super::etcd::metrics::begin_at_zero();
     for (kind, outcome) in http::counted() {

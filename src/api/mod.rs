@@ -1,5 +1,5 @@
-//! How clients reach the store. An API parses a request, calls [`crate::service`], and writes the
-//! response. It decides nothing that another API would have to decide again.
+//! The client APIs. An API parses a request, calls [`crate::service`], and writes the response. Any
+//! logic that both APIs need belongs in the service.
 
 mod body;
 pub(crate) mod etcd;

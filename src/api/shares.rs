@@ -1,12 +1,14 @@
-//! What each connection may have of the node's memory, so that none can take it from the others.
+//! Divides the node's memory among client connections, so that no connection can starve the others.
 //!
-//! - What lasts is *held*: calls, watches, and bytes that wait in a stream. A connection may hold
-//!   twice as much as is free, so some is always left (Choudhury and Hahne, *Dynamic Queue Length
-//!   Thresholds for Shared-Memory Packet Switches*, 1998). Beyond that, it alone is refused.
-//! - What ends by itself waits in a queue: calls for their *turn*, and large requests for the
-//!   memory of an *upload*.
-//! - A message of etcd's API that its client is still sending or reading is *pending*. That is only
-//!   counted, so that the right connection yields in a shortage: see `listener/stalls.rs`.
+//! - Long-lived memory is *reserved*: for calls, watches, and bytes buffered in a stream. A
+//!   connection may reserve up to twice the amount that is still free, so some memory always
+//!   remains (Choudhury and Hahne, *Dynamic Queue Length Thresholds for Shared-Memory Packet
+//!   Switches*, 1998). Only a connection that exceeds this limit is refused.
+//! - Short-lived work waits in a queue: a call waits for a *call permit*, and a large request waits
+//!   for the memory for its *upload*.
+//! - A message of etcd's API is *pending* while its client is still sending or reading it. Pending
+//!   bytes are counted but not limited. The count determines which connection is evicted in a
+//!   shortage: see `listener/stalls.rs`.
 
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::memory::shares::{self, ALL_PERMITS, permits_for};
@@ -17,53 +19,74 @@ use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// The permits for turns. Under a limit of n calls, each takes the nth part.
+/// The capacity of a semaphore that limits concurrent calls. To allow n calls, each call takes 1/n
+/// of it, so the limit can change without resizing the semaphore.
 const ALL_TURNS: usize = 1 << 28;
-/// Every connection may hold this many bytes, whatever the others do.
+/// Every connection may reserve this many bytes, regardless of what the others have reserved.
 const HELD_MIN: usize = 32 << 10;
-/// A request of up to this many bytes needs no upload.
+/// A request of up to this many bytes needs no [`Upload`] reservation.
 pub(super) const SMALL_BYTES: usize = 16 << 10;
-/// A request of up to this many bytes waits for no larger one of another connection.
+/// Requests of up to this many bytes have their own queue, so that they never wait behind larger
+/// requests of other connections.
 const MEDIUM_BYTES: usize = 256 << 10;
-/// While others wait for its memory, an upload may take this long, and [`BYTE_TIME`] for each byte.
+/// While other requests wait for upload memory, an upload may take this long, plus [`BYTE_TIME`]
+/// for each byte received.
 const UPLOAD_TIME: Duration = Duration::from_secs(2);
 const BYTE_TIME: Duration = Duration::from_micros(4);
-/// See [`Pools::wait_for_upload`].
+/// A request that has waited this long for upload memory may be demoted: see
+/// [`Pools::wait_for_upload`].
 const LONG_WAIT: Duration = Duration::from_secs(5);
+/// This many of the most recent waiters are exempt from demotion.
 const NEWEST_WAITERS: usize = 8;
-/// How often an upload that waits for bytes measures how late its task runs.
+/// How often an upload measures the scheduling delay of its task while it waits for bytes.
 const LAG_SAMPLE_TIME: Duration = Duration::from_millis(50);
 
-/// What the connections of all nodes in a process share.
+/// The memory pools that all client connections share, across all nodes in this process.
 #[derive(Debug)]
 pub(super) struct Pools {
     pub(super) memory: Gauge,
     held: AtomicUsize,
     connections: AtomicUsize,
-    /// For requests of up to [`MEDIUM_BYTES`], and for larger ones.
-    uploads: [Semaphore; 2],
-    /// For each of those: the one place in its queue for all requests that have waited long.
-    long_waiters: [Semaphore; 2],
-    /// Has a receiver for each request that waits for `uploads`.
+    /// The queue for requests of up to [`MEDIUM_BYTES`].
+    medium_uploads: UploadQueue,
+    /// The queue for larger requests.
+    large_uploads: UploadQueue,
+    /// Each request that waits for upload memory holds a receiver, so the number of receivers is
+    /// the number of waiters.
     waiting: watch::Sender<()>,
     begins_to_wait: Notify,
     waits_begun: AtomicUsize,
-    /// Notified when an upload is refused for its slowness.
+    /// Notified when an upload is aborted for being too slow.
     was_in_the_way: Notify,
-    /// The bytes of HTTP/2 that wait for sockets, beyond what each connection has for itself.
+    /// The HTTP/2 bytes that wait to be written to sockets, beyond each connection's own allotment.
     unsent: AtomicUsize,
     /// The memory for wide receive windows.
     pub(super) wide_windows: Semaphore,
 }
 
+/// The upload memory for one size class of requests, and the requests that wait for it.
+#[derive(Debug)]
+struct UploadQueue {
+    memory: Semaphore,
+    /// Has a single permit, so that only one demoted request at a time waits for `memory`.
+    demoted_place: Semaphore,
+}
+
+impl UploadQueue {
+    fn new() -> UploadQueue {
+        UploadQueue { memory: Semaphore::new(ALL_PERMITS), demoted_place: Semaphore::new(1) }
+    }
+}
+
 impl Pools {
-    pub(super) fn of(memory: Gauge) -> &'static Pools {
+    /// Returns the pools that belong to the `memory` gauge, and creates them on first use.
+    pub(super) fn for_gauge(memory: Gauge) -> &'static Pools {
         memory.pool(|| Pools {
             memory,
             held: 0.into(),
             connections: 0.into(),
-            uploads: [ALL_PERMITS; 2].map(Semaphore::new),
-            long_waiters: [1, 1].map(Semaphore::new),
+            medium_uploads: UploadQueue::new(),
+            large_uploads: UploadQueue::new(),
             waiting: watch::Sender::default(),
             begins_to_wait: Notify::new(),
             waits_begun: 0.into(),
@@ -73,25 +96,27 @@ impl Pools {
         })
     }
 
-    /// What the connections may hold together.
+    /// Returns the number of bytes that all connections together may reserve.
     pub(super) fn held_max(&self) -> usize {
         self.memory.share(shares::STREAMS, 1 << 30)
     }
 
-    /// The memory for all large uploads. A request is there twice while it is decoded.
+    /// Returns the memory budget of all large uploads, in bytes. A request occupies twice its size
+    /// while it is decoded.
     fn upload_bytes(&self) -> usize {
         self.memory.share(shares::LARGE_UPLOADS, 256 << 20)
     }
 
-    /// The permits of `wide_windows` that a window of `bytes` takes.
+    /// Returns the number of `wide_windows` permits needed for a window of `bytes`.
     pub(super) fn window_permits(&self, bytes: u32) -> u32 {
         permits_for(bytes as usize, self.held_max() / 2)
     }
 
-    /// Counts `bytes` that wait for a socket, unless they exceed the share for those.
+    /// Reserves `bytes` from the shared budget for unsent data. Returns false if the budget is
+    /// exhausted.
     pub(super) fn borrow_unsent(&self, bytes: usize) -> bool {
-        let most = self.memory.share(shares::UNSENT_ANSWERS, 1 << 30);
-        let fits = self.unsent.fetch_add(bytes, Relaxed) + bytes <= most;
+        let max = self.memory.share(shares::UNSENT_ANSWERS, 1 << 30);
+        let fits = self.unsent.fetch_add(bytes, Relaxed) + bytes <= max;
         if !fits {
             self.return_unsent(bytes);
         }
@@ -102,15 +127,19 @@ impl Pools {
         self.unsent.fetch_sub(bytes, Relaxed);
     }
 
-    /// Whether the connections hold so much that a new one gets little.
+    /// Whether more than three quarters of the pool are reserved, which leaves little for a new
+    /// connection.
     pub(super) fn are_nearly_used(&self) -> bool {
         self.held.load(Relaxed) > self.held_max() / 4 * 3
     }
 
-    /// Waits for `count` permits of one of the `uploads`. That a client has stalled shows only in
-    /// its turn, so thousands of them would block the queue. Once one has, those that have waited
-    /// long share one place in it, except for the newest.
-    async fn wait_for_upload(&self, kind: usize, count: u32) -> Option<SemaphorePermit<'_>> {
+    /// Waits for `count` permits of `queue`.
+    ///
+    /// A stalled client is detected only once it reaches the front of the queue, so thousands of
+    /// them would block the queue for a long time. Therefore, after a stalled client has been
+    /// detected, requests that have waited for [`LONG_WAIT`] are demoted, except for the newest
+    /// ones. All demoted requests share a single place in the queue.
+    async fn wait_for_upload<'a>(&self, queue: &'a UploadQueue, count: u32) -> Option<SemaphorePermit<'a>> {
         let _waits = self.waiting.subscribe();
         self.begins_to_wait.notify_waiters();
         let number = self.waits_begun.fetch_add(1, Relaxed);
@@ -122,34 +151,44 @@ impl Pools {
             }
         };
         tokio::select! {
-            permit = self.uploads[kind].acquire_many(count) => return permit.ok(),
+            permit = queue.memory.acquire_many(count) => return permit.ok(),
             () = demoted => {}
         }
-        let _place = self.long_waiters[kind].acquire().await;
-        self.uploads[kind].acquire_many(count).await.ok()
+        let _place = queue.demoted_place.acquire().await;
+        queue.memory.acquire_many(count).await.ok()
     }
 }
 
-/// The share of one connection.
+/// The memory accounting and concurrency limits of one connection.
 #[derive(Debug)]
 pub(super) struct Share {
     pub(super) pools: &'static Pools,
     held: AtomicUsize,
     pending: AtomicUsize,
-    /// The bytes that its HTTP/2 streams have received, and whose window is not given back yet.
+    /// The bytes that the connection's HTTP/2 streams have received, but not yet returned to the
+    /// client's flow-control window.
     unread: AtomicUsize,
     largest_upload: AtomicUsize,
-    /// For reads and for writes, so that no read waits for a write.
-    turns: [Semaphore; 2],
+    /// Reads and writes have separate limits, so that a read never waits for a write.
+    read_permits: Semaphore,
+    write_permits: Semaphore,
+    /// Limits this connection to half of the memory for large uploads.
     uploads: Arc<Semaphore>,
 }
 
 impl Share {
     pub(super) fn new(pools: &'static Pools) -> Share {
-        let turns = [(); 2].map(|()| Semaphore::new(ALL_TURNS));
         pools.connections.fetch_add(1, Relaxed);
-        let [held, pending, unread, largest_upload] = Default::default();
-        Share { pools, held, pending, unread, largest_upload, turns, uploads: Arc::new(Semaphore::new(ALL_PERMITS)) }
+        Share {
+            pools,
+            held: 0.into(),
+            pending: 0.into(),
+            unread: 0.into(),
+            largest_upload: 0.into(),
+            read_permits: Semaphore::new(ALL_TURNS),
+            write_permits: Semaphore::new(ALL_TURNS),
+            uploads: Arc::new(Semaphore::new(ALL_PERMITS)),
+        }
     }
 }
 
@@ -159,7 +198,7 @@ impl Drop for Share {
     }
 }
 
-/// The bytes of a pending message, until this is dropped.
+/// Counts the bytes of a pending message towards its connection, until this guard is dropped.
 pub(super) struct Pending {
     pub(super) share: Arc<Share>,
     bytes: usize,
@@ -171,38 +210,41 @@ impl Drop for Pending {
     }
 }
 
-/// Memory that a connection holds, until this is dropped.
+/// Memory reserved by a connection. It is released when this guard is dropped.
 pub(super) struct Held {
     share: Arc<Share>,
     bytes: usize,
     unread: usize,
 }
 
-/// The memory for one large request, until this is dropped.
+/// The memory reserved for one large request. It is released when this guard is dropped.
 #[derive(Debug)]
 pub(super) struct Upload {
     pools: &'static Pools,
     pub(super) bytes: usize,
     since: Instant,
     received: AtomicUsize,
-    /// How long the connection's task has waited for a CPU, which is not the client's fault.
+    /// How long the connection's task has waited for a CPU. This time is not held against the
+    /// client.
     lag_ms: AtomicUsize,
     _permits: Option<(OwnedSemaphorePermit, SemaphorePermit<'static>)>,
 }
 
 impl Share {
-    /// `None` if the connection has more than its share.
+    /// Reserves `bytes`. Returns `None` if the connection would exceed its share.
     pub(super) fn hold(self: &Arc<Self>, bytes: usize) -> Option<Held> {
         let mut held = Held { share: self.clone(), bytes: 0, unread: 0 };
         held.grow(bytes).then_some(held)
     }
 
+    /// Counts `bytes` as pending until the result is dropped.
     pub(super) fn pending(self: &Arc<Self>, bytes: usize) -> Pending {
         self.pending.fetch_add(bytes, Relaxed);
         Pending { share: self.clone(), bytes }
     }
 
-    /// By how much its held and pending bytes exceed an equal part of what all may hold.
+    /// Returns the number of reserved and pending bytes above this connection's fair share, which
+    /// is the pool divided equally among all connections.
     pub(super) fn excess(&self) -> usize {
         let fair = HELD_MIN.max(self.pools.held_max() / self.pools.connections.load(Relaxed).max(1));
         (self.held.load(Relaxed) + self.pending.load(Relaxed)).saturating_sub(fair)
@@ -212,45 +254,59 @@ impl Share {
         self.unread.load(Relaxed)
     }
 
-    /// The size of the largest upload that has begun since the last call.
+    /// Returns the size of the largest upload that has begun since the previous call of this
+    /// method.
     pub(super) fn take_largest_upload(&self) -> usize {
         self.largest_upload.swap(0, Relaxed)
     }
 
-    /// Waits until fewer than `most` reads, or writes, of this connection are under way.
-    pub(super) async fn turn(&self, writes: bool, most: usize) -> Option<SemaphorePermit<'_>> {
-        // Each call may have a chunk of its answer under way.
-        let part = (ALL_TURNS / (self.pools.held_max() / (64 << 10)).clamp(1, most)) as u32;
-        let turns = &self.turns[usize::from(writes)];
-        match turns.try_acquire_many(part) {
-            Ok(turn) => Some(turn),
-            Err(_) => Box::pin(turns.acquire_many(part)).await.ok(),
+    /// Waits until this connection has fewer than `max_calls` calls in progress. Reads and writes
+    /// are counted separately.
+    pub(super) async fn acquire_call_permit(&self, is_write: bool, max_calls: usize) -> Option<SemaphorePermit<'_>> {
+        // Each call may buffer a chunk of its response, so the available memory also limits their
+        // number.
+        let calls_allowed = (self.pools.held_max() / (64 << 10)).clamp(1, max_calls);
+        let part = (ALL_TURNS / calls_allowed) as u32;
+        let semaphore = if is_write { &self.write_permits } else { &self.read_permits };
+        match semaphore.try_acquire_many(part) {
+            Ok(permit) => Some(permit),
+            Err(_) => Box::pin(semaphore.acquire_many(part)).await.ok(),
         }
     }
 
-    /// Waits for the memory of a request of `bytes`. It is taken whole, since requests that each
-    /// had a part could wait for each other.
+    /// Waits for the memory for a request of `bytes`. The memory is reserved all at once, because
+    /// requests with partial reservations could deadlock.
     pub(super) async fn upload(&self, bytes: usize) -> Upload {
         let own = self.uploads.clone().acquire_many_owned(permits_for(bytes, self.pools.upload_bytes() / 2)).await;
-        let (kind, count) = match bytes {
-            ..=MEDIUM_BYTES => (0, permits_for(bytes, self.pools.memory.share(shares::MEDIUM_UPLOADS, 128 << 20))),
-            _ => (1, permits_for(bytes, self.pools.upload_bytes())),
+        let pools: &'static Pools = self.pools;
+        let (queue, count) = match bytes {
+            ..=MEDIUM_BYTES => {
+                (&pools.medium_uploads, permits_for(bytes, pools.memory.share(shares::MEDIUM_UPLOADS, 128 << 20)))
+            }
+            _ => (&pools.large_uploads, permits_for(bytes, pools.upload_bytes())),
         };
-        let all = match self.pools.uploads[kind].try_acquire_many(count) {
+        let all = match queue.memory.try_acquire_many(count) {
             Ok(permit) => Some(permit),
-            Err(_) => self.pools.wait_for_upload(kind, count).await,
+            Err(_) => self.pools.wait_for_upload(queue, count).await,
         };
         self.largest_upload.fetch_max(bytes, Relaxed);
-        let [received, lag_ms] = Default::default();
-        Upload { pools: self.pools, bytes, since: Instant::now(), received, lag_ms, _permits: own.ok().zip(all) }
+        Upload {
+            pools: self.pools,
+            bytes,
+            since: Instant::now(),
+            received: 0.into(),
+            lag_ms: 0.into(),
+            _permits: own.ok().zip(all),
+        }
     }
 }
 
 impl Upload {
-    /// Resolves when others wait for this memory, and the client has been slow to send `received`
-    /// bytes.
+    /// Resolves when the upload must be aborted: other requests are waiting for its memory, and the
+    /// client has taken too long to send `received` bytes.
     pub(super) async fn is_in_the_way(&self, received: usize) {
-        // The caller's buffer is empty again while it waits for the end of the stream.
+        // Use the highest count so far: the caller's buffer is empty again while it waits for the
+        // end of the stream.
         let received = self.received.fetch_max(received, Relaxed).max(received);
         let due = self.since + UPLOAD_TIME + BYTE_TIME * received as u32;
         while Instant::now() < due + Duration::from_millis(self.lag_ms.load(Relaxed) as u64) {
@@ -267,10 +323,13 @@ impl Upload {
 }
 
 impl Held {
-    /// Returns false, and stays as it is, if the connection would have more than its share.
+    /// Reserves `bytes` more. Returns false, and changes nothing, if the connection would exceed
+    /// its share.
     pub(super) fn grow(&mut self, bytes: usize) -> bool {
         let own = self.share.held.fetch_add(bytes, Relaxed) + bytes;
-        let free = self.share.pools.held_max().saturating_sub(self.share.pools.held.fetch_add(bytes, Relaxed) + bytes);
+        let pool_max = self.share.pools.held_max();
+        let pool_total = self.share.pools.held.fetch_add(bytes, Relaxed) + bytes;
+        let free = pool_max.saturating_sub(pool_total);
         self.bytes += bytes;
         let fits = own <= HELD_MIN.max(2 * free);
         if !fits {
@@ -279,7 +338,8 @@ impl Held {
         fits
     }
 
-    /// Counts `bytes` that a stream has received, until [`Held::note_read`] or its end.
+    /// Counts `bytes` as received but unread, until [`Held::note_read`] is called or the
+    /// reservation is dropped.
     pub(super) fn note_unread(&mut self, bytes: usize) {
         self.unread += bytes;
         self.share.unread.fetch_add(bytes, Relaxed);
@@ -311,7 +371,7 @@ mod tests {
 
     #[test]
     fn a_connection_that_holds_all_it_may_leaves_a_share_to_each_later_one() {
-        let pools = Pools::of(Gauge::new(Some(1 << 30)));
+        let pools = Pools::for_gauge(Gauge::new(Some(1 << 30)));
         let fill = |share: &Arc<Share>| Vec::from_iter(std::iter::from_fn(|| share.hold(4096)));
         let all = [(); 20].map(|()| fill(&Arc::new(Share::new(pools))));
         let bytes = all.each_ref().map(|held| 4096 * held.len());
@@ -323,7 +383,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_uploads_of_a_connection_wait_for_each_other_and_leave_memory_to_others() {
-        let pools = Pools::of(Gauge::new(Some(1 << 30)));
+        let pools = Pools::for_gauge(Gauge::new(Some(1 << 30)));
         let busy = Share::new(pools);
         let other = Share::new(pools);
         let first = busy.upload(pools.upload_bytes() / 2).await;

@@ -25,10 +25,10 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
-/// The most characters of a key or a value that people are shown.
-const SHOWN_MAX: usize = 100;
+/// The maximum number of characters of a key or a value that `--words` shows.
+const SHOWN_CHARS_MAX: usize = 100;
 
-/// Prints the log of nodes, one line a slot.
+/// Prints the log of nodes, one line per slot.
 ///
 /// Exit status: 0 printed; 1 could not be read; 2 wrong usage.
 #[derive(Parser)]
@@ -84,12 +84,12 @@ fn why_unreadable(directory: &Path, error: &OpenError) -> String {
                     .map(|below| below.display().to_string())
                     .collect();
                 stores.sort_unstable();
-                let which = if stores.is_empty() {
+                let suggestion = if stores.is_empty() {
                     "the data directory of a node, as its configuration has it".into()
                 } else {
                     stores.join(" or ")
                 };
-                format!("{path} is no data directory of a node: it has no file {STORE_FILE}. Name {which}")
+                format!("{path} is not the data directory of a node: it has no file {STORE_FILE}. Name {suggestion}")
             }
         },
         OpenError::InUse(_) => format!("{path} is written faster than it can be read: try again, or stop the node"),
@@ -114,13 +114,13 @@ fn print(
     if let Some(Arriving { executor, after }) = &durable.arriving {
         let received = match after {
             None => "nothing".into(),
-            Some(key) if in_words => format!("everything up to {}", item(key)),
+            Some(key) if in_words => format!("everything up to {}", describe_item(key)),
             Some(key) => format!("everything up to {key:?}"),
         };
         writeln!(out, "# arriving of slot {}: {}; {received}", executor.applied, summary(executor))?;
     }
-    // A young store has all its keys in the log, so its snapshot does not tell it from an empty
-    // one.
+    // A new store still has all its keys in the log, so its snapshot looks empty. Also summarize
+    // the state with all log entries applied.
     let replica = Replica::new(Configuration::of_voters(0), Options::default());
     let state = replica.state_after_votes((identity.node as usize).into(), durable.clone());
     let cluster = state.settings.as_ref().map_or("none".into(), |settings| format!("{:x}", settings.cluster_id));
@@ -142,7 +142,7 @@ fn print(
     Ok(())
 }
 
-/// How many keys and sessions an applied state has.
+/// Formats the number of keys and sessions in an applied state.
 fn summary(state: &Executor<Mvcc>) -> String {
     let mut keys = 0;
     let mut deleted = 0;
@@ -165,7 +165,7 @@ fn summary(state: &Executor<Mvcc>) -> String {
     format!("{keys} keys, {deleted} deleted, {sessions} sessions")
 }
 
-/// Scripts read the fixed format, in which an incarnation is a `life`.
+/// Formats an incarnation number. The fixed format for scripts calls an incarnation a `life`.
 fn incarnation(number: u64, in_words: bool) -> String {
     format!("{} {number}", if in_words { "incarnation" } else { "life" })
 }
@@ -175,25 +175,25 @@ fn describe(operation: &Operation<Command>, in_words: bool) -> String {
         Operation::Open { node, incarnation: number } => {
             format!("open the session of node {}, {}", usize::from(*node), incarnation(*number, in_words))
         }
-        Operation::InSession { id, act, .. } if in_words => format!("{} as {id:?}", words(act)),
+        Operation::InSession { id, act, .. } if in_words => format!("{} as {id:?}", describe_action(act)),
         Operation::InSession { id, act, .. } => format!("{id:?} {act:?}"),
     }
 }
 
-/// What an operation does, in the words that `check` uses.
-fn words(act: &Act<Command>) -> String {
+/// Describes an operation in the same words as `check`.
+fn describe_action(act: &Act<Command>) -> String {
     match act {
         Act::OpenSession => "open a session".into(),
         Act::ExpireSession(session) => format!("end session {session:?}"),
         Act::ExpireUnused(slot) => format!("end the sessions not used since slot {slot}"),
         Act::Apply(Command::Write { puts, atomic }) => {
-            let puts: Vec<String> = puts.iter().map(write).collect();
+            let puts: Vec<String> = puts.iter().map(describe_put).collect();
             format!("{}{}", if *atomic { "all of " } else { "" }, puts.join(", "))
         }
         Act::Apply(Command::Collect { keep }) => format!("collect all but {keep} tombstones"),
         Act::Apply(Command::RaiseFloor { to }) => format!("raise the floor to {to}"),
-        Act::Apply(Command::Call(call)) => request(&call.request),
-        Act::Apply(Command::Maintain(maintenance)) => maintain(maintenance),
+        Act::Apply(Command::Call(call)) => describe_request(&call.request),
+        Act::Apply(Command::Maintain(maintenance)) => describe_maintenance(maintenance),
         Act::Apply(other) => shortened(other),
         Act::RaiseLevel(settings) => format!("raise the feature level to {}", settings.level),
         Act::ChangeSettings(changes) => format!("set {changes:?}"),
@@ -204,10 +204,10 @@ fn words(act: &Act<Command>) -> String {
     }
 }
 
-fn request(request: &Request) -> String {
+fn describe_request(request: &Request) -> String {
     match request {
-        Request::Write(write) if write.value.is_empty() => format!("delete {}", bytes(&write.key)),
-        Request::Write(write) => format!("put {}={}", bytes(&write.key), bytes(&write.value)),
+        Request::Write(write) if write.value.is_empty() => format!("delete {}", format_bytes(&write.key)),
+        Request::Write(write) => format!("put {}={}", format_bytes(&write.key), format_bytes(&write.value)),
         Request::Txn(txn) => {
             format!("a transaction of {} compares and {} operations", txn.compares.len(), txn.all_operations().count())
         }
@@ -226,12 +226,12 @@ fn request(request: &Request) -> String {
     }
 }
 
-fn maintain(maintenance: &Maintenance) -> String {
+fn describe_maintenance(maintenance: &Maintenance) -> String {
     match maintenance {
         Maintenance::Expire(expiries) => {
             format!("expire the leases {}", shortened(&expiries.iter().map(|it| it.lease).collect::<Vec<_>>()))
         }
-        Maintenance::Ages(_) => "tell the ages of leases".into(),
+        Maintenance::Ages(_) => "report the ages of leases".into(),
         Maintenance::Declare(node, _) => format!("declare the limits of node {node}"),
         Maintenance::Sweep => "free compacted history".into(),
         Maintenance::Trim(revision) => format!("drop the history up to revision {revision}"),
@@ -243,22 +243,22 @@ fn maintain(maintenance: &Maintenance) -> String {
 
 fn shortened(value: &impl Debug) -> String {
     let text = format!("{value:?}");
-    text.char_indices().nth(SHOWN_MAX).map_or_else(|| text.clone(), |(end, _)| format!("{}…", &text[..end]))
+    text.char_indices().nth(SHOWN_CHARS_MAX).map_or_else(|| text.clone(), |(end, _)| format!("{}…", &text[..end]))
 }
 
-/// A key or a value that may be no text.
-fn bytes(bytes: &Bytes) -> String {
+/// Formats a key or a value, which may be binary.
+fn format_bytes(bytes: &Bytes) -> String {
     bytes.as_text().map_or_else(|| shortened(bytes), quoted)
 }
 
-fn write(put: &Put) -> String {
+fn describe_put(put: &Put) -> String {
     let ver = put.ver.map(|ver| format!(" v{ver}")).unwrap_or_default();
     let key = quoted(&put.key);
     if put.val.is_empty() { format!("delete {key}{ver}") } else { format!("put {key}={}{ver}", quoted(&put.val)) }
 }
 
-/// An item of a snapshot.
-fn item(key: &SnapshotKeyOf<Mvcc>) -> String {
+/// Describes an item of a snapshot.
+fn describe_item(key: &SnapshotKeyOf<Mvcc>) -> String {
     match key {
         SnapshotKey::Item(ItemKey::Floor) => "the floor".into(),
         SnapshotKey::Item(ItemKey::Key(key)) => format!("key {}", quoted(key)),
@@ -270,9 +270,9 @@ fn item(key: &SnapshotKeyOf<Mvcc>) -> String {
     }
 }
 
-/// The text of a user in quotation marks, with escapes for what would act on a terminal.
+/// Quotes and shortens user data, and escapes the characters that a terminal would interpret.
 fn quoted(text: &str) -> String {
-    match text.char_indices().nth(SHOWN_MAX) {
+    match text.char_indices().nth(SHOWN_CHARS_MAX) {
         Some((end, _)) => format!("{:?}… ({} bytes)", &text[..end], text.len()),
         None => format!("{text:?}"),
     }

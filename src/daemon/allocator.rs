@@ -1,4 +1,5 @@
-//! The node's allocator, the return of the memory that it has freed, and how much is in use.
+//! Sets up the node's memory allocator (jemalloc), returns freed memory to the operating system,
+//! and measures how much memory is in use.
 
 use paxos_runtime::memory::Gauge;
 use std::ffi::{CStr, c_char, c_int, c_void};
@@ -21,9 +22,9 @@ macro_rules! use_jemalloc {
             #[unsafe(export_name = "_rjem_malloc_conf")]
             static mut OPTIONS: *const std::ffi::c_char = std::ptr::null();
 
-            paxos_runtime::before_main!(choose);
+            paxos_runtime::before_main!(set_options);
 
-            extern "C" fn choose() {
+            extern "C" fn set_options() {
                 paxos_runtime::platform::disable_huge_pages();
                 // SAFETY: no other thread exists yet.
                 unsafe { OPTIONS = $crate::daemon::allocator::options().as_ptr() };
@@ -37,17 +38,17 @@ unsafe extern "C" {
     fn _rjem_mallctl(name: *const c_char, old: *mut c_void, size: *mut usize, new: *mut c_void, bytes: usize) -> c_int;
 }
 
-/// jemalloc's options. This runs before `main`, and must not allocate.
+/// Returns the options for jemalloc. This runs before `main`, and must not allocate.
 ///
-/// jemalloc keeps the addresses of the pages that it returns, and `ulimit -d` counts those. Under
-/// such a limit it must unmap them. Without one it must not: a large heap could then have more
-/// mappings than the kernel allows.
+/// By default, jemalloc keeps pages mapped after it has returned them to the system, and `ulimit
+/// -d` still counts those pages. So under such a limit, jemalloc must unmap them. Without a limit
+/// it must not: a large heap could then need more mappings than the kernel allows.
 pub fn options() -> &'static CStr {
     if rlimit::Resource::DATA.get().is_ok_and(|(soft, _)| soft != rlimit::INFINITY) { c"retain:false" } else { c"" }
 }
 
-/// Runs a command of jemalloc, and returns its error. The arena 4096 stands for all.
-fn command(name: &CStr) -> c_int {
+/// Runs a `mallctl` command of jemalloc, and returns its error code. Arena 4096 means all arenas.
+fn mallctl(name: &CStr) -> c_int {
     // SAFETY: the name is a C string, and no value is read or written.
     #[allow(unsafe_code, reason = "see above")]
     unsafe {
@@ -55,15 +56,17 @@ fn command(name: &CStr) -> c_int {
     }
 }
 
-/// Measures the memory of this process, on a thread of its own, for as long as it runs.
+/// Starts a thread that measures the memory use of this process until the process exits.
 pub(crate) fn measure_memory(memory: Gauge) -> std::io::Result<()> {
     memory.measure(|| {});
     let measure = move || {
         loop {
-            // Pages that the allocator only keeps for later are no reason to do anything.
-            let spare = memory.measure(|| _ = command(c"arena.4096.purge"));
-            // No node takes more than a byte in a nanosecond.
-            let until_tight = Duration::from_nanos(spare);
+            // Purge first, so that pages which the allocator merely caches do not count as memory
+            // pressure.
+            let spare_bytes = memory.measure(|| _ = mallctl(c"arena.4096.purge"));
+            // A node allocates at most one byte per nanosecond, so the spare memory lasts at least
+            // this long.
+            let until_tight = Duration::from_nanos(spare_bytes);
             #[allow(clippy::disallowed_methods, reason = "nothing announces that memory has grown")]
             std::thread::sleep(until_tight.clamp(Duration::from_millis(20), Duration::from_secs(1)));
         }
@@ -74,9 +77,9 @@ pub(crate) fn measure_memory(memory: Gauge) -> std::io::Result<()> {
 /// Returns pages to the system that have been free for some seconds. Runs until the task is
 /// aborted.
 ///
-/// jemalloc does that only during later allocations, so an idle node would keep them. Its own
-/// background thread is no remedy: it also delays the return of large blocks, which raises the
-/// peak.
+/// jemalloc returns pages only during later allocations, so an idle node would keep them.
+/// jemalloc's own background thread does not help: it also delays the return of large blocks, which
+/// raises the peak memory use.
 pub(crate) async fn return_memory() {
     let mut seconds = tokio::time::interval(Duration::from_secs(1));
     seconds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -85,7 +88,7 @@ pub(crate) async fn return_memory() {
         let decay = || {
             // LMDB allocates from the C library.
             paxos_runtime::platform::trim_c_heap();
-            command(c"arena.4096.decay")
+            mallctl(c"arena.4096.decay")
         };
         // The system may take long to unmap many pages.
         if let Ok(error @ 1..) = tokio::task::spawn_blocking(decay).await {

@@ -1,21 +1,21 @@
-//! Reads a configuration file, with the home directory in place of `~` in its paths.
+//! Reads a configuration file, and expands `~` in its paths to the home directory.
 
 use crate::typed;
 use paxos_runtime::options::{ConfigError, Options};
 use std::path::{Path, PathBuf};
 
-/// Like [`Options::read`].
+/// Reads the file like [`Options::read`], and expands `~` in its paths.
 #[allow(dead_code, reason = "`paxos-etcd` shares this file, and has no such configuration")]
 pub fn read(file: &Path) -> Result<Options, ConfigError> {
-    Options::read(file).map(with_home)
+    Options::read(file).map(expand_home)
 }
 
-/// Like [`Options::read_options`].
+/// Reads the file like [`Options::read_options`], and expands `~` in its paths.
 pub fn read_options(file: &Path) -> Result<Options, ConfigError> {
-    Options::read_options(file).map(with_home)
+    Options::read_options(file).map(expand_home)
 }
 
-fn with_home(mut config: Options) -> Options {
+fn expand_home(mut config: Options) -> Options {
     for node in &mut config.nodes {
         node.data = typed::path(&node.data);
         let folder = node.data.iter().next().unwrap_or_default().to_string_lossy();
@@ -29,13 +29,14 @@ fn with_home(mut config: Options) -> Options {
     }
     if let Some(tls) = &mut config.tls {
         let optional = [&mut tls.ca, &mut tls.client_ca, &mut tls.revoked].into_iter().flatten();
-        optional.chain([&mut tls.certificate, &mut tls.key]).for_each(|file| *file = of_any_node(file));
+        optional.chain([&mut tls.certificate, &mut tls.key]).for_each(|file| *file = expand_path_template(file));
     }
     config
 }
 
-/// [`typed::path`] for a path that may have `{node}`. The folder before that decides.
-fn of_any_node(file: &Path) -> PathBuf {
+/// Applies [`typed::path`] to a path that may contain the placeholder `{node}`. Only the directory
+/// before the placeholder is expanded.
+fn expand_path_template(file: &Path) -> PathBuf {
     let folder = file.ancestors().find(|it| !it.to_string_lossy().contains("{node}")).unwrap_or(file);
     match file.strip_prefix(folder) {
         Ok(rest) if folder != file => typed::path(folder).join(rest),

@@ -20,7 +20,7 @@ use std::str::FromStr;
 use std::time::Duration;
 use tokio::net::TcpListener;
 
-/// The address that `kv` assumes.
+/// The address to which `kv` connects by default.
 const DEFAULT_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 4000);
 
 /// Where the nodes listen for clients.
@@ -46,8 +46,9 @@ impl FromStr for ListenAddress {
 }
 
 impl ListenAddress {
-    /// Listens for the clients of node `index`. A port that the user has chosen may be published,
-    /// so no other one replaces it.
+    /// Binds the client port of node `index`. If the default port is in use, a free port is chosen
+    /// instead. A port that the user has chosen is never replaced, since it may be a container's
+    /// published port.
     async fn bind(self, index: usize) -> Result<TcpListener, String> {
         let port = if index == 0 { self.port.unwrap_or(DEFAULT_ADDRESS.port()) } else { 0 };
         let address = SocketAddr::new(self.host, port);
@@ -60,7 +61,7 @@ impl ListenAddress {
         bound.map_err(|error| format!("--listen: cannot listen for clients on {address}: {error}"))
     }
 
-    /// The address at which a client on this host reaches the nodes.
+    /// Returns the IP address at which a client on this host reaches the nodes.
     fn advertised_host(self) -> IpAddr {
         match self.host {
             IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
@@ -89,8 +90,9 @@ impl DevCluster {
         allowed: Allowed,
     ) -> Result<(), String> {
         let mut signals = Signals::listen()?;
-        // A signal must not leave the temporary directory behind.
-        signals.serve();
+        // Handle signals gracefully from the start, so that the temporary directory is always
+        // removed.
+        signals.enable_graceful_stop();
         let temporary = match self.data {
             Some(_) => None,
             None => Some(tempfile::tempdir().map_err(|error| format!("cannot make a temporary directory: {error}"))?),
@@ -117,7 +119,7 @@ impl DevCluster {
         let mut config = with_flags(Options::of_nodes(nodes));
         limit_connections(&mut config, self.nodes)?;
         config.limit_store(self.nodes)?;
-        let token = self.uses_tls.then(|| secure(&mut config, &root, self.listen.advertised_host())).transpose()?;
+        let token = self.uses_tls.then(|| enable_tls(&mut config, &root, self.listen.advertised_host())).transpose()?;
         config.validate().map_err(|error| error.to_string())?;
         let metrics = metrics::install()?;
         let mut servers = Vec::new();
@@ -125,16 +127,18 @@ impl DevCluster {
             let seat = Seat::InFile(index);
             let trace = open_trace(trace, &config, seat)?;
             let store = open_store(&config, seat, allowed.allow_network_disk)?;
-            store.1.init(false)?;
+            let (_, pins) = &store;
+            pins.init(false)?;
             servers.push((seat.number(), start(&config, seat, store, sockets, metrics.clone(), trace)?));
         }
-        // The node deletes the file once the token counts. If it cannot, its log says why.
-        let counts = async {
+        // The node deletes the token file once the token is active. If activation fails, the node
+        // logs the reason.
+        let token_activated = async {
             while self.uses_tls && config.nodes[0].data.join(first_token::FILE).exists() {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        let _ = tokio::time::timeout(Duration::from_secs(10), counts).await;
+        let _ = tokio::time::timeout(Duration::from_secs(10), token_activated).await;
         let print_first_steps = |_: &[(u64, Server)]| {
             self.warn_about_address(addresses[0]);
             if !self.logs_json {
@@ -177,7 +181,8 @@ impl DevCluster {
         }
     }
 
-    /// Writes to the standard error, because scripts parse every line of the standard output.
+    /// Prints hints for a new user. They go to the standard error, because scripts parse every line
+    /// of the standard output.
     fn suggest_first_steps(&self, first: SocketAddr) {
         let log = output::log();
         let url = self.url(first);
@@ -190,12 +195,12 @@ impl DevCluster {
         }
         log.push(&format!(r#"Write a first key: curl {url}/kvstore/hello -X PUT -d '{{"val": "world"}}'"#));
         let endpoint = if first == DEFAULT_ADDRESS { String::new() } else { format!(" --endpoint {}", word(&url)) };
-        // In backquotes, the command gets the name under which `kv` is installed.
+        // The log rewrites a command in backquotes to use the name under which `kv` is installed.
         log.push(&format!("Read it with `kv get hello{endpoint}`."));
     }
 
     fn print_credentials(&self, token: &str, root: &Path, addresses: &[SocketAddr]) {
-        let ca = root.join(TLS).join("ca.pem");
+        let ca = root.join(TLS_DIRECTORY).join("ca.pem");
         let ca = word(&absolute(&ca).display().to_string());
         let urls: Vec<String> = addresses.iter().map(|address| self.url(*address)).collect();
         print_line(format_args!("export PAXOS_TOKEN={token} PAXOS_CA={ca} PAXOS_ENDPOINTS={}", urls.join(",")));
@@ -203,18 +208,21 @@ impl DevCluster {
     }
 }
 
-/// Where a cluster that is tried out has its certificates, below the data of its nodes.
-const TLS: &str = "tls";
+/// The subdirectory of the data root that holds the cluster's certificates.
+const TLS_DIRECTORY: &str = "tls";
 
-/// Makes certificates for the nodes of `config`, and a token, which is returned.
-fn secure(config: &mut Options, root: &Path, host: IpAddr) -> Result<String, String> {
-    let directory = root.join(TLS);
+/// Enables TLS in `config`, and creates the nodes' certificates and an administrator token. Returns
+/// the token.
+fn enable_tls(config: &mut Options, root: &Path, host: IpAddr) -> Result<String, String> {
+    let directory = root.join(TLS_DIRECTORY);
     if !directory.join("ca.pem").exists() {
-        // A first start that was killed may have left a key that has signed nothing.
+        // If a first start was killed, it may have left a CA key without a certificate. That key
+        // has signed nothing.
         let _ = std::fs::rename(directory.join("ca.key"), directory.join("ca.key.aside"));
     }
     let authority = Authority::open(&directory, &config.cluster)?;
-    // A published port is reached at the first two, whatever the node listens on.
+    // A container's published port is reached at `127.0.0.1` or `localhost`, whichever address the
+    // node listens on.
     let hosts = vec!["127.0.0.1".into(), "localhost".into(), host.to_string()];
     for number in 0..config.nodes.len() {
         authority.certify(&Wanted::Node(number as u64, hosts.clone()), 365, false)?;

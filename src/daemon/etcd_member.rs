@@ -1,5 +1,5 @@
-//! What deployment tools expect of etcd's process: its files exist, it reports that it is ready
-//! once it serves, and it ends when its member is removed.
+//! Makes `paxos-etcd` behave as deployment tools expect of etcd's process: etcd's files exist, the
+//! process reports readiness once it serves, and it exits when its member is removed.
 
 use super::{placeholders, service_manager};
 use crate::node::Status;
@@ -10,10 +10,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// A removed member runs on for this time, so that the client which removed it can finish.
+/// How long a removed member keeps running, so that the client that removed it can finish.
 const EXIT_DELAY: Duration = Duration::from_secs(1);
 
-/// A member can run without them, as on a full disk. The next start tries again.
+/// Creates the placeholders for etcd's files. A failure, as on a full disk, is only logged: the
+/// member can run without them, and the next start tries again.
 async fn create_placeholders(data: &Path) {
     let member = data.parent().unwrap_or(data).to_owned();
     if let Ok(Err(error)) = tokio::task::spawn_blocking(move || placeholders::create(&member)).await {
@@ -21,7 +22,9 @@ async fn create_placeholders(data: &Path) {
     }
 }
 
-async fn announce(mut phase: watch::Receiver<Phase>, mut status: watch::Receiver<Status>, data: &Path) {
+/// Notifies the service manager once the member serves, and creates the placeholders once the
+/// feature level allows them. Never returns.
+async fn announce_readiness(mut phase: watch::Receiver<Phase>, mut status: watch::Receiver<Status>, data: &Path) {
     let has_level = |status: &Status| status.level >= placeholders::LEVEL;
     let serves = |phase: &Phase| *phase == Phase::Serving;
     tokio::select! {
@@ -33,7 +36,7 @@ async fn announce(mut phase: watch::Receiver<Phase>, mut status: watch::Receiver
         create_placeholders(data).await;
     }
     if phase.wait_for(serves).await.is_ok() {
-        service_manager::tell(service_manager::READY);
+        service_manager::notify(service_manager::READY);
     }
     if !has_level_at_start && status.wait_for(has_level).await.is_ok() {
         create_placeholders(data).await;
@@ -41,13 +44,14 @@ async fn announce(mut phase: watch::Receiver<Phase>, mut status: watch::Receiver
     pending().await
 }
 
-/// Resolves when the process is to end, which for `node` is never. `data` is the data directory.
+/// Resolves when the member has been removed and the process should exit. Under `node`, it never
+/// resolves. `data` is the data directory.
 pub(super) fn until_removed(server: &Server, data: PathBuf) -> impl Future<Output = ()> + use<> {
     let phase = server.phase.clone();
     let status = server.status();
     async move {
         let Some(mut phase) = phase else { return pending().await };
-        let announced = announce(phase.clone(), status, &data);
+        let announced = announce_readiness(phase.clone(), status, &data);
         tokio::select! {
             () = announced => {}
             Ok(_) = phase.wait_for(|phase| *phase == Phase::Removed) => {}

@@ -1,4 +1,4 @@
-//! Changes of a data directory that are durable when they return.
+//! File operations for data directories. Each change is durable when its function returns.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
@@ -8,13 +8,13 @@ use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 /// Syncs the directory that holds `path`.
-fn sync_entry(path: &Path) -> io::Result<()> {
+fn sync_parent(path: &Path) -> io::Result<()> {
     File::open(path.with_file_name("."))?.sync_all()
 }
 
-/// Replaces the file `path` atomically, unless it has these `bytes`.
+/// Replaces the file `path` atomically, unless it already contains `bytes`.
 pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    if has(path, bytes) {
+    if has_contents(path, bytes) {
         return Ok(());
     }
     let mut file = NewFile::in_data_directory(path)?;
@@ -22,8 +22,8 @@ pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.finish(true)
 }
 
-/// Whether the file `path` has exactly these `bytes`.
-pub fn has(path: &Path, bytes: &[u8]) -> bool {
+/// Returns whether the file `path` contains exactly `bytes`.
+pub fn has_contents(path: &Path, bytes: &[u8]) -> bool {
     path.metadata().is_ok_and(|it| it.len() == bytes.len() as u64) && fs::read(path).is_ok_and(|it| it == bytes)
 }
 
@@ -31,12 +31,12 @@ pub fn has(path: &Path, bytes: &[u8]) -> bool {
 pub fn create_folder(path: &Path) -> io::Result<()> {
     let missing = Vec::from_iter(path.ancestors().take_while(|it| !it.as_os_str().is_empty() && !it.exists()));
     create_directory(path)?;
-    missing.into_iter().try_for_each(sync_entry)
+    missing.into_iter().try_for_each(sync_parent)
 }
 
-/// Renames within one file system.
+/// Renames a file or directory within one file system.
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    fs::rename(from, to).and_then(|()| sync_entry(to))
+    fs::rename(from, to).and_then(|()| sync_parent(to))
 }
 
 /// Removes a file or a folder, if it exists.
@@ -46,11 +46,11 @@ pub fn remove(path: &Path) -> io::Result<()> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         _ => fs::remove_file(path)?,
     }
-    sync_entry(path)
+    sync_parent(path)
 }
 
-/// Gives a file, or all files of a folder, a second name `to`, which must be unused. Copies them
-/// where the file system cannot link them.
+/// Hard-links a file, or all files of a directory, to the path `to`, which must be unused. Copies
+/// the files if the file system cannot link them.
 pub fn link(from: &Path, to: &Path) -> io::Result<()> {
     if from.is_dir() {
         create_folder(to)?;
@@ -61,10 +61,10 @@ pub fn link(from: &Path, to: &Path) -> io::Result<()> {
         io::copy(&mut File::open(from)?, &mut copy)?;
         copy.finish(false)
     })?;
-    File::open(to)?.sync_all().and_then(|()| sync_entry(to))
+    File::open(to)?.sync_all().and_then(|()| sync_parent(to))
 }
 
-/// `name` in `folder`, with a number if that is taken.
+/// Returns an unused path in `folder`: `name`, or else `name-2`, `name-3` and so on.
 pub fn unused_name(folder: &Path, name: &str) -> PathBuf {
     let numbered = (2..u32::MAX).map(|number| folder.join(format!("{name}-{number}")));
     std::iter::once(folder.join(name)).chain(numbered).find(|path| !path.exists()).unwrap_or_default()

@@ -1,4 +1,4 @@
-//! What is logged, and in which form.
+//! Sets up logging: the level filter and the output format.
 
 use super::output;
 use std::fmt::Display;
@@ -6,8 +6,8 @@ use std::io::{self, IsTerminal};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
-/// Modules that have another name in a release, below `paxos::`. A filter may still name them so.
-/// The first entry that matches counts.
+/// Maps module paths of earlier releases (below `paxos::`) to the current paths, so that existing
+/// log filters keep working. The first matching entry applies.
 const RENAMED: &[(&str, &[&str])] = &[
     ("addresses", &["paxos_runtime::addresses"]),
     ("cluster_settings", &["paxos_runtime::node::health::cluster_settings"]),
@@ -39,7 +39,8 @@ const RENAMED: &[(&str, &[&str])] = &[
     ("upkeep", &["paxos_runtime::cluster::maintenance"]),
 ];
 
-/// Modules that log, below `paxos_runtime::`: the path in a release, and the present one.
+/// Modules below `paxos_runtime::` that log and have moved: the path in an earlier release, and the
+/// current path.
 const MOVED: &[(&str, &str)] = &[
     ("identity::introduction", "identity::verification"),
     ("identity::probe", "transport::probe"),
@@ -59,7 +60,7 @@ const MOVED: &[(&str, &str)] = &[
     ("transport::reach", "transport::peers::reach"),
 ];
 
-/// Starts the log. `level` counts unless the environment has a `RUST_LOG`.
+/// Starts logging. `RUST_LOG`, if set, overrides `level`.
 pub fn start(level: &str, json: bool) -> Result<(), String> {
     let from_environment = std::env::var("RUST_LOG").ok().filter(|directives| !directives.is_empty());
     let directives = from_environment.unwrap_or_else(|| level.to_owned());
@@ -69,8 +70,8 @@ pub fn start(level: &str, json: bool) -> Result<(), String> {
     if directives.chars().all(char::is_alphanumeric) {
         directives.parse::<LevelFilter>().map_err(|_| failed(&"it must be off, error, warn, info, debug or trace"))?;
     }
-    let filter =
-        EnvFilter::try_new(with_moved_modules(&with_present_names(&directives))).map_err(|error| failed(&error))?;
+    let filter = EnvFilter::try_new(with_moved_modules(&with_current_module_names(&directives)))
+        .map_err(|error| failed(&error))?;
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(output::log)
@@ -86,9 +87,10 @@ pub fn start(level: &str, json: bool) -> Result<(), String> {
     Ok(())
 }
 
-fn with_present_names(directives: &str) -> String {
-    let present = |directive: &str| {
-        // In the releases, the modules of `daemon` are part of each binary.
+/// Translates the module paths of earlier releases in the filter `directives` to the current paths.
+fn with_current_module_names(directives: &str) -> String {
+    let translate = |directive: &str| {
+        // In earlier releases, the modules of `daemon` were part of each binary.
         let binaries = ["paxos_node::node", "paxos_node", "paxos_etcd", "node"];
         if let Some(rest) = binaries.iter().find_map(|binary| directive.trim_start().strip_prefix(binary)) {
             return Some(format!("{directive},paxos::daemon{}", rest.replace("::token", "::commands::token")));
@@ -97,7 +99,7 @@ fn with_present_names(directives: &str) -> String {
         let (rest, names) = RENAMED.iter().find_map(|(old, names)| Some((module.strip_prefix(old)?, names)))?;
         Some(names.iter().map(|name| format!("{name}{rest}")).collect::<Vec<_>>().join(","))
     };
-    let directives = directives.split(',').map(|directive| present(directive).unwrap_or_else(|| directive.into()));
+    let directives = directives.split(',').map(|directive| translate(directive).unwrap_or_else(|| directive.into()));
     directives.collect::<Vec<_>>().join(",")
 }
 
@@ -121,12 +123,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_filter_may_name_modules_as_a_release_does() {
+    fn a_filter_may_use_the_module_names_of_earlier_releases() {
         assert_eq!(
-            with_present_names("info,paxos::upkeep=debug,paxos::transport::tcp=off,paxos=warn"),
+            with_current_module_names("info,paxos::upkeep=debug,paxos::transport::tcp=off,paxos=warn"),
             "info,paxos_runtime::cluster::maintenance=debug,paxos_runtime::transport::tcp=off,paxos=warn"
         );
-        assert_eq!(with_present_names("paxos_node::serve=off"), "paxos_node::serve=off,paxos::daemon::serve=off");
+        assert_eq!(
+            with_current_module_names("paxos_node::serve=off"),
+            "paxos_node::serve=off,paxos::daemon::serve=off"
+        );
         let filter = with_moved_modules("paxos_runtime::transport::pins=debug,paxos_runtime::transport=off");
         assert!(filter.contains("identity::pins=debug") && filter.contains("identity::pin_files=off"), "{filter}");
         let moved = MOVED.iter().map(|(_, new)| format!("paxos_runtime::{new}"));

@@ -1,7 +1,7 @@
 //! The process around a node, for `node` and `paxos-etcd`: its log, signals and allocator, and the
 //! loop that starts and stops it. The binaries turn their flags into calls of this module.
 //!
-//! This is no part of the library's API.
+//! This module is not part of the library's public API.
 
 pub mod allocator;
 pub mod commands;

@@ -17,7 +17,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// How long the process waits at exit for the log and the standard output together.
-const FINISH_TIME: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 struct Outputs {
     binary: &'static str,
@@ -27,22 +27,25 @@ struct Outputs {
 
 static OUTPUTS: OnceLock<Outputs> = OnceLock::new();
 
-/// Starts the threads that write. Must be called before any other function here.
+/// Starts the writer threads. Must be called before any other function of this module.
 pub fn start(binary: &'static str) -> io::Result<()> {
     start_with(binary, io::stderr(), Vec::new())
 }
 
-/// The same with the log on `stream`, and a copy of it in each of `files`.
+/// Starts the writer threads like [`start`], but writes the log to `stream`, and a copy to each of
+/// `files`.
 pub fn start_with(binary: &'static str, stream: impl AsFd, files: Vec<File>) -> io::Result<()> {
     let is_terminal = stream.as_fd().is_terminal();
-    let log = LineQueue::start(AsInstalled(Descriptor::of(stream)?, files), is_terminal, |missing| {
+    let log_writer = InstalledNamesWriter { stream: Descriptor::duplicate(stream)?, copies: files };
+    let log = LineQueue::start(log_writer, is_terminal, |missing| {
         tracing::warn!(missing, "{missing} lines of the log are missing here: nobody read it in time");
     })?;
-    let printed = LineQueue::start(AsInstalled(Descriptor::of(io::stdout())?, Vec::new()), false, |missing| {
+    let stdout_writer = InstalledNamesWriter { stream: Descriptor::duplicate(io::stdout())?, copies: Vec::new() };
+    let printed = LineQueue::start(stdout_writer, false, |missing| {
         tracing::warn!(missing, "{missing} lines could not be printed: nobody read the standard output in time");
     })?;
     OUTPUTS.get_or_init(|| Outputs { binary, log, printed });
-    // The default hook writes to the standard error itself, and so would wait for its reader.
+    // The default hook writes directly to the standard error, and would block if nobody reads it.
     panic::set_hook(Box::new(log_panic));
     Ok(())
 }
@@ -51,12 +54,12 @@ fn outputs() -> &'static Outputs {
     OUTPUTS.get().expect("the program begins with `start`")
 }
 
-/// The short name of the running binary.
+/// Returns the short name of the running binary.
 pub(super) fn binary() -> &'static str {
     outputs().binary
 }
 
-/// Where the log goes.
+/// Returns the queue to which log lines are written.
 pub fn log() -> LineQueue {
     outputs().log.clone()
 }
@@ -66,10 +69,11 @@ pub fn print_line(line: Arguments<'_>) {
     outputs().printed.push(&line.to_string());
 }
 
-/// Says as the last line of the log why the process ends.
+/// Logs why the process exits, as the last line of the log.
 pub fn say_last(why: &str) {
-    // The reason may refer to what was printed, which another thread writes.
-    outputs().printed.finish(FINISH_TIME / 2);
+    // Flush the standard output first, since the reason may refer to lines printed there by another
+    // thread.
+    outputs().printed.finish(FLUSH_TIMEOUT / 2);
     outputs().log.push_last(&format!("{}: {why}", binary()));
 }
 
@@ -77,8 +81,8 @@ pub fn say_last(why: &str) {
 #[allow(clippy::disallowed_methods, reason = "the actor has ended, and both waits share one timeout")]
 pub fn finish() {
     let began = Instant::now();
-    outputs().log.finish(FINISH_TIME);
-    outputs().printed.finish(FINISH_TIME.saturating_sub(began.elapsed()));
+    outputs().log.finish(FLUSH_TIMEOUT);
+    outputs().printed.finish(FLUSH_TIMEOUT.saturating_sub(began.elapsed()));
 }
 
 fn log_panic(panic: &PanicHookInfo<'_>) {
@@ -96,23 +100,28 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
     }
 }
 
-/// Writes whole lines, in whose commands the binaries have the names of this installation.
-struct AsInstalled(Descriptor, Vec<File>);
+/// A writer of whole lines. It rewrites the commands that a line mentions to use the names under
+/// which the binaries are installed.
+struct InstalledNamesWriter {
+    stream: Descriptor,
+    /// Log files that get a copy of each line.
+    copies: Vec<File>,
+}
 
-impl Write for AsInstalled {
+impl Write for InstalledNamesWriter {
     fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(lines);
         let text = as_installed(&text);
-        for copy in &mut self.1 {
-            // A full disk must not silence the stream.
+        for copy in &mut self.copies {
+            // Ignore errors: a full disk must not stop the output to the stream.
             let _ = copy.write_all(text.as_bytes());
         }
-        self.0.write_all(text.as_bytes())?;
+        self.stream.write_all(text.as_bytes())?;
         Ok(lines.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
+        self.stream.flush()
     }
 }
 
@@ -121,7 +130,7 @@ impl Write for AsInstalled {
 struct Descriptor(File);
 
 impl Descriptor {
-    fn of(output: impl AsFd) -> io::Result<Descriptor> {
+    fn duplicate(output: impl AsFd) -> io::Result<Descriptor> {
         Ok(Descriptor(output.as_fd().try_clone_to_owned()?.into()))
     }
 }

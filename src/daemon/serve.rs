@@ -1,4 +1,5 @@
-//! Runs a node of a configuration until a signal stops it.
+//! Runs a configured node until a signal stops it, and restarts it after a repair or a shortage of
+//! memory.
 
 use super::directory::{self, StartCheck, origin};
 use super::output::print_line;
@@ -33,11 +34,11 @@ use tokio::time::Instant;
 
 /// The number of file descriptors reserved for peers, the disk, the log, and connections beyond
 /// `connections_max`. The rest of the process's limit is for client connections.
-const OTHER_DESCRIPTORS: u64 = 128;
-/// How often the service manager is told who leads, if that has changed.
+const RESERVED_DESCRIPTORS: u64 = 128;
+/// How often the node checks whether it must report a new leader to the service manager.
 const STATUS_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a node of this process that has stopped may still hold its ports and its trace.
-const RELEASE_TIME: Duration = Duration::from_secs(5);
+/// How long to wait for a stopped node of this process to release its ports and its trace files.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Args, Default)]
 pub struct TraceFlags {
@@ -49,7 +50,7 @@ pub struct TraceFlags {
     trace_mib: u64,
 }
 
-/// What is risky, and therefore not done unless somebody says so.
+/// Flags that allow risky setups, which the node refuses by default.
 #[derive(Args, Clone, Copy)]
 pub struct Allowed {
     /// Allows serving other hosts without TLS. Then whoever reaches the node can read and write
@@ -66,18 +67,20 @@ pub struct Allowed {
 
 /// Runs `work` to its end on a new tokio runtime.
 pub fn block_on(memory: Gauge, work: impl Future<Output = Result<(), String>>) -> Result<(), String> {
-    // Before any thread starts: one that finds no address space aborts the process without a word.
+    // Check this before any thread starts: a thread that runs out of address space aborts the
+    // process without a message.
     if let Some(SmallerStore { mib: 0, limit }) = store_mib_max(1) {
-        return Err(format!("{limit} of this process is limited, and leaves no room for a store: allow it more"));
+        return Err(format!("{limit} of this process is limited, and is too small for a store: raise the limit"));
     }
-    // None is left to the thread that steps the replica: reads hardly need it, and writes wait for
-    // it.
+    // No CPU is reserved for the thread that steps the replica: reads hardly need that thread, and
+    // writes have to wait for it anyway.
     let cpus = std::thread::available_parallelism().map_or(1, usize::from);
     let workers = memory.share(shares::WORKERS, cpus).max(1);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start: {error}"))?;
     runtime.spawn(super::allocator::return_memory());
-    // A node follows it only once it runs, and may wait long for its peers before that.
+    // Track the memory limit from now on. The node itself tracks it only once it runs, and may wait
+    // a long time for its peers before that.
     runtime.spawn(memory.follow_limit());
     super::allocator::measure_memory(memory).map_err(|error| format!("cannot start: {error}"))?;
     let ended = runtime.block_on(work);
@@ -86,59 +89,63 @@ pub fn block_on(memory: Gauge, work: impl Future<Output = Result<(), String>>) -
     ended
 }
 
-/// Which node of a cluster runs.
+/// Identifies the node that this process runs.
 #[derive(Clone, Copy)]
 pub enum Seat {
-    /// The one with this index in the configuration file.
+    /// The node with this index in the configuration file.
     InFile(usize),
     /// A joining node, with its node number and the cluster's ID. The configuration lists only this
     /// node.
-    Joins(u64, u64),
+    Joins { number: u64, cluster_id: u64 },
 }
 
 impl Seat {
-    /// The index of the node's options in the configuration.
+    /// Returns the index of the node's options in the configuration.
     pub fn index(self) -> usize {
         match self {
             Seat::InFile(index) => index,
-            Seat::Joins(..) => 0,
+            Seat::Joins { .. } => 0,
         }
     }
 
-    /// The number of the node in the cluster.
+    /// Returns the node's number in the cluster.
     pub(super) fn number(self) -> u64 {
         match self {
             Seat::InFile(index) => index as u64,
-            Seat::Joins(number, _) => number,
+            Seat::Joins { number, .. } => number,
         }
     }
 }
 
-/// What a node does about an empty or a damaged data directory.
+/// How a node handles an empty or a damaged data directory.
 #[derive(Clone, Copy)]
-pub struct Start {
+pub struct StartPolicy {
+    /// Whether the node refuses to bootstrap a cluster on an empty data directory.
     pub requires_init: bool,
+    /// Whether the node repairs a damaged store from its peers, instead of exiting.
     pub may_repair: bool,
 }
 
 /// Runs one node, whose options come from `file` if there is one. If its store is damaged, the node
 /// runs fenced until its peers grant a repair, and then starts on a new store.
 pub async fn one_node(
-    config: (Options, Option<&Path>),
+    config: Options,
+    file: Option<&Path>,
     seat: Seat,
-    start: Start,
+    policy: StartPolicy,
     trace: &TraceFlags,
     allowed: Allowed,
 ) -> Result<(), String> {
-    one_node_until(Signals::listen()?, config, seat, start, trace, allowed).await
+    one_node_until(Signals::listen()?, config, file, seat, policy, trace, allowed).await
 }
 
-/// The same for a process that takes its `signals` already.
+/// Runs one node like [`one_node`], in a process that already listens for `signals`.
 pub async fn one_node_until(
     mut signals: Signals,
-    (mut config, file): (Options, Option<&Path>),
+    mut config: Options,
+    file: Option<&Path>,
     seat: Seat,
-    Start { requires_init, may_repair }: Start,
+    StartPolicy { requires_init, may_repair }: StartPolicy,
     trace: &TraceFlags,
     allowed: Allowed,
 ) -> Result<(), String> {
@@ -146,14 +153,15 @@ pub async fn one_node_until(
     config.limit_store(1)?;
     let index = seat.index();
     origin::refuse_retired(&config.node(index).map_err(|error| error.to_string())?.data)?;
-    // This may wait for a name. A signal ends the process meanwhile.
+    // This may wait for a host name to resolve. Until the node serves, a signal ends the process at
+    // once.
     let mut sockets = NodeSockets::of_node(&config, index).await?;
     if !sockets.are_on_loopback() {
         refuse_insecure(&config, seat, allowed.insecure)?;
     }
     let mut opened_trace = open_trace(trace, &config, seat)?;
     let metrics = metrics::install()?;
-    directory::succeed(&config, (index, seat.number()), check_start(&config, seat, allowed, false)).await?;
+    directory::succeed(&config, index, seat.number(), check_start(&config, seat, allowed, false)).await?;
     let setup = Setup::of((&config, index), seat.number(), file.filter(|_| matches!(seat, Seat::InFile(_))));
     loop {
         let memory_limit = config.memory.system_limit();
@@ -161,19 +169,21 @@ pub async fn one_node_until(
             let sockets = sockets;
             let opened_trace = opened_trace;
             let store = open_store(&config, seat, allowed.allow_network_disk)?;
-            store.1.refused.setup.get_or_init(|| setup.clone());
-            // Otherwise the defaults do for `node recover` and `node replace`.
-            let is_needed = config.tls.is_some() || matches!(seat, Seat::Joins(..));
+            let (_, pins) = &store;
+            pins.refused.setup.get_or_init(|| setup.clone());
+            // In all other cases, the default options are enough for `node recover` and `node
+            // replace`.
+            let must_record_file = config.tls.is_some() || matches!(seat, Seat::Joins { .. });
             let client_cert_auth = config.serving.tls.requires_client_certificate;
-            StartedWith::new(file.filter(|_| is_needed), config.details(index).listen, client_cert_auth)
+            StartedWith::new(file.filter(|_| must_record_file), config.details(index).listen, client_cert_auth)
                 .record(&config.nodes[index].data);
-            spare_bootstrap::keep(&config.nodes[index].data);
+            spare_bootstrap::save_copy(&config.nodes[index].data);
             if requires_init {
-                store.1.require_init();
+                pins.require_init();
             }
             let server = start(&config, seat, store, sockets, metrics.clone(), opened_trace)?;
-            if service_manager::listens() {
-                tokio::spawn(name_leader(seat.number(), server.status()));
+            if service_manager::is_present() {
+                tokio::spawn(report_leader(seat.number(), server.status()));
             }
             Ok(vec![(seat.number(), server)])
         };
@@ -188,40 +198,47 @@ pub async fn one_node_until(
             }
         };
         let bind = async || NodeSockets::of_node(&config, index).await;
-        // A process that ended would be started over and over, and could tell the doctor nothing.
+        // Keep running without the store. A process that exited would be restarted over and over,
+        // and could not report the problem to `kv doctor`.
         if let Failure::OutOfMemory(_) = error {
             let config = Options { stays_out: true, ..config.clone() };
             tracing::error!("this node stays out of its cluster: {INSUFFICIENT_MEMORY}");
             let empty = (MemoryStore::of_machine(&config.cluster, seat.number()), Pins::open(None, 0, false)?);
-            let mut idle =
-                vec![(seat.number(), start(&config, seat, empty, released(bind).await?, metrics.clone(), None)?)];
-            // The limit may have fallen during the load.
+            let mut idle = vec![(
+                seat.number(),
+                start(&config, seat, empty, retry_until_released(bind).await?, metrics.clone(), None)?,
+            )];
+            // The memory limit may have been lowered while the store was loading.
             let raised = config.memory.allow_load_above(memory_limit.min(config.memory.system_limit()));
             if until_stopped(&mut idle, &mut signals, |_| {}, raised).await?.is_none() {
                 return Ok(());
             }
             tracing::info!("the memory limit was raised: this node loads its store again");
-            sockets = released(bind).await?;
-            opened_trace = released(async || open_trace(trace, &config, seat)).await?;
+            sockets = retry_until_released(bind).await?;
+            opened_trace = retry_until_released(async || open_trace(trace, &config, seat)).await?;
             continue;
         }
         let (mut repair, store, pins) = Repair::begin((&config, index), seat.number(), may_repair, (error, &setup))?;
         pins.refused.setup.get_or_init(|| setup.clone());
         for (_, server) in failed {
-            // Its error is the one above.
+            // Ignore the result: it is the error that `Repair::begin` has just handled.
             let _ = server.stop().await;
         }
-        let mut fenced =
-            vec![(seat.number(), start(&config, seat, (store, pins), released(bind).await?, metrics.clone(), None)?)];
+        let mut fenced = vec![(
+            seat.number(),
+            start(&config, seat, (store, pins), retry_until_released(bind).await?, metrics.clone(), None)?,
+        )];
         let Some(record) = until_stopped(&mut fenced, &mut signals, |_| {}, repair.granted()).await? else {
             return Ok(());
         };
         repair.accept(record)?;
-        (sockets, opened_trace) = (released(bind).await?, released(async || open_trace(trace, &config, seat)).await?);
+        sockets = retry_until_released(bind).await?;
+        opened_trace = retry_until_released(async || open_trace(trace, &config, seat)).await?;
     }
 }
 
-/// Fails if the node could not start, whatever its store holds. It `binds` the sockets if asked to.
+/// Returns a check that fails if the node could not start, regardless of the contents of its store.
+/// With `binds`, the check also binds the node's sockets.
 pub fn check_start(config: &Options, seat: Seat, allowed: Allowed, binds: bool) -> StartCheck<'_> {
     Box::pin(async move {
         let NodeConfig { data, rpc, .. } = &config.nodes[seat.index()];
@@ -232,9 +249,10 @@ pub fn check_start(config: &Options, seat: Seat, allowed: Allowed, binds: bool) 
     })
 }
 
-/// Takes what the tasks of a stopped node let go of as they end, which nothing announces.
-async fn released<T>(take: impl AsyncFn() -> Result<T, String>) -> Result<T, String> {
-    let end = Instant::now() + RELEASE_TIME;
+/// Retries `take` until it succeeds or [`RELEASE_TIMEOUT`] has passed. The tasks of a stopped node
+/// release its ports and trace files as they end, and there is no event to wait for.
+async fn retry_until_released<T>(take: impl AsyncFn() -> Result<T, String>) -> Result<T, String> {
+    let end = Instant::now() + RELEASE_TIMEOUT;
     loop {
         match take().await {
             Err(_) if Instant::now() < end => tokio::time::sleep(Duration::from_millis(10)).await,
@@ -245,17 +263,17 @@ async fn released<T>(take: impl AsyncFn() -> Result<T, String>) -> Result<T, Str
 
 /// Refuses to run a node that allows unencrypted connections from peers or clients. It is called
 /// only if other hosts can reach the node. It warns instead of failing in three cases: `--insecure`
-/// was given (`is_wanted`); the node is listed in a configuration file that uses only options of
+/// was given (`allows_insecure`); the node is listed in a configuration file that uses only options of
 /// this program's first release; or TLS is configured but not required everywhere, as during a
 /// migration.
-fn refuse_insecure(config: &Options, seat: Seat, is_wanted: bool) -> Result<(), String> {
+fn refuse_insecure(config: &Options, seat: Seat, allows_insecure: bool) -> Result<(), String> {
     if config.requires_tls() {
         return Ok(());
     }
-    let why = "other hosts reach this node, and TLS is not required on every connection: whoever is on the way reads and \
+    let why = "other hosts reach this node, and TLS is not required on every connection: anyone on the network path reads and \
                changes everything";
-    let always_was = matches!(seat, Seat::InFile(_)) && config.is_of_first_release();
-    if is_wanted || config.tls.is_some() || always_was {
+    let is_legacy_config = matches!(seat, Seat::InFile(_)) && config.is_of_first_release();
+    if allows_insecure || config.tls.is_some() || is_legacy_config {
         tracing::warn!("INSECURE: {why}. `node certs` makes certificates");
         return Ok(());
     }
@@ -263,27 +281,33 @@ fn refuse_insecure(config: &Options, seat: Seat, is_wanted: bool) -> Result<(), 
 }
 
 /// Raises the limit of open files as far as the system allows. If the limit is still too low for
-/// `nodes` nodes with `connections_max` connections each, lowers `connections_max`. Its default
-/// also yields to a quarter of the memory quota.
+/// `nodes` nodes with `connections_max` connections each, lowers `connections_max`. The default
+/// `connections_max` is also capped, so that connections take at most a quarter of the memory
+/// quota.
 pub(super) fn limit_connections(config: &mut Options, nodes: usize) -> Result<(), String> {
-    let limit =
-        rlimit::increase_nofile_limit(u64::MAX).map_err(|error| format!("cannot raise the limit of files: {error}"))?;
-    let each = usize::try_from(limit.saturating_sub(OTHER_DESCRIPTORS)).unwrap_or(usize::MAX) / nodes;
-    if each == 0 {
-        return Err(format!("this process may have {limit} open files: allow it more (`ulimit -n`)"));
+    let limit = rlimit::increase_nofile_limit(u64::MAX)
+        .map_err(|error| format!("cannot raise the limit of open files: {error}"))?;
+    let connections_per_node =
+        usize::try_from(limit.saturating_sub(RESERVED_DESCRIPTORS)).unwrap_or(usize::MAX) / nodes;
+    if connections_per_node == 0 {
+        return Err(format!("this process may have only {limit} open files: raise the limit (`ulimit -n`)"));
     }
     if config.connections_max == Options::default().connections_max {
         config.serving.nodes_sharing_connections = Some(nodes);
-        config.connections_max = config.connections_max.min(each.max(CONNECTIONS_MIN));
+        config.connections_max = config.connections_max.min(connections_per_node.max(CONNECTIONS_MIN));
     }
-    if each < config.connections_max {
-        tracing::warn!(limit, connections = each, "connections_max is lowered: too few files may be open");
-        config.connections_max = each;
+    if connections_per_node < config.connections_max {
+        tracing::warn!(
+            limit,
+            connections = connections_per_node,
+            "connections_max is lowered: the limit of open files is too low"
+        );
+        config.connections_max = connections_per_node;
     }
     Ok(())
 }
 
-/// The trace of a node, if the command line asks for one.
+/// Opens the node's trace, if the command line asks for one.
 pub(super) fn open_trace(flags: &TraceFlags, config: &Options, seat: Seat) -> Result<Option<Trace<Mvcc>>, String> {
     let create = |directory: &PathBuf| Trace::of_machine(directory, &config.cluster, seat.number(), flags.trace_mib);
     flags.trace.as_ref().map(create).transpose()
@@ -299,32 +323,33 @@ pub(super) fn start(
     trace: Option<Trace<Mvcc>>,
 ) -> Result<Server, Failure> {
     let identity = match seat {
-        Seat::InFile(index) => server::in_file(&config.nodes, index),
-        Seat::Joins(number, cluster_id) => server::joining((number, cluster_id)),
+        Seat::InFile(index) => server::identity_in_config(&config.nodes, index),
+        Seat::Joins { number, cluster_id } => server::identity_of_joining_node(number, cluster_id),
     };
-    Server::run((config, seat.index()), identity, (Box::new(store), pins), sockets.into(), metrics, trace)
+    Server::run(config, seat.index(), identity, (Box::new(store), pins), sockets.into(), metrics, trace)
 }
 
-/// Opens the store of a node, and the file beside it that names the stores of the peers.
+/// Opens a node's store, and the file beside it that records the disk IDs of the peers.
 pub fn open_store(config: &Options, seat: Seat, allow_network_disk: bool) -> Result<(DiskStore<Mvcc>, Pins), Failure> {
-    let joins = matches!(seat, Seat::Joins(..));
+    let joins = matches!(seat, Seat::Joins { .. });
     paxos_runtime::running::open_directory(config, seat.index(), (seat.number(), joins), allow_network_disk)
 }
 
-/// Keeps the service manager's line about a node up to date, until the node ends.
-async fn name_leader(number: u64, status: watch::Receiver<Status>) {
-    let mut told = None;
-    // The status changes with each write, so this task does not wait for changes.
+/// Keeps the service manager's status line up to date with the current leader, until the node
+/// stops.
+async fn report_leader(number: u64, status: watch::Receiver<Status>) {
+    let mut reported = None;
+    // Poll instead of waiting for changes, since the status changes with each write.
     while status.has_changed().is_ok() {
         let leader = status.borrow().leader.map(|leader| usize::from(leader) as u64);
-        if told != Some(leader) {
-            let follows = match leader {
+        if reported != Some(leader) {
+            let leadership = match leader {
                 Some(leader) if leader == number => "it leads".into(),
                 Some(leader) => format!("node {leader} leads"),
                 None => "no leader".into(),
             };
-            service_manager::tell(&format!("STATUS=node {number} runs; {follows}"));
-            told = Some(leader);
+            service_manager::notify(&format!("STATUS=node {number} runs; {leadership}"));
+            reported = Some(leader);
         }
         tokio::time::sleep(STATUS_INTERVAL).await;
     }
@@ -336,28 +361,28 @@ async fn name_leader(number: u64, status: watch::Receiver<Status>) {
 pub(super) async fn until_stopped<T>(
     servers: &mut Vec<(u64, Server)>,
     signals: &mut Signals,
-    tell_more: impl FnOnce(&[(u64, Server)]),
+    after_announcement: impl FnOnce(&[(u64, Server)]),
     event: impl Future<Output = T>,
 ) -> Result<Option<T>, Failure> {
-    signals.serve();
+    signals.enable_graceful_stop();
     for (number, server) in &*servers {
         let url = server.url();
         let path = if url.starts_with("unix") { "" } else { "/kvstore/" };
         let line = format!("node {number} serves {url}{path}");
-        // Every line that etcd prints is JSON.
+        // etcd prints only JSON lines, so `paxos-etcd` does the same.
         let is_etcd = super::output::binary() == "paxos-etcd";
         let line = if is_etcd { serde_json::json!({"level": "info", "msg": line}).to_string() } else { line };
         print_line(format_args!("{line}"));
     }
-    tell_more(servers);
-    // A member of `paxos-etcd` is ready later: see `etcd_member.rs`.
+    after_announcement(servers);
+    // A member of `paxos-etcd` reports its readiness later: see `etcd_member.rs`.
     if servers.iter().all(|(_, server)| server.phase.is_none()) {
-        service_manager::tell(service_manager::READY);
+        service_manager::notify(service_manager::READY);
     }
     let numbers: Vec<u64> = servers.iter().map(|(number, _)| *number).collect();
     let failed = futures_util::future::select_all(servers.iter_mut().map(|(_, server)| server.failure()));
     let event = tokio::select! {
-        () = signals.asked() => None,
+        () = signals.stop_requested() => None,
         event = event => Some(event),
         (why, index, _) = failed => {
             return Err(why.context(format_args!("node {} stopped", numbers[index])));

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 /// A signal that is repeated within this time is treated as one signal. The `timeout` command, for
 /// example, signals twice: first the process, then its whole group.
-const SAME_SIGNAL: Duration = Duration::from_millis(100);
+const SAME_SIGNAL_WINDOW: Duration = Duration::from_millis(100);
 
 /// Signals that log rotation tools send, and that by default would end the process. The node keeps
 /// running. On SIGHUP it reloads its certificates, if it has any. In all other cases it only logs
@@ -24,16 +24,17 @@ const IGNORED: [(SignalKind, &str); 3] = [
     (SignalKind::user_defined2(), "SIGUSR2"),
 ];
 
-/// Takes the signals of this process from its creation on.
+/// Handles the signals of this process, from the moment it is created.
 pub struct Signals {
     serving: Arc<AtomicBool>,
-    asked: oneshot::Receiver<()>,
+    stop_requested: oneshot::Receiver<()>,
 }
 
 impl Signals {
-    /// Must be called within a tokio runtime, which has a thread beside the calling one.
+    /// Installs the signal handlers. Must be called within a tokio runtime that has at least one
+    /// thread besides the calling one.
     pub fn listen() -> Result<Signals, String> {
-        let listen = |kind| signal(kind).map_err(|error| format!("cannot take signals: {error}"));
+        let listen = |kind| signal(kind).map_err(|error| format!("cannot install signal handlers: {error}"));
         for (kind, name) in IGNORED {
             let mut ignored = listen(kind)?;
             tokio::spawn(async move {
@@ -47,11 +48,11 @@ impl Signals {
         }
         let mut terminate = listen(SignalKind::terminate())?;
         let mut interrupt = listen(SignalKind::interrupt())?;
-        let (ask, asked) = oneshot::channel();
+        let (stop_sender, stop_requested) = oneshot::channel();
         let serving = Arc::new(AtomicBool::new(false));
-        let serves = serving.clone();
+        let is_serving = serving.clone();
         tokio::spawn(async move {
-            let mut ask = Some(ask);
+            let mut stop_sender = Some(stop_sender);
             let mut first = None;
             loop {
                 let name = tokio::select! {
@@ -59,38 +60,38 @@ impl Signals {
                     _ = interrupt.recv() => "SIGINT",
                 };
                 let first = *first.get_or_insert_with(Instant::now);
-                if !serves.load(Ordering::Relaxed) {
-                    // To open a large store takes long, and a crash may interrupt it anyway.
+                if !is_serving.load(Ordering::Relaxed) {
+                    // Exit at once: opening a large store takes a long time, and has to survive a
+                    // crash anyway.
                     tracing::info!("stopped by {name} before the node served anybody");
-                    end(0);
-                } else if let Some(ask) = ask.take() {
+                    flush_and_exit(0);
+                } else if let Some(stop_sender) = stop_sender.take() {
                     tracing::info!(signal = name, "stopping");
-                    service_manager::tell(service_manager::STOPPING);
-                    let _ = ask.send(());
-                } else if first.elapsed() > SAME_SIGNAL {
-                    output::say_last(&format!(
-                        "ended at once by a second {name}; every answered write is on the disks"
-                    ));
-                    end(1);
+                    service_manager::notify(service_manager::STOPPING);
+                    let _ = stop_sender.send(());
+                } else if first.elapsed() > SAME_SIGNAL_WINDOW {
+                    output::say_last(&format!("ended at once by a second {name}; every acknowledged write is on disk"));
+                    flush_and_exit(1);
                 }
             }
         });
-        Ok(Signals { serving, asked })
+        Ok(Signals { serving, stop_requested })
     }
 
-    /// From now on a first signal makes [`Signals::asked`] return. Before, it ends the process.
-    pub fn serve(&self) {
+    /// Makes the first SIGTERM or SIGINT resolve [`Signals::stop_requested`]. Until this is called, such a
+    /// signal ends the process at once.
+    pub fn enable_graceful_stop(&self) {
         self.serving.store(true, Ordering::Relaxed);
     }
 
     /// Waits until the process is asked to stop.
-    pub async fn asked(&mut self) {
-        // The task that sends this never ends.
-        let _ = (&mut self.asked).await;
+    pub async fn stop_requested(&mut self) {
+        // Receiving cannot fail, since the sending task never ends.
+        let _ = (&mut self.stop_requested).await;
     }
 }
 
-fn end(status: i32) -> ! {
+fn flush_and_exit(status: i32) -> ! {
     output::finish();
     process::exit(status)
 }

@@ -10,22 +10,25 @@ fn checksum(bytes: &[u8]) -> [u8; 4] {
     crc32fast::hash(bytes).to_le_bytes()
 }
 
-/// Returns whether the file was written. A node can run without either write, as on a full disk.
+/// Writes `bytes` to `path` if the file differs, and returns whether it did. A failure, as on a
+/// full disk, is only logged, since the node can run without the write.
 fn write_unless_equal(path: &Path, bytes: &[u8]) -> bool {
-    !files::has(path, bytes)
+    !files::has_contents(path, bytes)
         && files::write(path, bytes)
             .inspect_err(|error| tracing::warn!(%error, "{} cannot be written", path.display()))
             .is_ok()
 }
 
-/// Copies the file in `data`, if there is one. Call this once the store beside it has opened.
-pub(crate) fn keep(data: &Path) {
+/// Updates the spare copy of `bootstrap.json` in `data`, if that file exists. Call this after the
+/// store in `data` has been opened successfully.
+pub(crate) fn save_copy(data: &Path) {
     if let Ok(bytes) = fs::read(data.join(BOOTSTRAP_FILE)) {
         write_unless_equal(&data.join(SPARE_BOOTSTRAP_FILE), &[&bytes[..], &checksum(&bytes)].concat());
     }
 }
 
-/// Restores the file in `data` if it differs from an intact copy.
+/// Restores `bootstrap.json` in `data` from the spare copy, if the copy is intact and the two
+/// differ.
 pub fn restore(data: &Path) {
     let spare = fs::read(data.join(SPARE_BOOTSTRAP_FILE)).unwrap_or_default();
     let intact = spare.split_last_chunk().filter(|(bytes, sum)| !bytes.is_empty() && checksum(bytes) == **sum);

@@ -1,5 +1,5 @@
-//! Records in a data directory where the options of its node are. `node recover` and `node replace`
-//! may get nothing but that directory, and must not drop TLS.
+//! Records in a data directory which options its node was started with. `node recover` and `node
+//! replace` may be given only that directory, and must not lose the node's TLS settings.
 
 use crate::private_files::NewFile;
 use paxos_runtime::options::{Listen, Options};
@@ -21,7 +21,7 @@ pub(crate) struct StartedWith {
     pub(crate) client_cert_auth: bool,
 }
 
-/// `path` as it is valid in any working directory.
+/// Returns `path` as an absolute path, or unchanged if that fails.
 pub(crate) fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.into())
 }
@@ -31,7 +31,7 @@ impl StartedWith {
         StartedWith { config: config.map(absolute), listen_rpc: listen.rpc, listen_http: listen.http, client_cert_auth }
     }
 
-    /// What is recorded in `data`. A `config` from the command line counts before the recorded one.
+    /// Reads the record in `data`. A `config` from the command line overrides the recorded file.
     pub(crate) fn read(data: &Path, config: Option<&Path>) -> Result<StartedWith, String> {
         let path = data.join(FILE);
         let recorded: Result<StartedWith, String> = match std::fs::read(&path) {
@@ -45,7 +45,8 @@ impl StartedWith {
         }
     }
 
-    /// Records these options in `data`. A node can run without the record, as on a full disk.
+    /// Records these options in `data`. A failure, as on a full disk, is only logged, since the
+    /// node can run without the record.
     pub(crate) fn record(&self, data: &Path) {
         if StartedWith::read(data, None).is_ok_and(|recorded| recorded == *self) {
             return;
@@ -60,7 +61,7 @@ impl StartedWith {
         }
     }
 
-    /// The options in the file, or the defaults if there is none.
+    /// Reads the recorded options file. Returns the default options if none is recorded.
     pub(crate) fn options(&self) -> Result<Options, String> {
         let options = self.config.as_deref().map_or_else(|| Ok(Options::default()), super::config_file::read_options);
         options.map_err(|error| format!("{error}. {REMEDY}"))

@@ -1,4 +1,4 @@
-//! Builds the parts of the service, and runs their background tasks.
+//! Builds the components of the service, and runs their background tasks.
 
 use super::admin::root_password::ClientGate;
 use super::admin::{Cluster, UserAdmin, first_token, seed};
@@ -45,10 +45,22 @@ pub struct Service {
     pub(super) node: Arc<Node>,
 }
 
+/// The range of revisions that the store has at one moment, and their size.
+#[derive(Clone, Copy)]
+pub(crate) struct StoreExtent {
+    /// The revision up to which the history is compacted.
+    pub(crate) compacted: Revision,
+    /// The current revision.
+    pub(crate) revision: Revision,
+    pub(crate) history_bytes: u64,
+    /// The size of the current keys, without their history.
+    pub(crate) key_bytes: u64,
+}
+
 impl Service {
     /// Creates the service of `node`. `timeout_ms` is the timeout of requests that do not set their
-    /// own. Once `stop` is true, requests that wait for a change are answered with an error.
-    /// It serves up to feature level 1.
+    /// own. Once `stop` is true, requests that wait for a change are answered with an error. The
+    /// service supports feature levels 0 and 1 only.
     pub fn new(
         node: NodeHandle<Kv>,
         about: About,
@@ -65,11 +77,12 @@ impl Service {
         )
     }
 
-    /// Creates the service of a whole node, and adds the store's background tasks to `running`.
+    /// Creates the service of a running node, and adds the store's background tasks to `running`.
     /// `is_exposed` says whether other hosts can reach one of the node's ports.
     pub(crate) fn start<M: Hosted>(
         running: &mut Running<M>,
-        (config, is_exposed): (&Options, bool),
+        config: &Options,
+        is_exposed: bool,
         about: About,
         metrics: PrometheusHandle,
         stop: watch::Receiver<bool>,
@@ -91,6 +104,7 @@ impl Service {
         service
     }
 
+    /// Builds all components around `node`. Starts no tasks.
     pub(super) fn of_node(
         node: Node,
         lease_timers: Timers,
@@ -127,9 +141,10 @@ impl Service {
         }
     }
 
-    /// Does the background work without which operations are slow or never end. Never returns.
+    /// Runs the background tasks. Without them, operations are slow or never complete. Never
+    /// returns.
     pub(crate) async fn run(&self) {
-        // The tasks end with this future.
+        // Dropping this future drops the `JoinSet`, which aborts the tasks.
         let mut tasks = JoinSet::new();
         self.watches.spawn_into(&mut tasks);
         tasks.spawn(self.leader.clone().run());
@@ -138,9 +153,10 @@ impl Service {
         self.node.wake_loop().await;
     }
 
-    /// Admits a caller who passes `check`, which may be called twice. Every operation authorizes
-    /// its caller, so an API needs this only to refuse one before it reports a mistake in the
-    /// request.
+    /// Refuses the caller unless `check` accepts its identity. `check` may be called twice.
+    ///
+    /// Every operation authorizes its caller anyway. An API needs this method only to report
+    /// missing permissions before it reports a malformed request.
     pub(crate) async fn admit<E: From<Error>>(
         &self,
         context: &Context<'_>,
@@ -150,17 +166,18 @@ impl Service {
         self.gate.admit(context, consistency, check).await
     }
 
-    /// The time that a request of `bytes` bytes may take if its caller sets no deadline.
+    /// Returns the timeout of a request of `bytes` bytes whose caller sets no deadline.
     pub(crate) fn request_time(&self, bytes: usize) -> Duration {
         self.default_timeout.for_request(self.node.timeouts(), bytes)
     }
 
-    /// The same for a change of members, users or settings.
+    /// Returns the default timeout for a change of members, users or settings.
     pub(crate) fn admin_time(&self) -> Duration {
         self.default_timeout.for_admin(self.node.timeouts())
     }
 
-    /// How a caller waits, given whether the deadline is its own.
+    /// Returns the policy for extending a request's deadline. A deadline that the caller has set is
+    /// never extended.
     pub(crate) fn waiter(&self, has_own_deadline: bool) -> Waiter {
         if has_own_deadline { Waiter::FixedDeadline } else { self.default_timeout.waiter() }
     }
@@ -169,7 +186,7 @@ impl Service {
         self.node.memory()
     }
 
-    /// The writes that wait in front of the node loop.
+    /// Returns the queues in which writes wait for the node loop.
     pub(crate) fn write_queues(&self) -> &WriteQueues {
         &self.node.vitals().write_queues
     }
@@ -179,19 +196,25 @@ impl Service {
         self.auth.extend_login(caller);
     }
 
-    /// The compacted and the present revision, and the bytes of the history and of the keys. `None`
-    /// if the node loop is late. They must be shown to nobody.
-    pub(crate) async fn extent(&self) -> Option<([Revision; 2], [u64; 2])> {
+    /// Returns the revisions and the size of the store, or `None` if the node loop does not answer
+    /// in time. This method authorizes no caller, so the result must not be sent to a client.
+    pub(crate) async fn extent(&self) -> Option<StoreExtent> {
         let store = &self.node.applied_state(self.node.deadline_after(OWN_TIMEOUT), 0).await.ok()?.machine;
-        Some(([store.compacted(), store.revision()], [store.history_bytes(), store.present_bytes()]))
+        Some(StoreExtent {
+            compacted: store.compacted(),
+            revision: store.revision(),
+            history_bytes: store.history_bytes(),
+            key_bytes: store.present_bytes(),
+        })
     }
 
-    /// How many writes keep the cluster busy.
+    /// Returns how many writes this node needs in flight to keep the cluster busy.
     pub(crate) fn writes_under_way(&self) -> usize {
         self.node.timeouts().writes_under_way()
     }
 
-    /// How large a request may be at this node. `None` means the fixed limits of feature level 2.
+    /// Returns this node's limits on the size of a request. `None` means the fixed limits of
+    /// feature level 2.
     pub(crate) fn request_limits(&self) -> Option<RequestLimits> {
         self.node.request_limits()
     }
@@ -201,42 +224,45 @@ impl Service {
         self.node.deployment.serving.is_like_etcd
     }
 
-    /// The hosts that an HTTP request without TLS may name. If there are none, it may name any.
+    /// Returns the host names that are allowed in HTTP requests without TLS. An empty list allows
+    /// any host.
     pub(crate) fn allowed_http_hosts(&self) -> &[String] {
         &self.node.deployment.serving.allowed_http_hosts
     }
 
-    /// The consistency of a call that etcd answers from the member's own state.
+    /// Returns the consistency to use for a call that etcd would answer from the member's local
+    /// state. A node started with etcd's flags falls back to a local read if no quorum responds.
     pub(crate) async fn consistency_of_local_call(&self, context: &Context<'_>) -> Consistency {
         if self.is_like_etcd() { self.node.best_consistency(context).await } else { Consistency::Linearizable }
     }
 
-    /// Resolves when the node may take clients.
+    /// Waits until the node may accept clients.
     pub(crate) async fn until_open(&self) {
         seed::until_begun(&self.node).await;
     }
 
-    /// Whether the call `Snapshot` streams etcd's format.
+    /// Whether etcd's `Snapshot` RPC streams backups in etcd's file format.
     pub(crate) fn has_etcd_snapshots(&self) -> bool {
         self.node.deployment.serving.has_etcd_snapshots
     }
 
-    /// Whether peers encrypt their connections, if the node knows that apart from its clients.
+    /// Returns whether peer connections use TLS, for a node started with etcd's flags, which
+    /// configure TLS for peers and clients separately. Returns `None` for other nodes.
     pub(crate) fn encrypts_peers(&self) -> Option<bool> {
         self.is_like_etcd().then(|| self.node.deployment.peer_tls.is_some())
     }
 
-    /// Whether whoever connects may read the metrics.
+    /// Whether the metrics can be read without credentials.
     pub(crate) fn has_open_metrics(&self) -> bool {
         self.node.deployment.has_open_metrics
     }
 
-    /// True once the node is to stop.
+    /// Returns a flag that becomes true when the node begins to shut down.
     pub(crate) fn stop(&self) -> &watch::Receiver<bool> {
         &self.node.stop
     }
 
-    /// The node's certificates, if it uses TLS.
+    /// Returns the node's certificates, if it uses TLS.
     pub(crate) fn tls(&self) -> Option<Arc<Tls>> {
         self.node.deployment.tls.clone()
     }

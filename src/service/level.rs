@@ -1,14 +1,16 @@
 //! The one place where the service depends on the cluster's feature level.
 //!
-//! The service is written for the newest level. Every admission, request and read passes the
-//! [`Gate`]. While this node is below that level, [`Gate::enter`] hands it to [`Legacy`], which
-//! does it with the commands of levels 0 and 1, or refuses it. The other functions here stand in
-//! for what a state of those levels lacks: revisions, and at level 0 the settings.
+//! The service is written for the newest level. Every permission check, request and read passes
+//! through the [`Gate`]. While this node is below level 2, [`Gate::enter`] forwards the operation
+//! to [`Legacy`], which executes it with the commands of levels 0 and 1, or refuses it. The other
+//! functions here substitute for what those levels lack: revisions and, at level 0, replicated
+//! settings.
 //!
-//! # A request that races with the raise
+//! # Requests that race with an upgrade
 //!
-//! The cluster may be ahead of this node. The state machine then ignores the legacy command, and
-//! [`Gate::enter`] lets the request go on in the newest form. So it is done once, in one form.
+//! The cluster may already be at a higher level than this node has applied. The state machine then
+//! ignores the legacy command, and [`Gate::enter`] lets the request continue in the newest form.
+//! The request is therefore executed only once, in one of the two forms.
 
 use super::auth::Authorizer;
 use super::legacy::{Attempt, Failure, Legacy, NO_REVISION, kept_before_raise};
@@ -29,10 +31,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a request that is too large waits for this node to learn the present limits.
+/// How long an oversized request waits for this node to learn whether the limits were raised.
 const CATCH_UP: Duration = Duration::from_millis(200);
 
-/// Leads admissions, requests and reads to the state machine, in the form of the feature level.
+/// Routes permission checks, requests and reads to the state machine, in the form that the current
+/// feature level requires.
 pub(crate) struct Gate {
     node: Arc<Node>,
     auth: Arc<Authorizer>,
@@ -44,26 +47,27 @@ impl Gate {
         Gate { legacy: Legacy::new(node.clone(), auth.clone()), node, auth }
     }
 
-    /// See [`Timers::catch_up`]. Below level 3, no other node tells this one the ages of leases.
+    /// See [`Timers::catch_up`]. Below level 3, peers do not report the ages of leases.
     pub(crate) async fn catch_up(&self, timers: &Timers, deadline: Instant) -> bool {
         let level = self.node.status().borrow().level;
         timers.catch_up(level, deadline).await
     }
 
-    /// Waits for this node's registration. At level 0 there is none.
+    /// Waits until this node is registered in the log. Returns at once at level 0, which has no
+    /// registrations.
     pub(crate) async fn until_registered(&self) {
         if self.node.common().borrow().settings.is_some() {
             self.node.vitals().until_registered().await;
         }
     }
 
-    /// Whether this node has applied the raise to level 2. The cluster may be ahead of it.
+    /// Whether this node has applied the upgrade to level 2. The cluster may be ahead of this node.
     fn has_revisions(&self) -> bool {
         self.node.status().borrow().level >= mvcc::LEVEL
     }
 
-    /// Does an operation in its legacy `form`, if the cluster is below level 2. `None` means that
-    /// nothing was done, and that the operation must be done in the newest form.
+    /// Executes the legacy `form` of an operation, if the cluster is below level 2. Returns `None`
+    /// if nothing was executed. The caller must then execute the operation in the newest form.
     async fn enter<'a, T>(
         &'a self,
         form: impl FnOnce(&'a Legacy) -> BoxFuture<'a, Attempt<T>>,
@@ -78,8 +82,8 @@ impl Gate {
         }
     }
 
-    /// Admits a caller who passes `check`, which may be called twice. Everybody is admitted while
-    /// permissions are not enforced.
+    /// Refuses the caller unless `check` accepts its identity. `check` may be called twice. While
+    /// permissions are not enforced, every caller is accepted.
     pub(crate) async fn admit<E: From<Error>>(
         &self,
         context: &Context<'_>,
@@ -97,7 +101,7 @@ impl Gate {
         }
     }
 
-    /// Admits a caller who has the `required` permission, and uses no session of another user.
+    /// Refuses the caller if it lacks the `required` permission, or uses another user's session.
     pub(crate) async fn authorize(
         &self,
         context: &Context<'_>,
@@ -108,8 +112,9 @@ impl Gate {
         self.admit(context, consistency, check).await
     }
 
-    /// Admits a caller to a request that the state machine authorizes. The permission for a lease
-    /// depends on its keys, so it is left to the state machine.
+    /// Checks the caller's permissions in advance, for a request that the state machine will
+    /// authorize again. The permission for a lease depends on the lease's keys, so only the state
+    /// machine checks it fully.
     pub(crate) async fn admit_to(
         &self,
         context: &Context<'_>,
@@ -127,9 +132,10 @@ impl Gate {
         self.admit(context, consistency, check).await
     }
 
-    /// Does `request` through the log for an admitted caller, once for its session or idempotency
-    /// key. The result of the reply is no error. In a session, it may be that of another request
-    /// with the same number.
+    /// Executes `request` through the log for an authorized caller, at most once per sequence
+    /// number or idempotency key. A failure is returned as `Err`, so the `result` in the reply is
+    /// always `Ok`. In a session, the reply may belong to another request with the same sequence
+    /// number.
     pub(crate) async fn submit(
         &self,
         context: &Context<'_>,
@@ -140,7 +146,7 @@ impl Gate {
         if let Some(returned) = self.enter(|legacy| legacy.submit(context, &request, key).boxed()).await? {
             return Ok(returned);
         }
-        // The first attempt may have been done before the raise.
+        // This may be the retry of a write that was executed before the upgrade to level 2.
         if let (Request::Write(write), Some(key)) = (&request, key)
             && let Some(earlier) = Box::pin(self.legacy.reply_before_raise(context, key, write)).await?
         {
@@ -149,7 +155,8 @@ impl Gate {
         self.submit_call(context, request, key).await
     }
 
-    /// Like [`Gate::submit`], grants a lease with the first ID from `draw` that is not in use.
+    /// Grants a lease, with the guarantees of [`Gate::submit`]. Calls `draw` for new IDs until it
+    /// finds one that is not in use.
     pub(crate) async fn grant(
         &self,
         context: &Context<'_>,
@@ -159,7 +166,8 @@ impl Gate {
     ) -> Result<Arc<Returned>, Error> {
         self.check_session_origin(context).await?;
         self.require_revisions(context).await?;
-        // A retry draws another ID, or reaches a node that draws none, so the checksum omits it.
+        // The checksum omits the ID, because a retry picks a different ID, or reaches a node that
+        // picks none.
         let key = key.map(|key| key.of_request(context, &Request::Grant { id: 0, ttl })).transpose()?;
         let mut context = context.clone();
         loop {
@@ -168,12 +176,12 @@ impl Gate {
             if is_from_other_attempt || returned.result != Err(mvcc::Error::LeaseExists) {
                 return succeeded(returned);
             }
-            // A session would repeat the refusal.
+            // Retry outside the session, which would only return its cached refusal.
             context.session = None;
         }
     }
 
-    /// [`Gate::submit`] in the newest form.
+    /// Does the work of [`Gate::submit`] at the newest feature level.
     async fn submit_call(
         &self,
         context: &Context<'_>,
@@ -184,16 +192,18 @@ impl Gate {
         succeeded(self.propose(context, request, idempotency_key).await?.0)
     }
 
-    /// The reply to `request`, and whether the session has kept it from an earlier attempt.
+    /// Proposes `request` and waits for it to be applied. Returns the reply, and whether the
+    /// session had cached that reply from an earlier attempt.
     async fn propose(
         &self,
         context: &Context<'_>,
         request: Request,
         idempotency_key: Option<mvcc::IdempotencyKey>,
     ) -> Result<(Arc<Returned>, bool), Error> {
-        // Peers refuse a message with an invalid request.
+        // Validate first, because peers refuse a message that contains an invalid request.
         self.check_limits(context, |limits| request.validate_within(limits)).await?;
-        // The state machine would refuse, too. But a session would keep that answer for good.
+        // Refuse the request here if a restore is unfinished. The state machine would also refuse
+        // it, but a session would cache that refusal permanently.
         if self.node.vitals().request_constraints().awaits_restore {
             let state = Box::pin(self.node.confirmed_state(context, Consistency::Linearizable)).await?;
             state.machine.check_restored_for(&request)?;
@@ -201,28 +211,31 @@ impl Gate {
         let attempt = if context.session.is_some() { rand::random::<u64>().max(1) } else { 0 };
         let command = Command::from(Call { caller: context.caller.for_store(), attempt, idempotency_key, request });
         let mut reply = self.node.apply(context, command.clone()).await?;
-        // This is the reply to a legacy command that has the same number in the session, and was in
-        // the log before ours. Ours may still follow, so a later refusal says nothing about it.
+        // `Outdated` is the reply to a legacy command with the same sequence number, which reached
+        // the log first. The new command may still be applied after it, so a refusal of the retry
+        // is reported as an unknown outcome.
         while reply == Reply::Outdated {
             reply = self.node.apply(context, command.clone()).await.map_err(Error::or_unknown)?;
         }
-        let kept = match reply {
+        let cached = match reply {
             Reply::Returned(returned) if !returned.is_from_other_attempt(attempt) => return Ok((returned, false)),
-            Reply::Returned(kept) => kept,
-            kept => kept_before_raise(kept)?,
+            Reply::Returned(cached) => cached,
+            cached => kept_before_raise(cached)?,
         };
-        Box::pin(self.auth.authorize_kept_reply(context, &kept)).await?;
-        Ok((kept, true))
+        Box::pin(self.auth.authorize_kept_reply(context, &cached)).await?;
+        Ok((cached, true))
     }
 
-    /// Refuses what `validate` refuses within the limits of this node.
+    /// Runs `validate` against this node's request limits. If it fails, and higher limits would
+    /// help, catches up with the cluster and tries once more.
     pub(crate) async fn check_limits(
         &self,
         context: &Context<'_>,
         validate: impl Fn(Option<RequestLimits>) -> Result<(), mvcc::Error>,
     ) -> Result<(), Error> {
         match validate(self.node.request_limits()) {
-            // Another node may have answered already that the limits are raised.
+            // The limits may have been raised, and another node may have confirmed that to the
+            // client already.
             Err(_) if validate(Some(RequestLimits::CEILING)).is_ok() => {
                 let end = context.deadline.min(self.node.deadline_after(CATCH_UP));
                 let _ = Box::pin(self.node.barrier(end, Consistency::Linearizable)).await;
@@ -232,8 +245,9 @@ impl Gate {
         }
     }
 
-    /// Answers a read of few keys for an admitted caller. The result of the answer
-    /// is no error. Also returns the first slot that was not applied then.
+    /// Executes a small read for an authorized caller. A failure is returned as `Err`, so the
+    /// `result` in the reply is always `Ok`. Also returns the first slot that was not yet applied
+    /// in the state that was read.
     pub(crate) async fn query(
         &self,
         context: &Context<'_>,
@@ -253,12 +267,13 @@ impl Gate {
         self.enter(|legacy| legacy.unsupported::<()>(context).boxed()).await.map(drop)
     }
 
-    /// Refuses a restore of `count` entries at once, if only the newest level takes so many.
+    /// Refuses to restore `count` entries in one request if that exceeds the limit of the legacy
+    /// levels and the cluster is still at one of them.
     pub(crate) async fn check_restore_count(&self, context: &Context<'_>, count: usize) -> Result<(), Error> {
         self.enter(|legacy| legacy.check_restore_count(context, count).boxed()).await.map(drop)
     }
 
-    /// Changes the users for an admitted caller.
+    /// Changes the user table for an authorized caller.
     pub(crate) async fn change_users(&self, context: &Context<'_>, change: UserChange) -> Result<UsersChanged, Error> {
         if let Some(changed) = self.enter(|legacy| legacy.change_users(context, &change).boxed()).await? {
             return Ok(changed);
@@ -267,13 +282,13 @@ impl Gate {
         UsersChanged::of(self.submit_call(context, request, None).await)
     }
 
-    /// Whether the cluster can have users. If not, this call works towards it, and must be
-    /// repeated. An error says what the operator must do.
+    /// Returns whether the cluster's feature level supports users. If not, works towards leaving
+    /// level 0, and must be called again. An error says what the operator must do.
     pub(crate) async fn prepare_for_users(&self) -> Result<bool, Error> {
         Ok(self.enter(|legacy| legacy.leave_level_0().boxed()).await?.unwrap_or(true))
     }
 
-    /// Makes the user of `token` an administrator, unless the log has had this token before.
+    /// Makes the user of `token` an administrator, unless this token has already been in the log.
     pub(crate) async fn add_first_token(&self, token: FirstToken) -> Result<(), Error> {
         let deadline = self.node.deadline_after(OWN_TIMEOUT);
         if self.enter(|legacy| legacy.add_first_token(deadline, &token).boxed()).await?.is_some() {
@@ -285,29 +300,31 @@ impl Gate {
         }
     }
 
-    /// The applied state, or `None` if it has no revisions.
+    /// Returns the applied state, or `None` if it has no revisions.
     pub(crate) async fn state_with_revisions(&self, deadline: Instant) -> Result<Option<State>, Error> {
         OptionFuture::from(self.has_revisions().then(|| self.node.applied_state(deadline, 0))).await.transpose()
     }
 
-    /// The settings in force: those `in_log`, or at level 0 those of the configuration file.
+    /// Returns the settings in effect: those `in_log` or, at level 0, those of the configuration
+    /// file.
     pub(crate) fn settings(&self, in_log: Option<Arc<Settings>>) -> Arc<Settings> {
         in_log.unwrap_or_else(|| self.legacy.settings_of_file())
     }
 
-    /// The settings that name the members. At level 0, these are the voters that the node was
-    /// started with.
+    /// Returns the settings that list the members. At level 0, the members are the voters that the
+    /// node was started with.
     pub(crate) fn membership(&self, in_log: Option<Arc<Settings>>) -> Arc<Settings> {
         in_log.unwrap_or_else(|| self.legacy.members_of_file())
     }
 
-    /// The ID by which a watcher tells this cluster from one that was rebuilt in its place. `None`
-    /// at level 0.
+    /// Returns the cluster ID, by which a watcher distinguishes this cluster from one rebuilt in
+    /// its place. Returns `None` at level 0.
     pub(crate) fn cluster_id(&self) -> Option<u64> {
         self.node.common().borrow().settings.as_ref().map(|settings| settings.cluster_id)
     }
 
-    /// Whether this cluster gave out the name of `session`, rather than one that it has replaced.
+    /// Whether `session` was issued by this cluster, and not by an earlier cluster that it
+    /// replaced.
     pub(crate) async fn has_issued(&self, context: &Context<'_>, session: &SessionName) -> Result<bool, Error> {
         let caller = context.caller.for_store();
         if session.is_of_cluster(self.cluster_id(), &self.auth.local_users().unwrap_or_default(), &caller) {
@@ -318,7 +335,8 @@ impl Gate {
         Ok(session.is_of_cluster(cluster_id_in(&state), &self.auth.users_of(&state.machine.permissions()), &caller))
     }
 
-    /// Refuses a request in a session of another cluster, whose ID another client may have here.
+    /// Refuses a request whose session was issued by another cluster. In this cluster, the same
+    /// session ID may belong to a different client.
     pub(crate) async fn check_session_origin(&self, context: &Context<'_>) -> Result<(), Error> {
         match &context.session {
             Some(session) if !self.has_issued(context, &session.name).await? => {
@@ -328,8 +346,8 @@ impl Gate {
         }
     }
 
-    /// Whether `peer` was ever started in this cluster: the log then has the ID of its data
-    /// directory. At level 0 the log records none, and every peer counts.
+    /// Whether `peer` has ever been started in this cluster, that is, whether the log has its disk
+    /// ID. Always true at level 0, where the log records no disk IDs.
     pub(crate) fn was_started(&self, peer: u64) -> bool {
         self.node.common().borrow().settings.as_ref().is_none_or(|settings| {
             settings.registration((peer as usize).into()).is_some_and(|registration| !registration.store.is_empty())
@@ -337,7 +355,7 @@ impl Gate {
     }
 }
 
-/// `returned`, if its result is no error.
+/// Returns `returned` if its result is `Ok`, and otherwise its error.
 fn succeeded(returned: Arc<Returned>) -> Result<Arc<Returned>, Error> {
     match &returned.result {
         Ok(_) => Ok(returned),
@@ -345,28 +363,29 @@ fn succeeded(returned: Arc<Returned>) -> Result<Arc<Returned>, Error> {
     }
 }
 
-/// The answer to a read that has passed the gate, if its result is no error. The cluster was at
-/// level 2 then, so a state below that level has gone back.
+/// Like [`succeeded`], for a read that has passed the gate. The cluster was at level 2 at that
+/// point, so `LevelTooLow` means that the replica has since restarted from an older state.
 pub(crate) fn result_of_read(returned: Arc<Returned>) -> Result<Arc<Returned>, Error> {
     if returned.result == Err(mvcc::Error::LevelTooLow) { Err(Error::restarted()) } else { succeeded(returned) }
 }
 
-/// The revision of a reply of the gate, if the store has revisions.
+/// Returns the revision in a reply from the gate, if the store has revisions.
 pub(crate) fn revision_in(returned: &Returned) -> Option<Revision> {
     (returned.revision != NO_REVISION).then_some(returned.revision)
 }
 
-/// The highest level up to `supported` that is no draft. Nobody is urged to raise to a draft.
+/// Returns the highest level up to `supported` that is not a draft. Operators are never advised to
+/// upgrade to a draft level.
 pub(crate) fn without_draft(supported: u32) -> u32 {
     supported - u32::from(supported == mvcc::NEWEST_LEVEL && mvcc::DRAFT != 0)
 }
 
-/// The ID of the cluster, if it has one in `state`.
+/// Returns the cluster ID, if `state` has one.
 pub(crate) fn cluster_id_in(state: &State) -> Option<u64> {
     state.settings.as_ref().map(|settings| settings.cluster_id)
 }
 
-/// The revision of `store`, if it has revisions.
+/// Returns the revision of `store`, if it has revisions.
 pub(crate) fn revision_of(store: &Mvcc) -> Option<Revision> {
     store.released().is_none().then(|| store.revision())
 }
@@ -376,18 +395,20 @@ pub(crate) fn require_revisions_in(store: &Mvcc) -> Result<(), Error> {
     store.released().map_or(Ok(()), |_| Err(mvcc::Error::LevelTooLow.into()))
 }
 
-/// The limits of requests in `store`. Where they are fixed, it refuses to set those with `names`.
+/// Returns the request limits of `store`. Fails if its feature level has fixed limits. The error
+/// mentions `names`, the settings that the caller wants to change.
 pub(crate) fn require_request_limits(store: &Mvcc, names: &str) -> Result<RequestLimits, Error> {
     let why = || format!("{names} need feature level {}: run `kv upgrade finish`", mvcc::LEVEL_3);
     store.request_limits().ok_or_else(|| Rejection::LevelTooLow.because(why()))
 }
 
-/// Whether `store` can only have keys and values that a backup of format 1 can hold.
+/// Whether every key and value that `store` can contain fits in a backup of format 1.
 pub(crate) fn fits_format_1(store: &Mvcc) -> bool {
     store.released().is_some()
 }
 
-/// Refuses an operation unless the settings are `in_log`. `what` says what is possible then.
+/// Returns the settings `in_log`, or refuses the operation at level 0, which has none. `what`
+/// begins the error message, and says what an upgrade makes possible.
 pub(crate) fn require_settings(in_log: Option<Arc<Settings>>, what: &str) -> Result<Arc<Settings>, Error> {
     let why = || format!("{what} once the feature level is {LEVEL}: run `kv upgrade finish`");
     in_log.ok_or_else(|| Rejection::LevelTooLow.because(why()))

@@ -1,8 +1,9 @@
-//! Follows a member of `paxos-etcd` from its start to its removal, and logs the lines of etcd that
-//! scripts wait for. `docs/reference/log.md` lists them.
+//! Tracks a member of `paxos-etcd` from its start to its removal, and writes the etcd log lines
+//! that scripts wait for. `docs/reference/log.md` lists these lines.
 //!
-//! One image erases the data directory after a line about a mismatch or a removal. So those lines
-//! are only about this member, never about a stranger that calls it.
+//! One container image erases the data directory when it sees a line about an ID mismatch or a
+//! removal. These lines are therefore logged only about this member, never about another node that
+//! connects to it.
 
 use super::admin::seed;
 use super::assembly::Service;
@@ -16,33 +17,37 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-/// The time between two reads of a member that has a leader, and does not serve yet.
+/// The pause between readiness checks while the member has a leader but is not serving yet.
 const READ_INTERVAL: Duration = Duration::from_millis(50);
-/// The time between two looks for a fence or a removal.
+/// The pause between checks of whether this member is fenced or removed.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a member waits for the member list to show it. A full store may refuse that write.
+/// How long a member waits for its own labels to appear in the member list before it serves anyway.
+/// A full store may refuse the write that publishes them.
 const PUBLISH_TIME: Duration = Duration::from_secs(5);
 
+/// The stage that a member has reached in its lifecycle.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Phase {
     Starting,
-    /// It has read through a quorum, and has its data.
+    /// The member has completed a linearizable read, and has its data.
     Serving,
     Removed,
 }
 
+/// Waits until a linearizable read succeeds, any restore or seeding is complete, and the member's
+/// own labels are published.
 async fn until_serving(node: &Arc<Node>) {
     seed::until_begun(node).await;
     let mut status = node.status().clone();
     let mut first_read = None;
     let labels = node.deployment.serving.labels.iter();
-    let own = Vec::from_iter(labels.filter(|it| it.node == node.about.node && it.kind != LabelKind::PeerUrls));
+    let own_labels = Vec::from_iter(labels.filter(|it| it.node == node.about.node && it.kind != LabelKind::PeerUrls));
     loop {
         let _ = status.wait_for(|status| status.leader.is_some()).await;
         if let Ok(state) = node.state_until(node.deadline_after(OWN_TIMEOUT), Consistency::Linearizable).await
             && state.machine.check_restored().is_ok()
             && (state.machine.is_seeded() || node.deployment.serving.seed.is_none())
-            && (own.iter().all(|it| state.machine.label(it.node, it.kind).is_some_and(|text| *text == it.text))
+            && (own_labels.iter().all(|it| state.machine.label(it.node, it.kind).is_some_and(|text| *text == it.text))
                 || first_read.get_or_insert_with(Instant::now).elapsed() > node.timeouts().extend(PUBLISH_TIME))
         {
             return;
@@ -52,16 +57,19 @@ async fn until_serving(node: &Arc<Node>) {
 }
 
 impl Service {
-    /// Whether another cluster answers for so many voters that the rest is no quorum.
+    /// Whether another cluster answers at the addresses of so many voters that the remaining voters
+    /// do not form a quorum.
     fn is_displaced(&self) -> bool {
         let displaced = self.node.deployment.refused_stores.displaced_peers();
         let settings = self.node.common().borrow().settings.clone();
         let membership = self.gate.membership(settings);
-        let rest = membership.latest().voters().filter(|voter| !displaced.contains(&(usize::from(*voter) as u64)));
-        !displaced.is_empty() && !membership.latest().is_quorum(&rest.collect())
+        let remaining_voters =
+            membership.latest().voters().filter(|voter| !displaced.contains(&(usize::from(*voter) as u64)));
+        !displaced.is_empty() && !membership.latest().is_quorum(&remaining_voters.collect())
     }
 
-    /// Logs why this node is no member, and returns whether it is none.
+    /// Logs a warning if this node's disk ID or cluster ID is not the one that its peers expect.
+    /// Returns whether it logged one.
     fn log_mismatch(&self) -> bool {
         let fence = self.node.deployment.transport.as_ref().and_then(|(_, pins)| pins.fence());
         if matches!(fence, Some(Fence::OtherStore { .. } | Fence::Copy { .. })) {
@@ -74,12 +82,13 @@ impl Service {
         true
     }
 
-    /// Keeps `phase` up to date.
+    /// Updates `phase` and logs each transition. Returns when the member is removed.
     pub(crate) async fn follow_lifecycle(self, phase: watch::Sender<Phase>) {
         let node = &self.node;
         let start = async {
             until_serving(node).await;
-            // Scripts take this line for proof of membership, which a connection alone is not.
+            // Scripts treat this line as proof of membership, so it is logged only now, and not
+            // when a peer connects.
             if node.members.all().len() > 1 {
                 tracing::info!("established TCP streaming connection with remote peer");
             }
@@ -93,9 +102,10 @@ impl Service {
         }
     }
 
+    /// Waits until this member is removed from the cluster. Meanwhile, logs the first ID mismatch.
     async fn until_removed(&self) {
         let node = &self.node;
-        let mut has_logged = false;
+        let mut has_logged_mismatch = false;
         let mut was_removed = false;
         loop {
             let is_removed = node.is_removed();
@@ -104,13 +114,16 @@ impl Service {
                 tracing::warn!(
                     "the member has been permanently removed from the cluster. If you want it back, {steps}"
                 );
-                // An empty disk may have heard that from another cluster, and serve later.
+                // A node with an empty disk may have received the removal notice from another
+                // cluster, and may still serve later. Such a node keeps running.
                 if node.status().borrow().decided > 0 || node.about.members.is_empty() {
                     return;
                 }
             }
             was_removed = is_removed;
-            has_logged = has_logged || !is_removed && self.log_mismatch();
+            if !has_logged_mismatch && !is_removed {
+                has_logged_mismatch = self.log_mismatch();
+            }
             sleep(CHECK_INTERVAL).await;
         }
     }

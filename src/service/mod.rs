@@ -1,35 +1,36 @@
 //! What the key-value store does for its clients, whichever API they use: reads, writes, watches,
 //! sessions, users, backups and administration.
 //!
-//! [`Service`] has a part for each topic, and each operation is a method of one part. It takes a
-//! [`Context`] with the caller and the deadline, and returns a typed result or an [`Error`].
-//! Parsing requests and writing responses is left to [`crate::api`]; running the replica to
-//! `paxos-runtime`.
+//! [`Service`] has one component for each topic, and each operation is a method of one component.
+//! An operation takes a [`Context`] with the caller and the deadline, and returns a typed result or
+//! an [`Error`]. [`crate::api`] parses requests and writes responses, and `paxos-runtime` runs the
+//! replica.
 //!
-//! Each module imports only those above it:
+//! Each module imports only the modules listed above it:
 //!
-//! | module | its job |
+//! | module | purpose |
 //! |---|---|
 //! | [`request`] | callers, arguments, results and errors |
-//! | [`node`] | submits to the node loop, passes read barriers, and gets applied states |
+//! | [`node`] | submits writes to the node loop, performs read barriers, gets applied states |
 //! | [`auth`] | authorizes callers, and writes the audit trail |
 //! | [`legacy`] | feature levels 0 and 1 |
-//! | [`level`] | the one entry into `legacy`, which every request passes |
+//! | [`level`] | routes every request, and is the only caller of `legacy` |
 //! | [`store`] | keys, ranges, transactions, leases and sessions |
 //! | [`watch`] | watches, and reads that wait for a change |
 //! | [`backup`] | backups and restores |
 //! | [`admin`] | settings, members and users |
 //! | [`monitor`] | readiness, status, metrics and diagnosis |
-//! | [`assembly`] | builds the parts |
-//! | [`lifecycle`] | logs etcd's lines when a member serves, or is none |
+//! | [`assembly`] | builds the components |
+//! | [`lifecycle`] | writes etcd's log lines when a member is ready, mismatched or removed |
 //!
 //! # Invariants
 //!
-//! - Every operation of a part authorizes its caller, so no API can forget to.
-//! - What a caller is shown is authorized against the applied state that it is taken from.
-//! - An operation ends as done, as refused (it will never be done), or as unknown. The variant of
-//!   the `Error` says which.
-//! - The code is written for the newest feature level. Only `level` and `legacy` know of others.
+//! - Every operation authorizes its caller, so an API cannot forget to do so.
+//! - Data is returned only if the caller may read it in the same applied state that it comes from.
+//! - An operation has one of three outcomes: executed, refused (it will never be executed), or
+//!   unknown. The variant of the `Error` distinguishes the last two.
+//! - The code is written for the newest feature level. Only `level` and `legacy` deal with older
+//!   levels.
 
 mod admin;
 mod assembly;

@@ -1,4 +1,5 @@
-//! The service authorizes by itself, without any API in front of it.
+//! Tests of the service without an API in front of it: authorization, requests that race with an
+//! upgrade, deadlines and local backups.
 
 use super::node::{Deployment, Node};
 use super::*;
@@ -31,7 +32,7 @@ impl Peers<Mvcc> for NoPeers {
     fn send(&self, _: Id, _: MessageOf<Mvcc>) {}
 }
 
-/// A cluster of one node, at feature level 0.
+/// Starts a single-node cluster at feature level 0.
 fn start() -> NodeHandle<Mvcc> {
     start_among(1)
 }
@@ -43,7 +44,7 @@ fn start_among(voters: usize) -> NodeHandle<Mvcc> {
     node::start(settings, MemoryStore::of_machine("c", 0), Arc::new(NoPeers), None).expect("it starts").0
 }
 
-/// The service of that node, and the sender that would stop it.
+/// Returns a service for the node behind `link`, and the sender that stops it.
 fn service_of(link: Link) -> (Service, watch::Sender<bool>) {
     service_among(0, link)
 }
@@ -68,7 +69,8 @@ async fn raise(service: &Service, level: u32) {
     service.node.act_in_temporary_session(deadline, Act::RaiseLevel(settings.into())).await.expect("it is raised");
 }
 
-/// The error of each operation, or `None` if it succeeds. Readiness is left out: it needs no token.
+/// Calls every operation, and returns its name and its error, or `None` if it succeeds. The
+/// readiness check is left out, because it needs no token.
 async fn errors(service: &Service, context: &Context<'_>) -> Vec<(&'static str, Option<Error>)> {
     let key = Key::new("k").expect("a key");
     let how = How::default();
@@ -88,7 +90,7 @@ async fn errors(service: &Service, context: &Context<'_>) -> Vec<(&'static str, 
     let operations: Vec<(&str, BoxFuture<'_, Option<Error>>)> = vec![
         ("get", service.store.get(context, &key, local).map(Result::err).boxed()),
         ("wait_for_change", service.watches.wait_for_change(context, &key, 0, local).map(Result::err).boxed()),
-        ("list", service.store.list(context, (b"", b""), 1, local).map(Result::err).boxed()),
+        ("list", service.store.list(context, b"", b"", 1, local).map(Result::err).boxed()),
         ("write", service.store.write(context, write).map(Result::err).boxed()),
         ("call", service.store.call(context, Request::Revoke(1), None).map(Result::err).boxed()),
         ("range", service.store.range(context, Range::of(KeyRange::all()), local).map(Result::err).boxed()),
@@ -171,12 +173,12 @@ async fn every_operation_refuses_a_caller_without_credentials_or_permission() {
 }
 
 #[tokio::test]
-async fn a_node_that_has_not_seen_the_raise_submits_again_in_the_new_form() {
+async fn a_node_that_has_not_seen_the_upgrade_resubmits_in_the_new_form() {
     let node = start();
     let (service, _stop) = service_of(node.clone().into());
     let mut link = Link::from(node.clone());
     link.status = watch::channel(node::Status::default()).1;
-    let (late, _stop_late) = service_of(link);
+    let (lagging, _stop_lagging) = service_of(link);
     let caller = Caller::new(Credentials::None);
     let key = Key::new("k").expect("a key");
     let write = |text: Option<&'static str>, condition| {
@@ -189,30 +191,30 @@ async fn a_node_that_has_not_seen_the_raise_submits_again_in_the_new_form() {
         raise(&service, 1).await;
         assert_eq!(ver(service.store.write(&plain, write(Some("before"), None)).await), 1);
         raise(&service, 2).await;
-        assert_eq!(ver(late.store.write(&plain, write(Some("before"), None)).await), 1);
-        assert_eq!(ver(late.store.write(&plain, write(None, None)).await), 2);
+        assert_eq!(ver(lagging.store.write(&plain, write(Some("before"), None)).await), 1);
+        assert_eq!(ver(lagging.store.write(&plain, write(None, None)).await), 2);
         let condition = Condition { one_of: Some(mvcc::Versions::Listed(vec![2])), none_of: None };
-        assert_eq!(ver(late.store.write(&plain, write(None, Some(condition))).await), 3);
+        assert_eq!(ver(lagging.store.write(&plain, write(None, Some(condition))).await), 3);
         let name = service.store.open_session(&plain).await.expect("a session");
         let in_session = Context { session: Some(InSession { name, sequence: 1 }), ..context(&caller) };
-        for node in [&late, &service, &late] {
+        for node in [&lagging, &service, &lagging] {
             assert_eq!(ver(node.store.write(&in_session, write(None, None)).await), 4);
         }
-        for node in [&late, &service, &late] {
+        for node in [&lagging, &service, &lagging] {
             assert_eq!(ver(node.store.write(&plain, write(Some("after"), None)).await), 5);
         }
-        let found = late.store.get(&plain, &key, Consistency::Local).await.expect("it is read");
+        let found = lagging.store.get(&plain, &key, Consistency::Local).await.expect("it is read");
         assert_eq!((found.record.ver, found.revision), (5, Some(5)));
     };
     tokio::select! {
         () = writes => node.stop(),
-        () = late.run() => unreachable!("it never returns"),
+        () = lagging.run() => unreachable!("it never returns"),
         () = service.run() => unreachable!("it never returns"),
     }
 }
 
 #[tokio::test]
-async fn a_grant_draws_again_if_its_id_is_in_use() {
+async fn a_lease_grant_picks_another_id_if_the_first_is_in_use() {
     let node = start();
     let (service, _stop) = service_of(node.clone().into());
     let grants = async {
@@ -239,7 +241,7 @@ async fn a_grant_draws_again_if_its_id_is_in_use() {
 }
 
 #[test]
-fn a_default_deadline_follows_the_cluster_and_a_chosen_one_does_not() {
+fn the_default_timeout_grows_in_a_slow_cluster_but_a_configured_one_does_not() {
     let fast = node::Timeouts::default();
     let ms = Duration::from_millis;
     let slow = node::Timeouts { election: ms(4600), round: ms(1300), ..fast };
@@ -252,8 +254,9 @@ fn a_default_deadline_follows_the_cluster_and_a_chosen_one_does_not() {
 }
 
 #[tokio::test]
-async fn a_node_without_a_leader_gives_a_local_backup_exactly_when_its_search_has_ended() {
-    // The loop hears nobody. A service that counts one voter takes its quorum for connected.
+async fn a_node_without_a_leader_allows_a_local_backup_only_after_waiting_for_one() {
+    // The node loop receives no messages. A service that knows of only one voter considers its
+    // quorum connected.
     for (voters, wait) in [(3, Duration::from_secs(4)), (1, Duration::from_secs(30))] {
         let (service, _stop) = service_among(voters, Link::from(start_among(3)));
         let ask = async |uptime| {
@@ -267,7 +270,7 @@ async fn a_node_without_a_leader_gives_a_local_backup_exactly_when_its_search_ha
 }
 
 #[tokio::test]
-async fn a_node_that_has_caught_up_gives_a_local_backup_at_once() {
+async fn a_node_that_has_caught_up_allows_a_local_backup_at_once() {
     let (service, _stop) = service_of(Link::from(start()));
     let deadline = Instant::now() + Duration::from_secs(60);
     service.backups.local.until_allowed_by(&|| Duration::ZERO, deadline).await.unwrap();

@@ -1,5 +1,5 @@
-//! No message, help text, alert or page advises to destroy a data directory. The node that gives
-//! such advice may be the one with the real data.
+//! Tests that no message, help text, alert or page advises destroying a data directory. The node
+//! that gives such advice may be the one with the real data.
 
 use super::{files_below, is_one_of, pages, words};
 use paxos_harness::programs::workspace;

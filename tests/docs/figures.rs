@@ -1,4 +1,5 @@
-//! The numbers on the pages are those of the code, and each measured figure has one source.
+//! Tests that the limits in the documentation match the code, and that each measured figure matches
+//! its source.
 
 use super::pages;
 use paxos::model::kv::{FLOOR_MAX, VERSION_MAX};
@@ -12,7 +13,7 @@ use std::fs;
 use std::process::Command;
 
 #[test]
-fn every_limit_in_a_page_is_that_of_the_code() {
+fn every_documented_limit_matches_the_code() {
     for (file, says) in [
         ("README.md", format!("keys have up to {KEY_MAX} bytes, values up to {} MiB", VALUE_MAX >> 20)),
         ("docs/reference/http.md", format!("up to {KEY_MAX} bytes")),
@@ -40,7 +41,7 @@ fn numbers(row: &str) -> Vec<f64> {
 }
 
 #[test]
-fn the_headline_figures_are_those_of_the_page_about_performance() {
+fn the_readme_figures_match_the_performance_page() {
     let all = pages();
     let page = |file: &str| &all.iter().find(|page| page.file == file).expect("there is such a page").text;
     let [readme, performance] = ["README.md", "docs/reference/performance.md"].map(page);

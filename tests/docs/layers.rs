@@ -1,6 +1,6 @@
-//! Imports point one way: `api` → `service` → `paxos-runtime` → `paxos-model`. Cargo enforces
-//! that between crates; these tests do it within `paxos` and the runtime. They also keep feature
-//! levels 0 and 1 in `src/service/legacy/`, behind one entry, and system-specific code in
+//! Tests that imports point one way: `api` → `service` → `paxos-runtime` → `paxos-model`. Cargo
+//! enforces that between crates; these tests do it within `paxos` and the runtime. They also keep
+//! feature levels 0 and 1 in `src/service/legacy/`, behind one entry, and system-specific code in
 //! `platform`.
 
 use paxos_harness::programs::workspace;

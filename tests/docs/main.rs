@@ -19,11 +19,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// What pages say of other programs than those of this workspace.
+/// Options that the pages mention, and that belong to tools outside this workspace.
 const OPTIONS_OF_OTHERS: &str = "--backup --all-targets --bin --cacert --example --features --git --help --ignored --include-ignored \
     --no-default-features \
     --lib --nocapture --path --release --retry --retry-all-errors --root --test --test-threads --timings --tries --version --workspace";
-/// The same for etcd's programs and Kubernetes.
+/// The same for etcd's binaries and Kubernetes.
 const OPTIONS_OF_ETCD: &str = "--advertise-client-urls --bump-revision --data-dir --endpoints --etcd-cafile \
     --etcd-certfile --etcd-keyfile --etcd-servers --listen-client-urls --listen-peer-urls --load --mark-compacted \
     --peer-urls --rev";
@@ -192,7 +192,7 @@ fn every_page_that_a_source_names_exists() {
 
 /// Every link between the pages leads to a file, and to one of its headings.
 #[test]
-fn every_link_leads_somewhere() {
+fn every_link_points_to_an_existing_file_and_heading() {
     let anchor = |heading: &str| -> String {
         let kept = heading.to_lowercase().replace(' ', "-");
         kept.chars().filter(|c| c.is_alphanumeric() || "-_".contains(*c)).collect()
@@ -317,7 +317,7 @@ fn every_option_that_a_page_names_belongs_to_some_program() {
     }
 }
 
-/// What the programs of this package say for `--help`, by program and subcommand.
+/// Caches the `--help` output of the binaries, by binary and subcommand.
 #[derive(Default)]
 struct Helps(BTreeMap<String, String>);
 
@@ -334,7 +334,7 @@ impl Helps {
 }
 
 /// If the word `line[at]` starts a command that runs `node`, `kv` or `logcat`, returns the name of
-/// the program and its arguments.
+/// the binary and its arguments.
 fn invocation<'a>(line: &[&'a str], at: usize) -> Option<(&'a str, Vec<&'a str>)> {
     let name = line[at].rsplit('/').next()?;
     let name = name.strip_prefix("paxos-").unwrap_or(name);
@@ -349,7 +349,7 @@ fn invocation<'a>(line: &[&'a str], at: usize) -> Option<(&'a str, Vec<&'a str>)
 }
 
 #[test]
-fn every_command_of_a_page_is_one_that_the_programs_take() {
+fn every_command_in_a_page_uses_existing_subcommands_and_options() {
     let mut helps = Helps::default();
     for page in pages() {
         for line in page.command_lines().iter().map(String::as_str).chain(page.quoted()) {
@@ -432,7 +432,7 @@ fn every_route_that_a_page_names_is_served() {
 }
 
 #[test]
-fn every_configuration_in_a_page_is_one() {
+fn every_example_configuration_in_a_page_is_valid() {
     for page in pages() {
         for example in page.blocks(&["json"]) {
             let is_whole = example.contains("\"nodes\"");

@@ -1,4 +1,5 @@
-//! The manual stays easy to enter: one index, a complete runbook.
+//! Tests the structure of the manual: the index lists every page, and the runbook covers every
+//! alert and finding.
 
 use super::{Page, pages, read};
 

@@ -1,7 +1,7 @@
 //! Tests how long clients wait while a cluster's members are replaced by new nodes.
 //!
-//! This test has its own program because it measures time, and other tests load the disks and
-//! processors. Cargo runs test programs one at a time, so no other test can disturb this one.
+//! This test has its own binary because it measures time, and other tests load the disks and
+//! processors. Cargo runs test binaries one at a time, so no other test can disturb this one.
 
 use paxos_faults::moving;
 use paxos_harness::programs::{self, program};
@@ -13,7 +13,7 @@ fn a_cluster_moves_to_other_nodes_under_load_and_kills() {
     let node = program("node");
     let check = Some(programs::check());
     let settings = moving::Settings { seed: 1, times: 2, accidents: None, clients: 4, node, check, tell: false };
-    let report = moving::run(&settings).expect("the program runs");
+    let report = moving::run(&settings).expect("the run can be completed");
     println!("{report}");
     assert!(report.failures().is_empty(), "{report}");
     assert!(report.gap < Duration::from_secs(2), "{report}");

@@ -4,7 +4,7 @@
 use paxos_faults::Settings;
 use paxos_faults::network::Network;
 use paxos_faults::nodes::Nodes;
-use paxos_faults::request::{Attempt, Sender};
+use paxos_faults::request::{Attempt, HttpRequest, Sender};
 use paxos_harness::background::until_idle;
 use paxos_harness::programs::program;
 use paxos_harness::{programs, until};
@@ -17,7 +17,7 @@ const TIMEOUT_MS: u64 = 10_000;
 /// file systems or after a thin-provisioned volume has filled up. LMDB then refuses all further
 /// work until it is reopened. The node must recover from this without a restart.
 #[test]
-fn a_node_whose_meta_page_finds_no_room_goes_on_by_itself() {
+fn a_node_recovers_without_a_restart_after_a_meta_page_write_runs_out_of_space() {
     let directory = tempfile::tempdir().unwrap();
     let network = Network::new(1, false, 1, None).unwrap();
     let node = &program("node");
@@ -26,7 +26,7 @@ fn a_node_whose_meta_page_finds_no_room_goes_on_by_itself() {
     let store = network.stores()[0];
     let put = |val: String| {
         let body = format!("{{\"val\": \"{val}\"}}");
-        sender.send(store, ("PUT", "/kvstore/k", &body), &[], TIMEOUT_MS)
+        sender.send(store, HttpRequest::new("PUT", "/kvstore/k", &body), &[], TIMEOUT_MS)
     };
     nodes.start(0).unwrap();
     until_idle(&store.to_string());
@@ -49,10 +49,10 @@ fn a_node_whose_meta_page_finds_no_room_goes_on_by_itself() {
     assert!(read["val"].as_str().expect("a value").starts_with('c'));
 }
 
-/// After a sync fails for lack of room, the content of the disk is unknown. The node must commit
+/// After a sync fails for lack of space, the content of the disk is unknown. The node must commit
 /// nothing until a sync of the same files succeeds, and must then resume without a restart.
 #[test]
-fn a_node_whose_journal_finds_no_room_while_it_is_synced_goes_on_by_itself() {
+fn a_node_recovers_without_a_restart_after_a_journal_sync_runs_out_of_space() {
     const NO_SPACE: u32 = 28;
     let directory = tempfile::tempdir().unwrap();
     let network = Network::new(1, false, 1, None).unwrap();
@@ -60,8 +60,9 @@ fn a_node_whose_journal_finds_no_room_while_it_is_synced_goes_on_by_itself() {
     let mut nodes = Nodes::new(directory.path(), node, &network, &[], &["tcp"], None).unwrap().with_default_journal();
     let sender = Sender::default();
     let store = network.stores()[0];
-    let put =
-        |val: &str| sender.send(store, ("PUT", "/kvstore/k", &format!("{{\"val\": \"{val}\"}}")), &[], TIMEOUT_MS);
+    let put = |val: &str| {
+        sender.send(store, HttpRequest::new("PUT", "/kvstore/k", &format!("{{\"val\": \"{val}\"}}")), &[], TIMEOUT_MS)
+    };
     nodes.start(0).unwrap();
     until_idle(&store.to_string());
     until("write", || matches!(put("a"), Attempt::Answer(200, _)).then_some(()));
@@ -77,7 +78,7 @@ fn a_node_whose_journal_finds_no_room_while_it_is_synced_goes_on_by_itself() {
     assert_eq!(until("read", || sender.get(store, "/kvstore/k", 500))["val"], "c");
 }
 
-/// If a sync fails for any reason other than lack of room, the node must stop. It must also refuse
+/// If a sync fails for any reason other than lack of space, the node must stop. It must also refuse
 /// to start while the journal can be read but not synced.
 #[test]
 fn a_node_whose_journal_cannot_be_synced_stops_and_does_not_start_until_it_can() {
@@ -90,8 +91,9 @@ fn a_node_whose_journal_cannot_be_synced_stops_and_does_not_start_until_it_can()
     let mut nodes = Nodes::new(directory.path(), node, &network, &[], &["tcp"], None).unwrap().with_default_journal();
     let sender = Sender::default();
     let store = network.stores()[0];
-    let put =
-        |val: &str| sender.send(store, ("PUT", "/kvstore/k", &format!("{{\"val\": \"{val}\"}}")), &[], TIMEOUT_MS);
+    let put = |val: &str| {
+        sender.send(store, HttpRequest::new("PUT", "/kvstore/k", &format!("{{\"val\": \"{val}\"}}")), &[], TIMEOUT_MS)
+    };
     nodes.start(0).unwrap();
     until_idle(&store.to_string());
     until("write", || matches!(put("a"), Attempt::Answer(200, _)).then_some(()));
@@ -123,7 +125,7 @@ fn a_node_whose_journal_cannot_be_synced_stops_and_does_not_start_until_it_can()
 /// that the network is back. The nodes must not wait for that.
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn a_network_that_was_gone_for_long_is_used_as_soon_as_it_is_back() {
+fn the_cluster_serves_promptly_after_a_long_network_outage() {
     /// The length of the outage. TCP retransmits lost data after about 13 s, and next after 26 s.
     /// So a node that relied on TCP alone would resume long after the network is back.
     const GONE: Duration = Duration::from_secs(14);
@@ -138,8 +140,12 @@ fn a_network_that_was_gone_for_long_is_used_as_soon_as_it_is_back() {
     let mut nodes = Nodes::new(directory.path(), node, network, &[], &["tcp"; 3], None).unwrap();
     let sender = Sender::default();
     let store = network.stores()[0];
-    let write =
-        || matches!(sender.send(store, ("PUT", "/kvstore/k", "{\"val\": \"v\"}"), &[], 500), Attempt::Answer(200, _));
+    let write = || {
+        matches!(
+            sender.send(store, HttpRequest::new("PUT", "/kvstore/k", "{\"val\": \"v\"}"), &[], 500),
+            Attempt::Answer(200, _)
+        )
+    };
     (0..3).for_each(|node| nodes.start(node).unwrap());
     until("write", || write().then_some(()));
     spaces.switch(false).unwrap();
@@ -161,7 +167,7 @@ fn a_slow_link_has_its_latency_and_its_bandwidth() {
     let network = Network::new(2, false, 1, Some(slow)).unwrap();
     let listener = std::net::TcpListener::bind(network.rpc(1)).unwrap();
     let began = Instant::now();
-    let link = network.routes(0)[0][1];
+    let link = network.routes(0)[0].link;
     std::thread::spawn(move || std::net::TcpStream::connect(link).unwrap().write_all(&vec![0; 300_000]));
     assert_eq!(listener.accept().unwrap().0.read_to_end(&mut Vec::new()).unwrap(), 300_000);
     assert!(began.elapsed().as_millis() >= 200 + 300, "{:?}", began.elapsed());
@@ -186,8 +192,8 @@ fn settings(seconds: u64, members: bool) -> Settings {
 
 /// Three nodes have faults for twenty seconds.
 #[test]
-fn three_nodes_with_faults_keep_their_promises() {
-    let report = paxos_faults::run(&settings(20, false)).expect("the program runs");
+fn three_nodes_with_faults_keep_every_guarantee() {
+    let report = paxos_faults::run(&settings(20, false)).expect("the run can be completed");
     println!("{report}");
     assert!(report.failures().is_empty(), "{report}\nagain: cargo soak --seconds 20 --seed 1 --clients 6");
     assert!(report.operations() > 1000 && report.kinds() > 5, "{report}");
@@ -195,8 +201,8 @@ fn three_nodes_with_faults_keep_their_promises() {
 
 #[test]
 #[ignore = "a load test: `.ci/run slow`"]
-fn nodes_with_faults_that_stop_and_begin_to_vote_keep_their_promises() {
-    let report = paxos_faults::run(&settings(15, true)).expect("the program runs");
+fn nodes_with_faults_and_role_changes_keep_every_guarantee() {
+    let report = paxos_faults::run(&settings(15, true)).expect("the run can be completed");
     println!("{report}");
     let again = "cargo soak --seconds 15 --seed 1 --clients 6 --members";
     assert!(report.failures().is_empty(), "{report}\nagain: {again}");

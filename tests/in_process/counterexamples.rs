@@ -7,7 +7,7 @@
 
 use paxos_harness::programs::workspace;
 use paxos_harness::replay::file::{Counterexample, Input, Saved, Seen, Step, read};
-use paxos_harness::replay::{Verdict, repeat, repeat_from};
+use paxos_harness::replay::{Difference, Verdict, repeat, repeat_from};
 use paxos_model::replica::Timer;
 use paxos_model::replica::message::Message;
 
@@ -19,10 +19,10 @@ fn example(name: &str) -> Counterexample {
 
 /// Replays the counterexample `name`, and asserts that the real nodes differ from it only in the
 /// last step. The description of that difference must contain `reason`.
-fn goes_along_but_for_the_last_step(name: &str, reason: &str) {
+fn assert_only_last_step_differs(name: &str, reason: &str) {
     let example = example(name);
     let repeated = repeat(&example).unwrap();
-    let (number, why) = repeated.differs.as_ref().expect("the last step is wrong");
+    let Difference { step: number, description: why } = repeated.differs.as_ref().expect("the last step is wrong");
     assert_eq!(*number, example.replay.steps.len(), "{name}: {why}");
     assert!(why.contains(reason), "{name}: {why}");
     assert_eq!(repeated.taken + repeated.passed_over + 1, *number);
@@ -30,29 +30,29 @@ fn goes_along_but_for_the_last_step(name: &str, reason: &str) {
 
 #[test]
 fn no_vote_is_cast_below_a_promise() {
-    goes_along_but_for_the_last_step("accept-ignores-promise.json", "it does not send");
+    assert_only_last_step_differs("accept-ignores-promise.json", "it does not send");
 }
 
 #[test]
 fn no_promise_is_forgotten_by_a_restart() {
-    goes_along_but_for_the_last_step("restart-forgets-promise.json", "promised: 1.2");
+    assert_only_last_step_differs("restart-forgets-promise.json", "promised: 1.2");
 }
 
 #[test]
 fn no_command_is_applied_twice() {
-    goes_along_but_for_the_last_step("duplicate-applied-again.json", "it says");
+    assert_only_last_step_differs("duplicate-applied-again.json", "it says");
 }
 
 #[test]
 fn no_deadline_stays_set_without_its_request() {
-    goes_along_but_for_the_last_step("deadline-not-cancelled.json", "timers: Some({Election, Resend, Flush})");
+    assert_only_last_step_differs("deadline-not-cancelled.json", "timers: Some({Election, Resend, Flush})");
 }
 
 #[test]
-fn no_read_is_answered_by_a_leader_that_is_none_any_more() {
+fn a_deposed_leader_answers_no_read() {
     let example = example("read-without-round.json");
     let repeated = repeat(&example).unwrap();
-    let (number, why) = repeated.differs.as_ref().expect("the last step is wrong");
+    let Difference { step: number, description: why } = repeated.differs.as_ref().expect("the last step is wrong");
     // The first `beginning` steps of the counterexample are scripted, and complete a write. The
     // mutant later answers a read with a state that lacks this write. So the real nodes must differ
     // from the mutant only after the scripted steps.
@@ -68,7 +68,7 @@ fn without_its_last_step(name: &str) -> Counterexample {
 }
 
 #[test]
-fn the_same_steps_show_what_is_said_of_them() {
+fn matching_steps_confirm_the_violation() {
     for name in ["accept-ignores-promise.json", "restart-forgets-promise.json"] {
         let repeated = repeat(&without_its_last_step(name)).unwrap();
         assert_eq!((&repeated.differs, repeated.verdict()), (&None, Verdict::Broken), "{name}: {repeated}");
@@ -76,7 +76,7 @@ fn the_same_steps_show_what_is_said_of_them() {
 }
 
 #[test]
-fn the_same_steps_do_not_show_what_is_not_compared() {
+fn matching_steps_are_inconclusive_for_properties_that_are_not_compared() {
     let mut example = without_its_last_step("accept-ignores-promise.json");
     for property in ["progress", "dead-stays-dead", "timers-as-long", "machine-as-specified", "snapshots", "a new one"]
     {
@@ -94,28 +94,30 @@ fn the_same_steps_do_not_show_what_is_not_compared() {
 }
 
 #[test]
-fn each_thing_that_is_compared_is_seen_to_differ() {
-    let differs = |alter: &dyn Fn(&mut Step)| {
+fn a_difference_in_messages_saves_status_or_timers_is_detected() {
+    let difference_after = |alter: &dyn Fn(&mut Step)| {
         let mut example = without_its_last_step("accept-ignores-promise.json");
         alter(&mut example.replay.steps[0]);
         let repeated = repeat(&example).unwrap();
         assert_eq!(repeated.verdict(), Verdict::Differs, "{repeated}");
         assert_eq!(repeated.taken, 0);
-        repeated.differs.expect("the nodes differ").1
+        repeated.differs.expect("the nodes differ").description
     };
     let seen =
         |step: &mut Step, alter: &dyn Fn(&mut Seen)| alter(step.after.as_mut().expect("the step is that of a node"));
-    assert!(differs(&|step| drop(step.sends.pop())).contains("it sends [("));
+    assert!(difference_after(&|step| drop(step.sends.pop())).contains("it sends [("));
     let saves =
         |step: &mut Step, alter: &dyn Fn(&mut Saved)| alter(step.saves.as_mut().expect("the step saves a value"));
-    assert!(differs(&|step| saves(step, &|saved| saved.promised.round += 1)).contains("it saves"));
-    assert!(differs(&|step| step.saves = None).contains("and not None"));
-    assert!(differs(&|step| seen(step, &|seen| seen.decided += 1)).contains("it says"));
-    assert!(differs(&|step| seen(step, &|seen| seen.timers = Some([Timer::Flush].into()))).contains("it says"));
+    assert!(difference_after(&|step| saves(step, &|saved| saved.promised.round += 1)).contains("it saves"));
+    assert!(difference_after(&|step| step.saves = None).contains("and not None"));
+    assert!(difference_after(&|step| seen(step, &|seen| seen.decided += 1)).contains("it says"));
+    assert!(
+        difference_after(&|step| seen(step, &|seen| seen.timers = Some([Timer::Flush].into()))).contains("it says")
+    );
 }
 
 #[test]
-fn a_panic_at_the_first_start_is_none_of_these_loops() {
+fn a_panic_at_the_first_start_confirms_only_a_no_panic_counterexample() {
     let mut example = without_its_last_step("accept-ignores-promise.json");
     example.replay.steps.clear();
     assert!(repeat(&example).unwrap_err().contains("no step of a node"));
@@ -131,7 +133,7 @@ fn a_panic_at_the_first_start_is_none_of_these_loops() {
 }
 
 #[test]
-fn a_message_of_a_node_to_itself_comes_as_a_loop_delivers_it_or_shows_nothing() {
+fn a_repeated_message_from_a_node_to_itself_makes_the_replay_inconclusive() {
     let name = "read-without-round.json";
     let mut example = without_its_last_step(name);
     let own = |step: &Step| matches!(&step.input, Input::Deliver { src, .. } if usize::from(*src) == step.node);
@@ -161,11 +163,11 @@ fn a_message_of_a_node_to_itself_comes_as_a_loop_delivers_it_or_shows_nothing() 
         _ => None,
     });
     example.replay.steps[place + 1].input = Input::Deliver { src, msg: other.expect("others send to it") };
-    assert!(repeat(&example).unwrap().differs.expect("the nodes differ").1.contains("never sent"));
+    assert!(repeat(&example).unwrap().differs.expect("the nodes differ").description.contains("never sent"));
 }
 
 #[test]
-fn a_file_that_cannot_be_repeated_says_so() {
+fn an_invalid_counterexample_file_is_rejected_with_a_reason() {
     let why = |text| read(text).unwrap_err();
     assert!(why("{").contains("not JSON"));
     assert!(why("{}").contains("nothing to repeat"));

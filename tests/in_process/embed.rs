@@ -1,4 +1,4 @@
-//! Nodes that run in a program of one's own.
+//! Tests nodes that are embedded in an application through `paxos::embed`.
 
 use paxos::embed::{Config, Node, StartError};
 use paxos::model::kv::{Answer, Command, Kv, Put, Query};
@@ -13,7 +13,7 @@ fn a_node_that_is_dropped_ends_and_can_be_started_again() {
     let start = || runtime.block_on(Node::<Kv>::start(&config, 0, data.path()));
     let node = start().unwrap();
     let put = Put { key: "k".into(), val: "v".into(), ver: None };
-    // A new node listens for its peers before it founds a cluster.
+    // A new node listens for its peers before it bootstraps a cluster.
     until("a leader", || runtime.block_on(node.read(Query::Get("k".into()))).ok());
     let written = runtime
         .block_on(async { node.session().await?.write(Command::Write { puts: vec![put], atomic: false }).await });

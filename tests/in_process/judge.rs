@@ -1,11 +1,11 @@
 //! Tests `paxos_harness::judge`, the checker of client histories. It must reject incorrect
-//! histories. On random histories of one key, it must agree with a naive judge.
+//! histories. On random histories of one key, it must agree with a naive checker.
 
 use super::naive_judge::is_linearizable;
 use Outcome::{Applied, Refused, Seen, Unknown};
 use paxos_harness::judge;
 use paxos_harness::judge::history::{Act, Cut, Entry, History, Listing, NEVER, Operation, Outcome, Time};
-use paxos_harness::judge::linearizable::judge as judge_key;
+use paxos_harness::judge::linearizable::check_key;
 use paxos_harness::random::Random;
 
 fn of(times: (Time, Time), act: Act, outcome: Outcome) -> Operation {
@@ -29,12 +29,12 @@ fn local(times: (Time, Time), val: u64, ver: u64) -> Operation {
 }
 
 fn holds(operations: &[Operation]) {
-    assert_eq!(judge_key(operations, false), Ok(()), "{operations:?}");
+    assert_eq!(check_key(operations, false), Ok(()), "{operations:?}");
     assert!(is_linearizable(operations, false), "{operations:?}");
 }
 
 fn fails(operations: &[Operation], word: &str) {
-    let why = judge_key(operations, false).expect_err("the history is wrong");
+    let why = check_key(operations, false).expect_err("the history is wrong");
     assert!(why.contains(word), "{why}");
     assert!(!is_linearizable(operations, false), "{operations:?}");
 }
@@ -58,7 +58,7 @@ fn lost_writes_are_refuted() {
 }
 
 #[test]
-fn what_is_applied_twice_is_refuted() {
+fn a_write_that_is_applied_twice_is_refuted() {
     fails(&[put((0, 1), 1, Applied(1)), put((2, 3), 2, Applied(3))], "applied twice");
     fails(&[put((0, 1), 1, Unknown), put((2, 3), 2, Applied(3))], "applied twice");
     holds(&[put((0, 1), 1, Unknown), put((0, 1), 3, Unknown), put((2, 3), 2, Applied(3))]);
@@ -67,14 +67,14 @@ fn what_is_applied_twice_is_refuted() {
 }
 
 #[test]
-fn what_is_refused_is_not_done() {
+fn a_refused_write_that_takes_effect_is_refuted() {
     fails(&[put((0, 1), 1, Refused), read((2, 3), 1, 1)], "nobody wrote");
     fails(&[put((0, 1), 1, Refused), put((2, 3), 2, Applied(2))], "what was refused");
     holds(&[put((0, 1), 1, Refused), put((2, 3), 2, Applied(1))]);
 }
 
 #[test]
-fn unknown_outcomes_may_come_at_any_time() {
+fn a_write_of_unknown_outcome_may_take_effect_at_any_later_time() {
     let late = put((0, NEVER), 1, Unknown);
     holds(&[late, put((1, 2), 2, Applied(1)), read((3, 4), 2, 1)]);
     holds(&[late, put((1, 2), 2, Applied(1)), put((5, 6), 3, Applied(3))]);
@@ -83,7 +83,7 @@ fn unknown_outcomes_may_come_at_any_time() {
 }
 
 #[test]
-fn conflicts_show_what_is_there() {
+fn a_conflict_must_show_the_current_entry() {
     let first = put_at((0, 1), 1, 5, Applied(5));
     holds(&[first, put_at((2, 3), 2, 5, Seen(Entry { val: 1, ver: 5 }))]);
     fails(&[first, put_at((2, 3), 2, 6, Seen(Entry { val: 1, ver: 5 }))], "no greater");
@@ -92,17 +92,17 @@ fn conflicts_show_what_is_there() {
 }
 
 #[test]
-fn the_floor_rises_where_a_key_is_absent_only() {
+fn only_an_absent_key_may_rise_with_the_floor() {
     let deleted = [put_at((0, 1), 1, 1, Applied(1)), put_at((2, 3), 0, 2, Applied(2))];
     let risen = [deleted[0], deleted[1], read((4, 5), 0, 7), put((6, 7), 2, Applied(8))];
-    assert_eq!(judge_key(&risen, true), Ok(()));
+    assert_eq!(check_key(&risen, true), Ok(()));
     fails(&risen, "nobody deleted it");
     let present = [deleted[0], put((2, 3), 2, Applied(9))];
-    assert!(judge_key(&present, true).is_err());
+    assert!(check_key(&present, true).is_err());
 }
 
 #[test]
-fn local_reads_may_be_old_but_nothing_else() {
+fn local_reads_may_be_stale_but_never_invented_or_going_back() {
     let writes = [put((0, 1), 1, Applied(1)), put((2, 3), 2, Applied(2))];
     holds(&[writes[0], writes[1], local((4, 5), 1, 1)]);
     fails(&[writes[0], writes[1], local((4, 5), 3, 1)], "has the values");
@@ -112,8 +112,8 @@ fn local_reads_may_be_old_but_nothing_else() {
     let behind = [writes[0], writes[1], read((4, 5), 2, 2), local((6, 7), 1, 1)];
     refuted(&history(&[("k", &behind)]), "went back");
     // The write to `k` is answered, and then the write to `l` begins. A local read at the node sees
-    // the write to `l`. So the judge must reject a later local read there that misses the write to
-    // `k`.
+    // the write to `l`. So the checker must reject a later local read there that misses the write
+    // to `k`.
     let first = [writes[0], local((6, 7), 0, 0)];
     let second = [put((2, 3), 2, Applied(1)), local((4, 5), 2, 1)];
     refuted(&history(&[("k", &first), ("l", &second)]), "went back");
@@ -127,15 +127,15 @@ fn history(keys: &[(&str, &[Operation])]) -> History {
     history
 }
 
-/// Asserts that exactly one promise is found broken, and that the explanation contains `word`.
+/// Asserts that exactly one guarantee is violated, and that the explanation contains `word`.
 fn refuted(history: &History, word: &str) {
-    let verdicts = judge::judge(history, true);
+    let verdicts = judge::check_history(history, true);
     let why: Vec<String> = verdicts.into_iter().filter_map(|(_, verdict)| verdict.err()).collect();
     assert!(matches!(why.as_slice(), [why] if why.contains(word)), "{why:?}");
 }
 
 #[test]
-fn listings_and_backups_that_show_no_one_moment_are_refuted() {
+fn inconsistent_listings_and_backups_are_refuted() {
     let written = [put_at((0, 1), 1, 1, Applied(1))];
     let absent = [read((0, 1), 0, 0)];
     let listing = |keys: &[&str]| Listing {
@@ -152,7 +152,7 @@ fn listings_and_backups_that_show_no_one_moment_are_refuted() {
         history
     };
     let good = listing(&["a", "pair-0-a", "pair-0-b"]);
-    assert!(judge::judge(&with(&[good], &[]), true).iter().all(|(_, verdict)| verdict.is_ok()));
+    assert!(judge::check_history(&with(&[good], &[]), true).iter().all(|(_, verdict)| verdict.is_ok()));
     refuted(&with(&[listing(&["pair-0-a", "pair-0-b"])], &[]), "a cannot have been absent");
     refuted(&with(&[listing(&["a", "b", "pair-0-a", "pair-0-b"])], &[]), "b cannot have been there");
     refuted(&with(&[listing(&["a", "c", "pair-0-a", "pair-0-b"])], &[]), "nobody wrote it");
@@ -168,7 +168,7 @@ fn listings_and_backups_that_show_no_one_moment_are_refuted() {
         checksum: checksum.into(),
     };
     let cuts = [cut(5, (4, 5), "x"), cut(6, (6, 7), "y")];
-    assert!(judge::judge(&with(&[], &cuts), true).iter().all(|(_, verdict)| verdict.is_ok()));
+    assert!(judge::check_history(&with(&[], &cuts), true).iter().all(|(_, verdict)| verdict.is_ok()));
     refuted(&with(&[], &[cut(5, (4, 5), "x"), cut(5, (4, 5), "y")]), "different states");
     refuted(&with(&[], &[cut(6, (4, 5), "x"), cut(5, (6, 7), "y")]), "went back");
     let mut torn = history(&[("pair-0-a", &[put_at((0, 9), 1, 1, Applied(1))]), ("pair-0-b", &[])]);
@@ -233,16 +233,16 @@ fn random_history(random: &mut Random, floor: bool) -> Vec<Operation> {
 }
 
 #[test]
-fn the_judge_agrees_with_every_order_tried() {
+fn the_checker_agrees_with_the_naive_checker_on_random_histories() {
     let mut holding = 0;
     let mut failing = 0;
     for seed in 0..60_000 {
         let mut random = Random::new(seed, 7);
         let floor = random.percent(40);
         let operations = random_history(&mut random, floor);
-        let judged = judge_key(&operations, floor);
+        let checked = check_key(&operations, floor);
         let searched = is_linearizable(&operations, floor);
-        assert_eq!(judged.is_ok(), searched, "seed {seed}, floor {floor}: {judged:?}\n{operations:#?}");
+        assert_eq!(checked.is_ok(), searched, "seed {seed}, floor {floor}: {checked:?}\n{operations:#?}");
         *(if searched { &mut holding } else { &mut failing }) += 1;
     }
     assert!(holding > 10_000 && failing > 8_000, "{holding} hold and {failing} fail");
@@ -250,7 +250,7 @@ fn the_judge_agrees_with_every_order_tried() {
 
 #[test]
 #[allow(clippy::disallowed_methods, reason = "how long it takes is what is tested")]
-fn a_hundred_thousand_operations_are_judged_within_seconds() {
+fn a_hundred_thousand_operations_are_checked_within_seconds() {
     let mut operations = Vec::new();
     for number in 1..=100_000u64 {
         let times = (number * 10, number * 10 + 35);
@@ -262,7 +262,7 @@ fn a_hundred_thousand_operations_are_judged_within_seconds() {
         }
     }
     let begin = std::time::Instant::now();
-    let verdicts = judge::judge(&history(&[("k", &operations)]), true);
+    let verdicts = judge::check_history(&history(&[("k", &operations)]), true);
     assert!(verdicts.iter().all(|(_, verdict)| verdict.is_ok()), "{verdicts:?}");
     assert!(begin.elapsed() < std::time::Duration::from_secs(20), "{:?}", begin.elapsed());
 }

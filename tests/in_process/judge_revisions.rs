@@ -1,8 +1,8 @@
-//! The check of transactions, watches and leases accepts a sound history, and refuses it after each
-//! single falsification.
+//! Tests the checker of transactions, watches and leases. It must accept a valid history, and
+//! reject that history after any single corruption.
 
 use paxos_harness::judge::revisions::history::*;
-use paxos_harness::judge::revisions::{COMPACTION, LEASES, PERMISSIONS, SERIAL, WATCHES, counts, judge};
+use paxos_harness::judge::revisions::{COMPACTION, LEASES, PERMISSIONS, SERIAL, WATCHES, check_history, counts};
 
 const LEASE: LeaseId = 7;
 const TTL: Time = 100;
@@ -99,7 +99,7 @@ fn sound() -> History {
 fn violated(change: impl FnOnce(&mut History)) -> Vec<(&'static str, String)> {
     let mut history = sound();
     change(&mut history);
-    judge(&history).0.into_iter().filter_map(|(what, verdict)| Some((what, verdict.err()?))).collect()
+    check_history(&history).0.into_iter().filter_map(|(what, verdict)| Some((what, verdict.err()?))).collect()
 }
 
 #[track_caller]
@@ -121,7 +121,7 @@ fn each_batch(history: &mut History, change: impl Fn(&mut Batch)) {
 #[test]
 fn a_sound_history_is_accepted_and_counted() {
     accepted(|_| {});
-    let (_, exercised) = judge(&sound());
+    let (_, exercised) = check_history(&sound());
     for once in [counts::UNKNOWN_BUT_DONE, counts::NESTED, counts::OLD_READS, counts::EXPIRIES, counts::RESUMED] {
         assert_eq!(exercised.get(once), Some(&1), "{once}");
     }
@@ -162,7 +162,7 @@ fn transactions_that_are_not_strictly_serializable_are_refused() {
 }
 
 #[test]
-fn the_check_goes_on_after_a_gap() {
+fn the_check_resumes_after_a_gap() {
     let gap = |it: &mut History| {
         it.watches.remove(1);
         it.watches[0].batches.truncate(1);
@@ -207,9 +207,11 @@ fn compaction_must_be_justified_and_take_effect() {
     refused(COMPACTION, "Compacted", |it| it.requests[8].act = Act::Txn(get(3)));
     refused(COMPACTION, "Done", |it| it.requests[8].outcome = it.requests[5].outcome.clone());
     refused(COMPACTION, "FutureRevision", |it| it.requests[8].outcome = Outcome::FutureRevision);
-    refused(COMPACTION, "needs 4", |it| it.watches[1].compacted = Some((95, Some(3))));
-    refused(COMPACTION, "needs 4", |it| it.watches[1].compacted = Some((95, None)));
-    accepted(|it| (it.watches[1].compacted, it.compacts_itself) = (Some((95, Some(5))), true));
+    refused(COMPACTION, "needs 4", |it| it.watches[1].compacted = Some(CompactedNotice { at: 95, oldest: Some(3) }));
+    refused(COMPACTION, "needs 4", |it| it.watches[1].compacted = Some(CompactedNotice { at: 95, oldest: None }));
+    accepted(|it| {
+        (it.watches[1].compacted, it.compacts_itself) = (Some(CompactedNotice { at: 95, oldest: Some(5) }), true)
+    });
 }
 
 #[test]
@@ -238,7 +240,7 @@ fn leases_that_end_early_in_parts_or_never_are_refused() {
 }
 
 #[test]
-fn what_is_done_or_shown_without_permission_is_refused() {
+fn requests_and_events_without_permission_are_refused() {
     refused(PERMISSIONS, "done:", |it| it.requests[4].user = Some(1));
     refused(PERMISSIONS, "is the work of", |it| (it.requests[1].user, it.bans[0].from) = (Some(1), 19));
     // The watch is older than the removal, and the event is not.

@@ -1,8 +1,8 @@
 //! Tests parts of a node inside the test process: the node's loop on stores that fail, its
 //! transport, and whole simulated clusters. Also tests the harness's checker of client histories.
 //!
-//! All modules form one test program, because linking another program takes longer than compiling a
-//! module. This program is separate from `tests/node` because its tests read metrics, such as the
+//! All modules form one test binary, because linking another binary takes longer than compiling a
+//! module. This binary is separate from `tests/node` because its tests read metrics, such as the
 //! count of dropped messages, that are global to the test process.
 
 mod counterexamples;

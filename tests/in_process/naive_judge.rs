@@ -1,5 +1,5 @@
-//! Checks the history of one key by trying all orders of its operations. This judge is slow but
-//! simple, and serves as the reference for testing the fast judge.
+//! Checks the history of one key by trying all orders of its operations. This checker is slow but
+//! simple, and serves as the reference for testing the fast checker.
 
 use paxos_harness::judge::history::{Act, Entry, Operation, Outcome};
 use std::collections::BTreeSet;

@@ -2,7 +2,7 @@
 //! quadratically with the length of the log or the number of keys. The tests compare the work for
 //! two sizes, and do not require a particular speed.
 
-#![allow(clippy::disallowed_methods, reason = "the ratio of two durations is what is judged")]
+#![allow(clippy::disallowed_methods, reason = "the ratio of two durations is what is tested")]
 
 use paxos::model::kv::{Command, Put};
 use paxos::model::replica::ballot::Ballot;
@@ -102,15 +102,16 @@ fn start(count: u64, path: &Path) -> Duration {
 /// machine can slow a run down, so each is run at least 3 times and their shortest durations are
 /// compared. The assertion fails only if the ratio is still too large after 12 attempts.
 fn ratio_is_small(what: &str, small: impl Fn() -> Duration, large: impl Fn() -> Duration) {
-    let mut shortest = (Duration::MAX, Duration::MAX);
+    let mut shortest_small = Duration::MAX;
+    let mut shortest_large = Duration::MAX;
     for attempt in 1..=12 {
-        shortest = (shortest.0.min(small()), shortest.1.min(large()));
-        if attempt >= 3 && shortest.1 < shortest.0 * RATIO_MAX {
+        shortest_small = shortest_small.min(small());
+        shortest_large = shortest_large.min(large());
+        if attempt >= 3 && shortest_large < shortest_small * RATIO_MAX {
             return;
         }
     }
-    let (small, large) = shortest;
-    panic!("{what}: {small:?} for {SMALL}, but {large:?} for {FACTOR} times as many");
+    panic!("{what}: {shortest_small:?} for {SMALL}, but {shortest_large:?} for {FACTOR} times as many");
 }
 
 #[test]

@@ -4,13 +4,13 @@
 use paxos_harness::simulation::{EFFECTS, OF_RING, ON_DISK, REVISIONS, costs, drawn, live};
 use std::collections::BTreeMap;
 
-/// How many lives the longer test runs that stay below feature level 2, and how many that are meant
-/// to reach it.
+/// The number of runs in the longer test that stay below feature level 2, and the number of runs
+/// that are meant to reach it.
 const LIVES: u64 = 200;
 const LIVES_AT_LEVEL_2: u64 = 50;
 /// Seeds in which a node that does not lead proposes an expiry. Few runs have that.
 const RARE: [u64; 3] = [345, 402, 441];
-/// Lives are independent, and some wait for a real disk, so several run at a time.
+/// Runs are independent, and some wait for a real disk, so several run at a time.
 const THREADS: usize = 3;
 
 /// Regression cases: the seeds of simulation runs that once failed. Each is paired with the digest
@@ -20,13 +20,13 @@ const THREADS: usize = 3;
 const FAILED_ONCE: [(u64, u64); 1] = [(1576, 0x4436_2c39_6e11_bc9a)];
 
 #[test]
-fn short_lives_with_faults_keep_every_promise() {
+fn short_runs_with_faults_keep_every_guarantee() {
     keep_every_promise(LIVES / 4);
 }
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn more_lives_with_faults_keep_every_promise() {
+fn more_runs_with_faults_keep_every_guarantee() {
     keep_every_promise(LIVES);
 }
 
@@ -36,24 +36,24 @@ fn keep_every_promise(below_level_2: u64) {
     let below = (1..).filter(|seed| seed % REVISIONS != 0).take(below_level_2 as usize);
     let raised = (1..=LIVES_AT_LEVEL_2).map(|number| number * REVISIONS);
     let seeds: Vec<u64> = below.chain(raised).chain(RARE).chain(FAILED_ONCE.map(|(seed, _)| seed)).collect();
-    let lives: Vec<_> = std::thread::scope(|scope| {
+    let results: Vec<_> = std::thread::scope(|scope| {
         // The last seeds take longest, so each thread gets some of them.
         let shares = (0..THREADS).map(|thread| seeds.iter().skip(thread).step_by(THREADS));
         let threads: Vec<_> =
             shares.map(|share| scope.spawn(|| share.copied().map(live).collect::<Vec<_>>())).collect();
-        threads.into_iter().flat_map(|thread| thread.join().expect("no life panics")).collect()
+        threads.into_iter().flat_map(|thread| thread.join().expect("no run panics")).collect()
     });
-    for lived in lives {
-        operations += lived.operations;
-        for (what, count) in &lived.counts {
+    for result in results {
+        operations += result.operations;
+        for (what, count) in &result.counts {
             *counts.entry(*what).or_insert(0) += count;
         }
-        let seed = lived.seed;
-        let lacks = OF_RING.into_iter().find(|what| !lived.counts.contains_key(what));
-        if let Some(failure) = lived.failure() {
+        let seed = result.seed;
+        let missing_counter = OF_RING.into_iter().find(|what| !result.counts.contains_key(what));
+        if let Some(failure) = result.failure() {
             panic!("{failure}");
         }
-        assert_eq!(lacks, None, "seed {seed}");
+        assert_eq!(missing_counter, None, "seed {seed}");
     }
     assert!(operations > 50 * below_level_2, "{operations} operations");
     let missing: Vec<&str> = EFFECTS.iter().copied().filter(|what| !counts.contains_key(what)).collect();
@@ -72,9 +72,9 @@ fn clusters_on_slow_links_and_disks_stay_up() {
 }
 
 #[test]
-fn seeds_of_lives_that_failed_mean_the_same_lives() {
-    for (seed, was_drawn) in FAILED_ONCE {
-        assert_eq!(drawn(seed), was_drawn, "seed {seed} does not mean the life that failed any more");
+fn regression_seeds_still_produce_the_same_plans() {
+    for (seed, digest) in FAILED_ONCE {
+        assert_eq!(drawn(seed), digest, "seed {seed} no longer reproduces the run that failed");
     }
     assert_eq!(drawn(1), drawn(1));
     assert_ne!(drawn(1), drawn(2));
@@ -82,7 +82,7 @@ fn seeds_of_lives_that_failed_mean_the_same_lives() {
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn a_life_is_a_function_of_its_seed() {
+fn a_run_is_determined_by_its_seed() {
     let mut on_disk = 0;
     for seed in 1..=20 {
         let once = live(seed);

@@ -178,7 +178,7 @@ fn prepare(round: u64, node: usize) -> Vec<u8> {
 }
 
 #[test]
-fn a_peer_is_let_in_and_its_next_connection_takes_the_place_of_the_first() {
+fn a_new_connection_from_a_peer_replaces_its_old_one() {
     let listener = Listener::new();
     let (mut first, seal) = listener.peer(1);
     first.write_all(&framed(seal, &prepare(1, 1))).unwrap();
@@ -190,7 +190,7 @@ fn a_peer_is_let_in_and_its_next_connection_takes_the_place_of_the_first() {
 }
 
 #[test]
-fn who_is_not_a_peer_is_told_why() {
+fn a_rejected_handshake_reports_the_reason() {
     let listener = Listener::new();
     listener.peer(1);
     for (wrong, rejection) in [
@@ -210,9 +210,9 @@ fn who_is_not_a_peer_is_told_why() {
     }
 }
 
-/// A node remembers the store of the first peer that comes with a number.
+/// A node saves the disk ID of the first peer that it accepts under a node number.
 #[test]
-fn who_is_not_let_in_is_not_taken_for_the_node_from_then_on() {
+fn a_rejected_handshake_saves_no_disk_id() {
     let listener = Listener::new();
     for wrong in [
         Hello { protocol: PROTOCOL + 1, ..hello(1, 0, 99) },
@@ -226,7 +226,7 @@ fn who_is_not_let_in_is_not_taken_for_the_node_from_then_on() {
 }
 
 #[test]
-fn who_claims_anothers_number_does_not_disturb_it() {
+fn a_handshake_with_a_wrong_disk_id_does_not_disturb_the_real_peer() {
     let listener = Listener::new();
     let (mut peer, seal) = listener.peer(1);
     for store in 100..120 {
@@ -242,7 +242,7 @@ fn who_claims_anothers_number_does_not_disturb_it() {
 }
 
 #[test]
-fn another_store_is_refused_until_the_node_is_replaced() {
+fn a_different_disk_id_is_refused_until_the_node_is_replaced() {
     let directory = tempfile::tempdir().unwrap();
     let pins = || Pins::open(Some(directory.path()), 3, false).unwrap();
     let listener = Listener::pinned(pins());
@@ -260,7 +260,7 @@ fn another_store_is_refused_until_the_node_is_replaced() {
 }
 
 #[test]
-fn what_is_no_frame_ends_the_connection_and_nothing_else() {
+fn an_invalid_frame_closes_only_its_own_connection() {
     let listener = Listener::new();
     let (mut other, other_seal) = listener.peer(2);
     let oversize = |seal: Seal| {
@@ -302,7 +302,7 @@ fn what_is_no_frame_ends_the_connection_and_nothing_else() {
 }
 
 #[test]
-fn rubbish_instead_of_an_introduction_is_dropped() {
+fn a_malformed_handshake_closes_the_connection() {
     let listener = Listener::new();
     let noise: Vec<u8> = (0..5000u32).map(|at| at.wrapping_mul(2_654_435_761).to_le_bytes()[3]).collect();
     let hello = postcard::to_stdvec(&hello(1, 0, 1)).unwrap();
@@ -317,7 +317,7 @@ fn rubbish_instead_of_an_introduction_is_dropped() {
 }
 
 #[test]
-fn connections_that_say_nothing_are_bounded_and_keep_nobody_out() {
+fn silent_connections_are_bounded_and_do_not_block_peers() {
     let listener = Listener::new();
     let mut silent: Vec<TcpStream> = Vec::new();
     drops("strangers", || silent.extend((0..tcp::STRANGERS_MAX * 3).map(|_| connect(listener.address))));
@@ -328,7 +328,7 @@ fn connections_that_say_nothing_are_bounded_and_keep_nobody_out() {
 }
 
 #[test]
-fn datagrams_are_let_in_by_the_same_rules() {
+fn datagrams_are_validated_like_connections() {
     let listener = Listener::new();
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     let datagram = |hello: &Hello, message: &[u8]| {
@@ -441,16 +441,16 @@ fn large(bytes: usize, slot: u64) -> Msg {
 }
 
 #[test]
-fn a_peer_that_starts_again_is_connected_to_again() {
+fn a_node_reconnects_to_a_restarted_peer() {
     let (listener, address) = listen();
     let sender = Sender::new(Kind::Tcp, &[(1, address)]);
-    for life in 0..3 {
+    for incarnation in 0..3 {
         let (mut stream, seal) = accept(&listener, 1);
         for round in 0..100 {
-            sender.send(1, &heartbeat(life * 100 + round));
+            sender.send(1, &heartbeat(incarnation * 100 + round));
         }
         for round in 0..100 {
-            assert_eq!(next(&mut stream, seal), heartbeat(life * 100 + round), "in order");
+            assert_eq!(next(&mut stream, seal), heartbeat(incarnation * 100 + round), "in order");
         }
     }
     // The node tries to connect again and again while nobody listens.
@@ -464,7 +464,7 @@ fn a_peer_that_starts_again_is_connected_to_again() {
 
 #[test]
 #[allow(clippy::disallowed_methods, reason = "how soon the node connects is what is tested")]
-fn a_peer_that_connects_is_connected_to_at_once() {
+fn a_node_dials_a_peer_at_once_when_that_peer_connects() {
     let (peer, address) = listen();
     let sender = Sender::new(Kind::Tcp, &[(1, address)]);
     let node = Listener::pinned(sender.pins.clone());
@@ -479,7 +479,7 @@ fn a_peer_that_connects_is_connected_to_at_once() {
 }
 
 #[test]
-fn who_answers_as_another_is_not_talked_to() {
+fn a_dialed_peer_with_the_wrong_identity_gets_no_messages() {
     let (listener, address) = listen();
     let sender = Sender::new(Kind::Tcp, &[(1, address), (2, "127.0.0.1:1".parse().unwrap())]);
     sender.send(1, &heartbeat(1));
@@ -495,11 +495,11 @@ fn who_answers_as_another_is_not_talked_to() {
     sender.send(1, &heartbeat(2));
     assert_eq!(next(&mut stream, seal), heartbeat(2), "messages that waited too long are dropped");
     drop(stream);
-    assert!(is_closed(&mut accept_as(&listener, &hello(1, 0, 99)).0), "its store is pinned");
+    assert!(is_closed(&mut accept_as(&listener, &hello(1, 0, 99)).0), "the sender remembers the peer's first disk ID");
 }
 
 #[test]
-fn a_peer_that_reads_nothing_and_one_that_is_dead_hold_up_nobody() {
+fn stalled_and_dead_peers_do_not_delay_other_peers() {
     let before = dropped("queue_full");
     // A sender gives up on a deaf peer after some seconds, which a slow machine may need to fill
     // the queue. Each attempt has a new connection.

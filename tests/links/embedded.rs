@@ -1,4 +1,5 @@
-//! A program that embeds a state machine of its own, for the scenarios of this directory.
+//! An application that embeds a node with its own state machine, for the scenarios in this
+//! directory.
 //!
 //! `embedded NUMBER CLIENT-ADDRESS PEER-ADDRESS...` takes the lines `ID put KEY SIZE`, `ID has KEY`
 //! and `ID status`. It answers each with `ID ok ...` or `ID error ...`, in any order.

@@ -1,8 +1,8 @@
-//! Real nodes, as clients and operators see them. The built programs run as child processes, and
-//! tests talk to them over sockets.
+//! End-to-end tests of real nodes, as clients and operators see them. The binaries run as child
+//! processes, and the tests talk to them over sockets.
 //!
-//! All modules form one program, because linking another one takes longer than compiling a module.
-//! Tests run side by side, so each has its own nodes, ports and directories. To run only one
+//! All modules form one test binary, because linking another one takes longer than compiling a
+//! module. Tests run in parallel, so each has its own nodes, ports and directories. To run only one
 //! module: `cargo test --test node http::`.
 
 #![allow(clippy::disallowed_types, reason = "tests play clients and peers over real sockets")]

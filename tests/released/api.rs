@@ -1,4 +1,4 @@
-//! Programs that were written against a release still compile.
+//! Tests that code written against an earlier release still compiles.
 //!
 //! `freeze_api.py` made the files in `tests/data/api/`. Never edit them: if one fails, a released
 //! item has moved or changed, and it must come back under its old path. Nothing here is run, so the

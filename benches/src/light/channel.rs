@@ -1,13 +1,15 @@
-//! Unary gRPC calls of one method on one connection, as HTTP/2 frames. This module does no I/O.
+//! Encodes and decodes the HTTP/2 frames for unary gRPC calls of one method on one connection. This
+//! module does no I/O.
 //!
-//! A request must fit in one frame, so only the connection's window can hold it back. A call that
-//! ends with anything but one message and the status OK is an error.
+//! A request must fit in one frame, so only the connection's flow-control window can delay it. A
+//! call must end with exactly one message and the status OK; anything else is an error.
 
 use super::hpack::{self, Decoder};
 use anyhow::{Context, Result, bail, ensure};
 use prost::Message;
 use std::collections::BTreeMap;
 
+// HTTP/2 frame types.
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
@@ -16,18 +18,20 @@ const PING: u8 = 6;
 const GOAWAY: u8 = 7;
 const WINDOW_UPDATE: u8 = 8;
 
+// HTTP/2 frame flags.
 const END_STREAM: u8 = 1;
 const ACK: u8 = 1;
 const END_HEADERS: u8 = 4;
 const PADDED: u8 = 8;
 const PRIORITY: u8 = 0x20;
 
+/// The size of an HTTP/2 frame header, in bytes.
 const FRAME_HEAD: usize = 9;
-/// A message follows a flag for compression, and its length.
+/// The size of a gRPC message's prefix, in bytes: a compression flag, and the message's length.
 const MESSAGE_HEAD: usize = 5;
 /// The largest frame that every server accepts, in bytes.
 const FRAME_MAX: usize = 16 << 10;
-/// How many bytes the server may send ahead.
+/// The flow-control window that the client grants to the server, in bytes.
 const RECEIVE_WINDOW: u32 = 1 << 30;
 
 /// The state of a connection. `T` is what the caller remembers of each call.
@@ -38,10 +42,10 @@ pub(super) struct Channel<T> {
     headers: [Vec<u8>; 2],
     decoder: Decoder,
     next_stream: u32,
-    /// The open calls by their streams, each with the data that has arrived.
+    /// The unanswered calls by stream ID, each with the response data that has arrived so far.
     calls: BTreeMap<u32, (T, Vec<u8>)>,
     send_window: usize,
-    /// The bytes of data that arrived since we last widened the server's window.
+    /// The number of data bytes received since the client last sent a `WINDOW_UPDATE`.
     received: u32,
 }
 
@@ -72,13 +76,15 @@ impl<T> Channel<T> {
         self.calls.len()
     }
 
-    /// Whether flow control allows another call.
+    /// Returns whether flow control allows another call.
     pub(super) fn may_call(&self) -> bool {
         self.send_window >= FRAME_MAX
     }
 
+    /// Appends the frames of a request to `output`, and keeps `call` until the response arrives.
     pub(super) fn call(&mut self, request: &impl Message, call: T) -> Result<()> {
-        let (stream, length) = (self.next_stream, request.encoded_len());
+        let stream = self.next_stream;
+        let length = request.encoded_len();
         ensure!(MESSAGE_HEAD + length <= FRAME_MAX, "a request of {length} bytes does not fit in a frame");
         put_frame(&mut self.output, HEADERS, END_HEADERS, stream, &self.headers[usize::from(stream > 1)]);
         put_head(&mut self.output, DATA, END_STREAM, stream, MESSAGE_HEAD + length);
@@ -91,8 +97,8 @@ impl<T> Channel<T> {
         Ok(())
     }
 
-    /// Removes all complete frames from `input`, and passes each call that ends to `answered`, with
-    /// its message.
+    /// Consumes all complete frames in `input`. For each call that has finished, invokes `answered`
+    /// with the call and its response message.
     pub(super) fn receive(
         &mut self,
         input: &mut Vec<u8>,
@@ -103,8 +109,8 @@ impl<T> Channel<T> {
             let length = u32::from_be_bytes([0, l0, l1, l2]) as usize;
             let Some((body, after)) = after.split_at_checked(length) else { break };
             rest = after;
-            if let Some((call, data)) = self.frame(kind, flags, u32::from_be_bytes(stream), body)? {
-                answered(call, message(&data)?)?;
+            if let Some((call, data)) = self.handle_frame(kind, flags, u32::from_be_bytes(stream), body)? {
+                answered(call, single_message(&data)?)?;
             }
         }
         input.drain(..input.len() - rest.len());
@@ -114,12 +120,12 @@ impl<T> Channel<T> {
         Ok(())
     }
 
-    /// Handles a frame. Returns the call that it ends, if any.
-    fn frame(&mut self, kind: u8, flags: u8, stream: u32, body: &[u8]) -> Result<Option<(T, Vec<u8>)>> {
+    /// Handles a frame. If the frame ends a call, returns that call with its response data.
+    fn handle_frame(&mut self, kind: u8, flags: u8, stream: u32, body: &[u8]) -> Result<Option<(T, Vec<u8>)>> {
         match kind {
             DATA => {
                 ensure!(flags == 0, "a DATA frame has padding, or ends a call without a status");
-                self.calls.get_mut(&stream).context("data of an unknown call")?.1.extend(body);
+                self.calls.get_mut(&stream).context("received data for an unknown call")?.1.extend(body);
                 self.received += body.len() as u32;
             }
             HEADERS => {
@@ -129,12 +135,12 @@ impl<T> Channel<T> {
                 if flags & END_STREAM != 0 {
                     let status = status.context("a call ended without a gRPC status")?;
                     ensure!(status == 0, "a call failed with gRPC status {status}");
-                    return self.calls.remove(&stream).context("the status of an unknown call").map(Some);
+                    return self.calls.remove(&stream).context("received a status for an unknown call").map(Some);
                 }
             }
             // A server may reset a stream after it has answered.
             RST_STREAM if self.calls.contains_key(&stream) => bail!("the server reset a call"),
-            GOAWAY => bail!("the server closes the connection"),
+            GOAWAY => bail!("the server is closing the connection"),
             SETTINGS if flags & ACK == 0 => put_frame(&mut self.output, SETTINGS, ACK, 0, &[]),
             PING if flags & ACK == 0 => put_frame(&mut self.output, PING, ACK, 0, body),
             WINDOW_UPDATE if stream == 0 => self.send_window += u32::from_be_bytes(body.try_into()?) as usize,
@@ -144,8 +150,9 @@ impl<T> Channel<T> {
     }
 }
 
-/// The only message in the data of a call.
-fn message(data: &[u8]) -> Result<&[u8]> {
+/// Extracts the message from a call's response data, which must be exactly one uncompressed
+/// message.
+fn single_message(data: &[u8]) -> Result<&[u8]> {
     match data.split_first_chunk::<MESSAGE_HEAD>() {
         Some((&[0, length @ ..], message)) if u32::from_be_bytes(length) as usize == message.len() => Ok(message),
         _ => bail!("an answer is not one uncompressed message"),

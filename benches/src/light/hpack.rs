@@ -1,5 +1,6 @@
-//! The part of HPACK (RFC 7541) that the light client needs: it encodes the headers of a call, and
-//! finds `grpc-status` in those of an answer. All other strings stay undecoded, which saves CPU.
+//! The subset of HPACK (RFC 7541) that the light client needs. It encodes the headers of a request,
+//! and finds `grpc-status` in the headers of a response. All other strings stay undecoded, which
+//! saves CPU time.
 
 use anyhow::{Context, Result};
 use std::collections::VecDeque;
@@ -29,7 +30,8 @@ pub(super) fn encode(tls: bool, headers: &[(&str, &str)]) -> [Vec<u8>; 2] {
     [first, later]
 }
 
-/// Appends an integer with a prefix of 7 bits. Its rest has the same encoding as in Protobuf.
+/// Appends an HPACK integer with a 7-bit prefix. The part that overflows the prefix is encoded like
+/// a Protobuf varint.
 fn put_integer(out: &mut Vec<u8>, flag: u8, number: usize) {
     out.push(flag | number.min(127) as u8);
     if let Some(rest) = number.checked_sub(127) {
@@ -58,7 +60,7 @@ impl Decoder {
                     self.table.truncate(ENTRIES_MAX);
                     status
                 }
-                // A new size of the table.
+                // A dynamic table size update.
                 0x20.. => integer(&mut block, 0x1f).map(|_| None)?,
                 _ => self.literal(&mut block, 0x0f)?,
             };
@@ -67,40 +69,45 @@ impl Decoder {
         Ok(found)
     }
 
+    /// Returns the status code in the table entry `index`, or `None` if the entry is another
+    /// header.
     fn entry(&self, index: usize) -> Result<Option<u8>> {
         let Some(age) = index.checked_sub(NEWEST) else { return Ok(None) };
-        self.table.get(age).copied().context("a header that is not in the table")
+        self.table.get(age).copied().context("a header refers to an index that is not in the HPACK table")
     }
 
+    /// Consumes a literal header from `block`. Returns its status code, or `None` if it is another
+    /// header.
     fn literal(&self, block: &mut &[u8], mask: u8) -> Result<Option<u8>> {
         let is_status = match integer(block, mask)? {
             0 => matches!(string(block)?, (false, STATUS) | (true, STATUS_HUFFMAN)),
             index => self.entry(index)?.is_some(),
         };
         let (huffman, value) = string(block)?;
-        is_status.then(|| code(huffman, value).context("a grpc-status that is no number")).transpose()
+        is_status.then(|| decode_status_code(huffman, value).context("grpc-status is not a number")).transpose()
     }
 }
 
+/// Consumes an HPACK integer from `block`. `mask` selects the prefix bits of its first byte.
 fn integer(block: &mut &[u8], mask: u8) -> Result<usize> {
     let prefix = block.split_off_first().context("a header is cut off")? & mask;
     let rest = if prefix == mask { prost::encoding::decode_varint(block)? } else { 0 };
     Ok(usize::try_from(rest)?.saturating_add(prefix.into()))
 }
 
-/// Returns whether the next string is in Huffman code, and its bytes.
+/// Consumes a string from `block`. Returns whether it is Huffman-coded, and its raw bytes.
 fn string<'a>(block: &mut &'a [u8]) -> Result<(bool, &'a [u8])> {
     let huffman = block.first().is_some_and(|first| *first >= 0x80);
     let length = integer(block, 0x7f)?;
     Ok((huffman, block.split_off(..length).context("a header is cut off")?))
 }
 
-/// Decodes a number of one or two digits.
-fn code(huffman: bool, value: &[u8]) -> Option<u8> {
+/// Decodes a status code of one or two digits.
+fn decode_status_code(huffman: bool, value: &[u8]) -> Option<u8> {
     if !huffman {
         return std::str::from_utf8(value).ok()?.parse().ok();
     }
-    // Ones pad the end of a string.
+    // A Huffman-coded string is padded with 1 bits.
     let mut bits = u16::from_be_bytes([*value.first()?, value.get(1).copied().unwrap_or(0xff)]);
     let mut number = None;
     for _ in 0..2 {

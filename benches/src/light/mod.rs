@@ -1,5 +1,6 @@
-//! The light gRPC client. It shares the CPUs with the servers, and a client library takes about as
-//! much CPU for a request as they do. So this client writes HTTP/2 frames itself.
+//! A lightweight gRPC client for generating load. The client shares the CPUs with the servers, and
+//! a client library would use about as much CPU time per request as the servers do. So this client
+//! writes HTTP/2 frames itself.
 //!
 //! In a closed loop, each answer triggers the next request. In an open loop, requests follow a
 //! schedule, and a latency counts from the scheduled time, even if the request was sent later.
@@ -25,7 +26,8 @@ use tokio::runtime::Builder;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::timeout_at;
 
-/// The clients share this many connections, or one more if the nodes then get equally many.
+/// The number of connections that the clients share. It is rounded up so that all target nodes get
+/// equally many.
 pub(crate) const CONNECTIONS: usize = 8;
 const READ_BYTES: usize = 64 << 10;
 
@@ -33,11 +35,11 @@ const READ_BYTES: usize = 64 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Operation {
     Put,
-    /// Reads it, linearizably.
+    /// Reads the key, linearizably.
     Read,
-    /// Reads it from the node's own state, without a quorum.
+    /// Reads the key from the node's own state, without a quorum.
     LocalRead,
-    /// Writes it as Kubernetes does: only if its revision is the one that the client knows.
+    /// Writes the key as Kubernetes does: only if it still has the revision that the client knows.
     Update,
 }
 
@@ -49,9 +51,9 @@ pub(crate) struct Load {
     pub(crate) addresses: Vec<String>,
     /// The token of a user, if the cluster has users.
     pub(crate) token: Option<String>,
-    /// The most requests that are open at once.
+    /// The maximum number of requests in flight.
     pub(crate) clients: usize,
-    /// Requests per second of an open loop. Without a rate, the loop is closed.
+    /// The rate of an open loop, in requests per second. `None` selects a closed loop.
     pub(crate) rate: Option<f64>,
     /// The number of keys in the store.
     pub(crate) keys: u64,
@@ -78,11 +80,12 @@ impl Load {
         let mut sockets = Vec::new();
         for address in self.addresses.iter().cycle().take(count) {
             let dialed = timeout_at((window.end + REQUEST_TIME).into(), dial(address, tls, Some(b"h2")));
-            sockets.push(dialed.await.context("connecting takes too long")??);
+            sockets.push(dialed.await.context("timed out connecting to a node")??);
         }
-        let (start, mut tasks) = (Instant::now(), JoinSet::new());
+        let start = Instant::now();
+        let mut tasks = JoinSet::new();
         for (number, socket) in sockets.into_iter().enumerate() {
-            // The connections send in rotation, so all requests together have equal distances.
+            // The connections take turns, so that their requests together are evenly spaced.
             let gaps = |gaps: usize, rate: f64| Duration::from_secs_f64(gaps as f64 / rate);
             let schedule = self.rate.map(|rate| Schedule::new(start + gaps(number, rate), gaps(count, rate)));
             let connection = Connection {
@@ -102,16 +105,18 @@ struct Connection {
     socket: Box<dyn Stream>,
     channel: Channel<Call>,
     requests: Requests,
-    /// The most requests that are open at once.
+    /// The maximum number of requests in flight.
     clients: usize,
     schedule: Option<Schedule>,
 }
 
 impl Connection {
     /// Sends all requests that are due before the end of `window`, and waits for their answers.
-    /// Returns the latencies of those that count.
+    /// Returns the latencies of the requests that fall within `window`.
     async fn run(mut self, window: Window) -> Result<Vec<Duration>> {
-        let (mut input, mut latencies, mut now) = (Vec::new(), Vec::new(), Instant::now());
+        let mut input = Vec::new();
+        let mut latencies = Vec::new();
+        let mut now = Instant::now();
         loop {
             while self.has_capacity() && self.due(now) <= now && self.due(now) < window.end {
                 let due = self.schedule.as_mut().map_or(now, Schedule::advance);
@@ -135,7 +140,8 @@ impl Connection {
             }
             now = Instant::now();
             self.channel.receive(&mut input, |call, answer| {
-                // An open loop counts late answers too, or a stall at the end would be left out.
+                // An open loop also counts answers that arrive after the window. Otherwise a stall
+                // at the end of the window would be missed.
                 if window.contains(if self.schedule.is_some() { call.due } else { now }) {
                     latencies.push(now - call.due);
                 }
@@ -148,7 +154,7 @@ impl Connection {
         self.channel.open_calls() < self.clients && self.channel.may_call()
     }
 
-    /// When the next request is due.
+    /// Returns when the next request is due. In a closed loop, that is always `now`.
     fn due(&self, now: Instant) -> Instant {
         self.schedule.as_ref().map_or(now, |schedule| schedule.due)
     }

@@ -87,16 +87,16 @@ struct RangeResponse {
     entry: Option<KeyValue>,
 }
 
-/// What is remembered of a request until its answer arrives.
+/// What the client remembers about a request until its response arrives.
 pub(super) struct Call {
-    /// The instant from which its latency counts.
+    /// The instant from which the request's latency is measured.
     pub(super) due: Instant,
     key: u64,
     /// The highest revision that was acknowledged when the request was sent.
-    floor: i64,
+    acknowledged_revision: i64,
 }
 
-/// Makes the requests of one connection, and checks their answers.
+/// Builds the requests of one connection, and checks their responses.
 pub(super) struct Requests {
     operation: Operation,
     keys: u64,
@@ -104,8 +104,9 @@ pub(super) struct Requests {
     dice: Dice,
     /// The highest revision that was acknowledged on this connection.
     revision: i64,
-    /// The keys that may be updated next, with their revisions. A key belongs to one connection
-    /// and is absent while its update is open, so that no comparison fails.
+    /// The numbers of the keys that may be updated next, each with its revision. Each key belongs
+    /// to one connection, and is removed from this list while its update is in flight. So no
+    /// comparison should ever fail.
     updatable: Vec<(u64, i64)>,
 }
 
@@ -120,7 +121,7 @@ impl Operation {
 }
 
 impl Requests {
-    /// The requests of connection `number` of `connections`.
+    /// Creates the request generator for connection `number` out of `connections`.
     pub(super) fn new(load: &Load, number: usize, connections: usize) -> Requests {
         Requests {
             operation: load.operation,
@@ -133,14 +134,14 @@ impl Requests {
     }
 
     pub(super) fn send(&mut self, channel: &mut Channel<Call>, due: Instant) -> Result<()> {
-        let (key, known) = match self.operation {
+        let (key, known_revision) = match self.operation {
             Operation::Update => {
                 ensure!(!self.updatable.is_empty(), "updates need more keys than clients: raise --keys");
                 self.updatable.swap_remove(self.dice.below(self.updatable.len() as u64) as usize)
             }
             _ => (self.dice.below(self.keys), 0),
         };
-        let call = Call { due, key, floor: self.revision };
+        let call = Call { due, key, acknowledged_revision: self.revision };
         let put = || PutRequest { key: name(key), value: self.value.clone() };
         let range = || RangeRequest { key: name(key), serializable: self.operation == Operation::LocalRead };
         match self.operation {
@@ -148,7 +149,7 @@ impl Requests {
             Operation::Read | Operation::LocalRead => channel.call(&range(), call),
             Operation::Update => {
                 let request = TxnRequest {
-                    compare: Compare { target: MOD_REVISION, key: name(key), mod_revision: Some(known) },
+                    compare: Compare { target: MOD_REVISION, key: name(key), mod_revision: Some(known_revision) },
                     success: RequestOp { range: None, put: Some(put()) },
                     failure: RequestOp { range: Some(range()), put: None },
                 };
@@ -157,10 +158,12 @@ impl Requests {
         }
     }
 
-    /// Fails unless a read has returned its key and the value, or a write has raised the revision.
+    /// Checks a response: a read must return its key with the expected value, and a write must
+    /// increase the revision.
     pub(super) fn check(&mut self, call: &Call, answer: &[u8]) -> Result<()> {
         if matches!(self.operation, Operation::Read | Operation::LocalRead) {
-            let (entry, key) = (RangeResponse::decode(answer)?.entry, name(call.key));
+            let entry = RangeResponse::decode(answer)?.entry;
+            let key = name(call.key);
             let is_right = entry.is_some_and(|entry| entry.key == key && entry.value == self.value);
             ensure!(is_right, "a read of {key} did not return its value");
             return Ok(());
@@ -170,7 +173,11 @@ impl Requests {
             ensure!(succeeded, "{} does not have the revision of its last write", name(call.key));
             self.updatable.push((call.key, revision));
         }
-        ensure!(revision > call.floor, "a write got revision {revision} after {} was acknowledged", call.floor);
+        ensure!(
+            revision > call.acknowledged_revision,
+            "a write got revision {revision} after {} was acknowledged",
+            call.acknowledged_revision
+        );
         self.revision = self.revision.max(revision);
         Ok(())
     }

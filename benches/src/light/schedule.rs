@@ -9,7 +9,7 @@ use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 use tokio::io::unix::AsyncFd;
 
-/// Instants at equal distances.
+/// A sequence of evenly spaced send times.
 pub(super) struct Schedule {
     /// When the next request is due.
     pub(super) due: Instant,
@@ -18,7 +18,7 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    #[allow(deprecated, reason = "its successor is unsafe, and an `OwnedFd` stays open while it is registered")]
+    #[allow(deprecated, reason = "the replacement is unsafe, and an `OwnedFd` stays open while it is registered")]
     pub(super) fn new(first: Instant, period: Duration) -> Result<Schedule> {
         let timer = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC)?;
         Ok(Schedule { due: first, period, timer: AsyncFd::new(timer)? })
@@ -33,7 +33,7 @@ impl Schedule {
     /// Waits until the next request is due. It may return early after a wait that was canceled.
     pub(super) async fn wait(&self) -> Result<()> {
         let left = self.due.saturating_duration_since(Instant::now());
-        // A time of zero would stop the timer.
+        // Setting a `timerfd` to zero would disarm it.
         if !left.is_zero() {
             let once = Itimerspec { it_interval: Duration::ZERO.try_into()?, it_value: left.try_into()? };
             timerfd_settime(&self.timer, TimerfdTimerFlags::empty(), &once)?;

@@ -1,5 +1,5 @@
-//! A stream of watches that costs little for each event: it reads only the fields that are
-//! verified, and copies no key and no value.
+//! A watch stream that uses little CPU time per event. It decodes only the fields that the
+//! benchmark verifies, and copies neither keys nor values.
 
 use crate::api::{MESSAGE_MAX, grpc};
 use crate::cluster::Cluster;
@@ -31,27 +31,31 @@ struct WatchRequest {
     create: Create,
 }
 
-/// What is verified of a `KeyValue`.
+/// The parts of etcd's `KeyValue` that the benchmark verifies.
 pub(crate) struct Record {
     pub(crate) mod_revision: i64,
     pub(crate) value_bytes: usize,
 }
 
-/// Calls `visit` with the tag of each field of `message`, its number or length, and its bytes.
+/// Calls `visit` for each field of the Protobuf `message`. The arguments are the field's tag, its
+/// integer value or its length, and its bytes (empty for an integer).
 fn each_field(mut message: &[u8], mut visit: impl FnMut(u32, u64, &[u8]) -> Result<()>) -> Result<()> {
     while !message.is_empty() {
-        let ((tag, kind), number) = (decode_key(&mut message)?, decode_varint(&mut message)?);
-        ensure!(matches!(kind, WireType::Varint | WireType::LengthDelimited), "an event has a field of fixed size");
+        let (tag, kind) = decode_key(&mut message)?;
+        let number = decode_varint(&mut message)?;
+        ensure!(matches!(kind, WireType::Varint | WireType::LengthDelimited), "an event has an unexpected wire type");
         let length = if kind == WireType::Varint { 0 } else { usize::try_from(number)? };
         visit(tag, number, message.split_off(..length).context("an event is cut off")?)?;
     }
     Ok(())
 }
 
-/// The record of an `event`, and the previous one. A derived decoder takes as long as the nodes do.
+/// Decodes the new and the previous record of `event`, in that order. This is written by hand,
+/// because a derived decoder uses as much time as the nodes do.
 pub(crate) fn records(event: &[u8]) -> Result<[Option<Record>; 2]> {
     let mut records = [None, None];
     each_field(event, |tag, _, fields| {
+        // In etcd's `Event`, field 2 is `kv` and field 3 is `prev_kv`.
         let (2 | 3) = tag else { return Ok(()) };
         let record = records[tag as usize - 2].insert(Record { mod_revision: 0, value_bytes: 0 });
         each_field(fields, |tag, number, bytes| {
@@ -78,12 +82,12 @@ pub(crate) struct WatchResponse {
     compact_revision: i64,
     #[prost(string, tag = "6")]
     cancel_reason: String,
-    /// See [`records`].
+    /// The encoded events, which [`records`] decodes.
     #[prost(bytes = "bytes", repeated, tag = "11")]
     pub(crate) events: Vec<Bytes>,
 }
 
-/// It has a connection of its own.
+/// A gRPC stream that carries many watches, on a connection of its own.
 pub(crate) struct WatchStream(Streaming<WatchResponse>);
 
 impl WatchStream {
@@ -96,13 +100,13 @@ impl WatchStream {
         let answers = client.streaming(Request::new(requests), path, ProstCodec::default()).await?;
         let mut stream = WatchStream(answers.into_inner());
         for _ in 0..count {
-            ensure!(stream.next().await?.created, "a watch answers before it is created");
+            ensure!(stream.next().await?.created, "received a watch response before all watches were confirmed");
         }
         Ok(stream)
     }
 
     pub(crate) async fn next(&mut self) -> Result<WatchResponse> {
-        let answer = self.0.message().await?.context("a stream of watches has ended")?;
+        let answer = self.0.message().await?.context("a watch stream ended unexpectedly")?;
         let WatchResponse { cancel_reason, compact_revision, .. } = &answer;
         ensure!(!answer.canceled, "a watch was canceled: {cancel_reason:?}, compacted revision {compact_revision}");
         Ok(answer)

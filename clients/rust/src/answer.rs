@@ -1,25 +1,27 @@
 //! Classifies a response: done, refused, or outcome unknown.
 //!
-//! A status alone proves nothing. A proxy, a balancer or a login page between a client and the node
-//! also answers 200, 409, 503 or 413, even after the node has carried out the request. So an answer
-//! counts only if its body is one that a node sends. Any other leaves the outcome unknown.
+//! The HTTP status alone proves nothing. A proxy, a load balancer or a login page between the
+//! client and the node can also answer 200, 409, 503 or 413, even after the node has carried out
+//! the request. So a response is trusted only if its body has the form that a node sends. Any other
+//! response leaves the outcome unknown.
 
 use serde_json::Value;
 
 /// Why a request did not succeed.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Failure {
-    /// Certainly not done.
+    /// The request was certainly not carried out. Another node, or a later attempt, may succeed.
     Refused(String),
-    /// Certainly not done, and no other node would do it.
+    /// The request was certainly not carried out, and no other node would carry it out either.
     Declined(String),
-    /// The request is malformed, so sending it again is of no use.
+    /// The request is invalid, so retrying it cannot help.
     Usage(String),
-    /// The version forbids the write. The value is the present entry.
+    /// The write was rejected because of the key's version. Holds the key's current entry.
     Conflict(Value),
-    /// Nobody knows whether it was done. It was done once or not at all.
+    /// The outcome is unknown: the request was carried out once or not at all.
     Unknown(String),
-    /// The write's session has ended. The write may have been done before, but will not be now.
+    /// The write's session has ended. An earlier attempt may have been applied, but no further
+    /// attempt will be.
     SessionLost(String),
 }
 
@@ -40,7 +42,8 @@ impl Failure {
         }
     }
 
-    /// Turns an unknown outcome into a refusal, for a request that changes no key in any case.
+    /// Turns an unknown outcome into a refusal. Use it for requests that never change a key, such
+    /// as reads.
     pub fn without_effect(self) -> Failure {
         match self {
             Failure::Unknown(why) | Failure::SessionLost(why) => Failure::Refused(why),
@@ -49,7 +52,8 @@ impl Failure {
     }
 }
 
-/// Characters of a foreign answer that a message shows.
+/// The maximum number of characters that an error message quotes from a response that is not from a
+/// node.
 const SHOWN: usize = 200;
 
 /// Returns `body` if the answer shows that a node carried out the request, and otherwise the kind
@@ -61,9 +65,10 @@ pub fn judge(status: u16, body: Value, expected: fn(&Value) -> bool) -> Result<V
         409 if is_entry(&body) => return Err(Failure::Conflict(body)),
         _ => {}
     }
-    let Some(why) = own_error(&body) else { return Err(Failure::Unknown(foreign(status, &body))) };
+    let Some(why) = own_error(&body) else { return Err(Failure::Unknown(describe_foreign_response(status, &body))) };
     let why = why.to_owned();
-    // The released code for an unknown user is that for an unknown path, so only the text tells.
+    // An unknown user and an unknown path have the same error code, which is part of the released
+    // API. Only the error text distinguishes them.
     if status == 404 && why.starts_with("there is no user") {
         return Err(Failure::Declined(why));
     }
@@ -94,41 +99,42 @@ pub fn own_error(body: &Value) -> Option<&str> {
     fields.get("error")?.as_str().filter(|_| is_own)
 }
 
-/// Says that an answer is not from a node, and shows its beginning.
-fn foreign(status: u16, body: &Value) -> String {
+/// Builds the error message for a response that is not from a node. It quotes the start of the
+/// body.
+fn describe_foreign_response(status: u16, body: &Value) -> String {
     let text = body.as_str().map_or_else(|| body.to_string(), str::to_owned);
-    let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    let shown: String = words.chars().take(SHOWN).collect();
-    format!("something between here and the node answered with status {status}: {shown:?}")
+    let single_line = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let excerpt: String = single_line.chars().take(SHOWN).collect();
+    format!("a proxy or other intermediary, not the node, answered with status {status}: {excerpt:?}")
 }
 
-/// Whether a body is the entry of a key. The answer to a write has a value that is not text in
-/// `val_base64`.
+/// Returns whether `body` is a key's entry. In the response to a write, a value that is not text is
+/// in the field `val_base64` instead of `val`.
 pub fn is_entry(body: &Value) -> bool {
     body["key"].is_string() && (body["val"].is_string() || body["val_base64"].is_string()) && body["ver"].is_u64()
 }
 
-/// Whether a body is a list of keys.
+/// Returns whether `body` is a list of keys.
 pub fn is_listing(body: &Value) -> bool {
     body.as_array().is_some_and(|keys| keys.iter().all(Value::is_string))
 }
 
-/// Whether a body names a session.
+/// Returns whether `body` contains a session ID.
 pub fn is_session(body: &Value) -> bool {
     body["session"].is_string()
 }
 
-/// Whether a body says what became of a part of a backup.
+/// Returns whether `body` is the response to a request that restores part of a backup.
 pub fn is_restored(body: &Value) -> bool {
     body["restored"].is_u64() && body["present"].is_u64() || body["floor"].is_u64()
 }
 
-/// Whether a body is the status of a node.
+/// Returns whether `body` is a node's status.
 pub fn is_status(body: &Value) -> bool {
     body["node"].is_u64() && body["role"].is_string()
 }
 
-/// Whether a body says that a node is ready.
+/// Returns whether `body` reports that the node is ready.
 pub fn is_ready(body: &Value) -> bool {
     body["ready"] == true
 }
@@ -139,7 +145,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_status_counts_only_with_a_body_that_a_node_sends() {
+    fn a_status_is_trusted_only_if_the_body_comes_from_a_node() {
         let error = json!({"error": "x"});
         let coded = json!({"error": "x", "code": "busy"});
         for (status, body, expected) in [
@@ -158,7 +164,7 @@ mod tests {
             (502, &error, "unknown"),
             (409, &json!({"key": "k", "val": "", "ver": 1}), "conflict"),
             (200, &json!({"key": "k", "val": "", "ver": 1}), "done"),
-            // What others send in a node's name.
+            // Responses from proxies and other intermediaries.
             (200, &json!("<html>"), "unknown"),
             (200, &json!({}), "unknown"),
             (302, &json!(""), "unknown"),

@@ -1,31 +1,32 @@
-//! Watches keys from a revision on: a stream that resumes by itself.
+//! Watches keys from a given revision, over a stream that reconnects automatically.
 //!
-//! Each line from a node has whole revisions and the revision that follows them. The cursor moves
-//! only with a complete line, so a stream that breaks anywhere is resumed at any node without a
-//! gap or a repetition.
+//! Each line of the stream contains the events of complete revisions, and the next revision to
+//! expect. The client advances its position only after it has read a complete line. So a broken
+//! stream can resume at any node without missing or repeating an event.
 
 use crate::answer::{self, Failure};
 use crate::nodes::{Opened, RESPONSE_MAX};
 use crate::records::{HistoryError, Keys, Record};
-use crate::store::{Error, PAUSE, Store};
+use crate::store::{Error, RETRY_PAUSE_MAX, RETRY_PAUSE_MIN, Store};
 use serde_json::Value;
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Read};
 use std::thread;
 use std::time::Duration;
 
-/// How long a node may be silent before the watch moves on. An idle one sends a line every 2 s.
+/// How long a stream may be silent before the watch switches to another node. A node sends a line
+/// every 2 s even if there are no events.
 const SILENCE_MAX: Duration = Duration::from_secs(6);
 
-/// A change of one key.
+/// A put or a deletion of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Event {
-    /// Whether the key was deleted. Then `record` has only the key, `ver` and `mod_revision`.
+    /// Whether the key was deleted. If so, `record` has only the key, `ver` and `mod_revision`.
     pub deleted: bool,
     /// The new record.
     pub record: Record,
-    /// The record before, if the key existed and the watch asked for it.
+    /// The key's previous record, if the key existed and the watch asked for previous records.
     pub previous: Option<Record>,
 }
 
@@ -40,84 +41,92 @@ impl Event {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Change {
-    /// The revision.
+    /// The revision at which the events happened.
     pub revision: i64,
-    /// Its events among the watched keys.
+    /// The events of this revision that concern the watched keys.
     pub events: Vec<Event>,
 }
 
 type Lines = BufReader<Box<dyn Read + Send>>;
 
-/// The next line, if it is complete and JSON.
-fn line(lines: &mut Lines) -> Option<Value> {
+/// Reads the next line. Returns `None` if the read fails, or the line is incomplete or is not JSON.
+fn read_line(lines: &mut Lines) -> Option<Value> {
     let mut line = Vec::new();
     lines.take(RESPONSE_MAX).read_until(b'\n', &mut line).ok()?;
     serde_json::from_slice(line.strip_suffix(b"\n")?).ok()
 }
 
-/// What a node answers first: a line and the stream that follows it, or an error.
+/// The start of a node's response to a watch request.
 struct Begun {
+    /// The first line of the stream, or the body of an error response.
     first: Value,
+    /// The rest of the stream. `None` after an error response.
     lines: Option<Lines>,
     cluster: Option<String>,
 }
 
 impl Begun {
-    fn of(opened: Opened) -> Result<Begun, Failure> {
+    fn read(opened: Opened) -> Result<Begun, Failure> {
         let (body, cluster) = match opened {
-            Opened::Stream(body, cluster) => (body, cluster),
+            Opened::Stream { body, cluster } => (body, cluster),
             Opened::Error(first) => return Ok(Begun { first, lines: None, cluster: None }),
         };
         let mut lines: Lines = BufReader::new(Box::new(body));
-        let first = line(&mut lines).unwrap_or_default();
+        let first = read_line(&mut lines).unwrap_or_default();
         if !first["next"].is_i64() && first["code"] != "compacted" {
-            return Err(Failure::Refused(answer::own_error(&first).unwrap_or("the answer is no watch").into()));
+            return Err(Failure::Refused(
+                answer::own_error(&first).unwrap_or("the response is not a watch stream").into(),
+            ));
         }
         Ok(Begun { first, lines: Some(lines), cluster })
     }
 }
 
-/// Every change of some keys, in order and once each.
+/// A watch that yields every change to a set of keys, in order and exactly once.
 ///
-/// If its node fails or is silent for 6 s, the watch goes on at another one. As an iterator it
-/// waits for as long as no node answers, and ends after its first error.
+/// If the node fails or is silent for 6 s, the watch continues at another node. The iterator keeps
+/// retrying while no node answers, and ends after it has yielded an error.
 pub struct Changes {
     store: Store,
-    /// The request, without its revision.
+    /// The path of the watch request, without the `revision` parameter.
     path: String,
-    /// All changes below this revision were received. 0 until a node has named the present one.
+    /// The next revision to receive; all earlier changes have been received. A watch that starts at
+    /// the current revision has 0 here until a node reports that revision.
     next: i64,
+    /// The changes that have been received, but not yet returned to the caller.
     received: VecDeque<Change>,
     lines: Option<Lines>,
-    /// The ID of the cluster, once a node has told it.
+    /// The cluster's ID, once a node has reported it.
     cluster: Option<String>,
-    /// The pause before the next connection. It grows until a stream has worked.
+    /// The pause before the next connection attempt. It doubles with each attempt, and is reset
+    /// when a stream delivers a line after its first.
     pause: Duration,
     has_ended: bool,
 }
 
 impl Changes {
-    /// The revision from which another watch would go on where this one is.
+    /// Returns the revision at which a new watch must start to continue where this one is.
     pub fn next_revision(&self) -> i64 {
         self.received.front().map_or(self.next, |change| change.revision)
     }
 
-    /// Waits some seconds at most for the next change. After [`Error::NotDone`] no node answers,
-    /// and the next call tries again.
+    /// Returns the next change, or `None` if none arrives within a few seconds. [`Error::NotDone`]
+    /// means that no node answered; the next call tries again.
     pub fn poll(&mut self) -> Result<Option<Change>, HistoryError> {
         if self.received.is_empty() {
-            match self.lines.as_mut().map(line) {
+            match self.lines.as_mut().map(read_line) {
                 None => {
                     thread::park_timeout(self.pause);
-                    self.pause = (2 * self.pause).min(PAUSE.1);
+                    self.pause = (2 * self.pause).min(RETRY_PAUSE_MAX);
                     self.connect()?;
                 }
                 Some(line) => {
                     let line = line.unwrap_or_default();
                     if self.receive(&line).is_some() {
-                        self.pause = PAUSE.0;
+                        self.pause = RETRY_PAUSE_MIN;
                     } else {
-                        // If an error ends the stream for good, the next node says so, too.
+                        // The stream has ended. Except for a compaction, its error can be ignored:
+                        // if the error is permanent, the next node returns it too.
                         self.lines = None;
                         HistoryError::check(&line)?;
                         self.store.client.move_on();
@@ -128,9 +137,12 @@ impl Changes {
         Ok(self.received.pop_front())
     }
 
+    /// Opens a new stream from the next expected revision. Fails if that revision is compacted, or
+    /// if the cluster's ID has changed.
     fn connect(&mut self) -> Result<(), HistoryError> {
         let path = format!("{}&revision={}", self.path, self.next);
-        let Begun { first, lines, cluster } = self.store.client.open(&path, SILENCE_MAX, &["compacted"], Begun::of)?;
+        let Begun { first, lines, cluster } =
+            self.store.client.open(&path, SILENCE_MAX, &["compacted"], Begun::read)?;
         HistoryError::check(&first)?;
         if self.cluster.is_some() && cluster.is_some() && self.cluster != cluster {
             return Err(HistoryError::Restored);
@@ -140,7 +152,8 @@ impl Changes {
         Ok(())
     }
 
-    /// Takes the events of a line, and moves the cursor. Changes nothing if it is no such line.
+    /// Queues the events of `line`, and advances the next expected revision. Returns `None`, and
+    /// changes nothing, if `line` is not a valid line of a watch stream.
     fn receive(&mut self, line: &Value) -> Option<()> {
         let next = line["next"].as_i64()?;
         let events: Vec<_> = line["events"].as_array().into_iter().flatten().map(Event::of).collect::<Option<_>>()?;
@@ -175,14 +188,14 @@ impl Iterator for Changes {
 }
 
 impl Store {
-    /// Watches the keys with this prefix, from `revision` on. With 0 it shows the changes after
-    /// this call. Fails if no node answers now.
+    /// Watches the keys with this prefix, starting at `revision`. With revision 0, the watch yields
+    /// the changes made after this call. Fails if no node answers.
     pub fn watch_prefix(&self, prefix: impl AsRef<[u8]>, revision: i64) -> Result<Changes, HistoryError> {
         self.watch_keys(&Keys::prefix(prefix), revision, false)
     }
 
-    /// Like [`Store::watch_prefix`], for any keys. With `previous`, each event also has the record
-    /// that it replaces.
+    /// Like [`Store::watch_prefix`], but for any key or range. If `previous` is set, each event
+    /// also includes the key's previous record.
     pub fn watch_keys(&self, keys: &Keys, revision: i64, previous: bool) -> Result<Changes, HistoryError> {
         let mut changes = Changes {
             store: self.clone(),
@@ -191,7 +204,7 @@ impl Store {
             received: VecDeque::new(),
             lines: None,
             cluster: None,
-            pause: PAUSE.0,
+            pause: RETRY_PAUSE_MIN,
             has_ended: false,
         };
         changes.connect()?;

@@ -1,9 +1,10 @@
-//! Leases, and a thread that keeps one alive.
+//! Grants, renews and revokes leases, and keeps a lease alive from a background thread.
 //!
-//! The store ends a lease no earlier than its TTL after a renewal was *sent*. So validity is
-//! counted from then, not from the answer, which may have been under way for any time.
+//! The store expires a lease no earlier than one TTL after a renewal was *sent*. So the client
+//! counts the lease's validity from the time of sending. It cannot count from the response, which
+//! may have been delayed for any length of time.
 
-#![allow(clippy::disallowed_methods, reason = "a lease is valid by the clock")]
+#![allow(clippy::disallowed_methods, reason = "the validity of a lease is measured with the clock")]
 
 use crate::nodes::from_base64;
 use crate::records::seconds;
@@ -14,24 +15,25 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How often a lease is renewed within its TTL.
+/// How many times a lease is renewed per TTL.
 const RENEWALS: u32 = 4;
-/// The pause after a renewal that failed.
+/// The pause before a failed renewal is retried.
 const RETRY: Duration = Duration::from_millis(100);
-/// The part of the TTL that is not relied on, since a node's clock may run faster: one in so many.
+/// The client does not rely on the last `ttl / CLOCK_DRIFT_DIVISOR` of a lease, because a node's
+/// clock may run faster than its own.
 const DRIFT: u32 = 100;
 
 /// A lease, as one node sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Lease {
-    /// Its ID.
+    /// The lease's ID.
     pub id: i64,
-    /// Its time to live after each renewal.
+    /// The lease's time to live after each renewal.
     pub ttl: Duration,
-    /// About how long it still lives without a renewal.
+    /// The approximate time until the lease expires, unless it is renewed.
     pub remaining: Duration,
-    /// The keys that are deleted with it.
+    /// The keys that are deleted when the lease ends.
     pub keys: Vec<Vec<u8>>,
 }
 
@@ -39,21 +41,23 @@ fn is_lease(body: &Value) -> bool {
     body["lease"].is_i64() && body["ttl"].is_u64()
 }
 
-fn duration(seconds: &Value) -> Duration {
+fn duration_from_seconds(seconds: &Value) -> Duration {
     Duration::from_secs(seconds.as_u64().unwrap_or_default())
 }
 
 impl Store {
-    /// Grants a lease, and returns its ID. The TTL is rounded up to whole seconds, at least 2.
+    /// Grants a lease, and returns its ID. The TTL is rounded up to whole seconds, and is at least
+    /// 2 seconds.
     pub fn grant(&self, ttl: Duration) -> Result<i64, Error> {
         let mut request = self.client.request("POST", "/leases", is_lease);
         request.body = json!({"ttl": seconds(ttl)}).to_string();
         Ok(self.client.write(request)?["lease"].as_i64().unwrap_or_default())
     }
 
-    /// Begins the TTL of a lease again, and returns the TTL, or `None` if the lease has ended. To
-    /// renew twice does no harm, so this is sent like a read. After an error it may have been done
-    /// all the same.
+    /// Restarts a lease's TTL. Returns the TTL, or `None` if the lease has ended.
+    ///
+    /// A duplicate renewal is harmless, so the request is retried like a read. The lease may have
+    /// been renewed even if this returns an error.
     pub fn renew(&self, lease: i64) -> Result<Option<Duration>, Error> {
         self.renew_within(lease, self.client.timeout_ms)
     }
@@ -62,7 +66,7 @@ impl Store {
         let mut request = self.client.request("PUT", &format!("/leases/{lease}"), is_lease);
         request.timeout_ms = timeout_ms;
         let body = self.client.read_or_error(request, &["lease_not_found"])?;
-        Ok(is_lease(&body).then(|| duration(&body["ttl"])))
+        Ok(is_lease(&body).then(|| duration_from_seconds(&body["ttl"])))
     }
 
     /// Ends a lease, and deletes its keys. Fails with [`Error::Wrong`] if there is no such lease.
@@ -71,17 +75,17 @@ impl Store {
         Ok(())
     }
 
-    /// A lease with its keys, or `None` if it has ended.
+    /// Returns a lease with its keys, or `None` if it has ended.
     pub fn lease(&self, id: i64) -> Result<Option<Lease>, Error> {
         let request = self.client.request("GET", &format!("/leases/{id}?keys=true&encoding=base64"), is_lease);
         let body = self.client.read_or_error(request, &["lease_not_found"])?;
         let keys = body["keys"].as_array().into_iter().flatten().filter_map(from_base64).collect();
-        let ttl = duration(&body["ttl"]);
-        let remaining = duration(&body["remaining"]);
+        let ttl = duration_from_seconds(&body["ttl"]);
+        let remaining = duration_from_seconds(&body["remaining"]);
         Ok(is_lease(&body).then_some(Lease { id, ttl, remaining, keys }))
     }
 
-    /// The IDs of all leases.
+    /// Returns the IDs of all leases.
     pub fn leases(&self) -> Result<Vec<i64>, Error> {
         let body = self.client.read(self.client.request("GET", "/leases", |body| body["leases"].is_array()))?;
         Ok(body["leases"].as_array().into_iter().flatten().filter_map(Value::as_i64).collect())
@@ -94,7 +98,7 @@ impl Store {
         let Some(ttl) = self.renew(lease)? else { return Ok(None) };
         let renewed = Arc::new(Mutex::new(Some(sent)));
         let (stop, stopped) = mpsc::channel();
-        let kept = KeptLease { id: lease, ttl, renewed: renewed.clone(), _stop: stop };
+        let handle = KeptLease { id: lease, ttl, renewed: renewed.clone(), _stop: stop };
         let store = self.clone();
         let period = ttl / RENEWALS;
         let timeout_ms = u32::try_from((ttl / 2).as_millis()).unwrap_or(u32::MAX).min(self.client.timeout_ms).max(1);
@@ -102,7 +106,7 @@ impl Store {
             let mut pause = period.saturating_sub(sent.elapsed());
             while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
                 let sent = Instant::now();
-                let last = match store.renew_within(lease, timeout_ms) {
+                let last_renewal = match store.renew_within(lease, timeout_ms) {
                     Ok(Some(_)) => Some(sent),
                     Ok(None) | Err(Error::Wrong(_)) => None,
                     Err(_) => {
@@ -110,46 +114,51 @@ impl Store {
                         continue;
                     }
                 };
-                *renewed.lock().unwrap_or_else(PoisonError::into_inner) = last;
-                if last.is_none() {
+                *renewed.lock().unwrap_or_else(PoisonError::into_inner) = last_renewal;
+                if last_renewal.is_none() {
                     return;
                 }
                 pause = period.saturating_sub(sent.elapsed());
             }
         };
-        thread::Builder::new().spawn(renew).map_err(|error| Error::NotDone(format!("no thread can renew: {error}")))?;
-        Ok(Some(kept))
+        thread::Builder::new()
+            .spawn(renew)
+            .map_err(|error| Error::NotDone(format!("cannot start a thread to renew the lease: {error}")))?;
+        Ok(Some(handle))
     }
 }
 
-/// A lease that a thread renews four times in each TTL. Once this is dropped, the lease expires.
+/// A lease that a background thread renews four times per TTL. Dropping this value stops the
+/// renewals, so the lease then expires.
 #[derive(Debug)]
 pub struct KeptLease {
     id: i64,
     ttl: Duration,
-    /// When the last successful renewal was sent. `None` once no other can succeed.
+    /// When the last successful renewal was sent. `None` once the lease can no longer be renewed.
     renewed: Arc<Mutex<Option<Instant>>>,
-    /// The thread ends when this is dropped.
+    /// Dropping this sender stops the renewing thread.
     _stop: mpsc::Sender<()>,
 }
 
 impl KeptLease {
-    /// The ID of the lease.
+    /// Returns the lease's ID.
     pub fn id(&self) -> i64 {
         self.id
     }
 
-    /// The TTL of the lease.
+    /// Returns the lease's TTL.
     pub fn ttl(&self) -> Duration {
         self.ttl
     }
 
-    /// How long the lease cannot expire. At zero it may have; a later renewal shows if it has not.
+    /// Returns how much longer the lease is guaranteed not to expire. Zero means that it may have
+    /// expired; the result rises again if a later renewal succeeds.
     pub fn remaining(&self) -> Duration {
         self.renewed().map_or(Duration::ZERO, |sent| (self.ttl - self.ttl / DRIFT).saturating_sub(sent.elapsed()))
     }
 
-    /// Whether renewing has stopped: the lease has ended, or the user may not renew it any more.
+    /// Returns whether the renewals have stopped, because the lease has ended or the user may no
+    /// longer renew it.
     pub fn has_ended(&self) -> bool {
         self.renewed().is_none()
     }

@@ -1,4 +1,4 @@
-//! A client of the replicated key-value store.
+//! A blocking Rust client for the HTTP API of the replicated key-value store.
 //!
 //! ```no_run
 //! use paxos_client::{Options, Store};
@@ -8,12 +8,12 @@
 //! store.put("user/7", "Ada")?;
 //! assert_eq!(store.get("user/7")?.val, "Ada");
 //!
-//! // Each write of a session is done once, however often it is sent.
+//! // A write in a session is applied at most once, even if it is retried.
 //! let mut session = store.session();
 //! let visits = session.update("visits", |number| (number.parse().unwrap_or(0) + 1).to_string())?;
 //!
 //! for entry in store.watch("visits") {
-//!     println!("{}", entry?.val); // now, and after each change
+//!     println!("{}", entry?.val); // the current value, then each new one
 //! }
 //! # Ok(())
 //! # }

@@ -1,8 +1,9 @@
-//! A lock with a fencing token, by etcd's recipe.
+//! A distributed lock with a fencing token. It uses the same algorithm as etcd's locks.
 //!
-//! Each contender puts a key with a lease below `NAME/`. The key with the lowest `create_revision`
-//! holds the lock, and that revision is its token. Every other contender watches only the key
-//! before its own, so a release wakes one of them.
+//! Each contender creates a key with the prefix `NAME/`, attached to a lease. The contender whose
+//! key has the lowest `create_revision` holds the lock, and that revision is its token. Every other
+//! contender watches only the key just ahead of its own in this queue, so a release wakes only one
+//! contender.
 
 use crate::lease::KeptLease;
 use crate::records::{HistoryError, Keys, Record};
@@ -13,17 +14,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-/// How often a contender asks its caller whether to give up.
+/// How often a waiting contender calls its `give_up` callback.
 const TICK: Duration = Duration::from_millis(50);
-/// The pause after a request that failed.
+/// The pause before a failed request is retried.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// A thread that watches for the deletion of a key. It ends within seconds after this is dropped.
+/// A handle to a thread that watches for the deletion of a key, and then sets the flag. The thread
+/// ends within seconds after the handle is dropped.
 struct Deletion(Arc<AtomicBool>);
 
 impl Deletion {
-    /// Watches the key that was created at revision `created`. The calling thread is woken.
-    fn of(store: &Store, key: &[u8], created: i64) -> Result<Deletion, Error> {
+    /// Starts to watch the key that was created at revision `created`. When the key is deleted, the
+    /// watcher unparks the calling thread.
+    fn spawn(store: &Store, key: &[u8], created: i64) -> Result<Deletion, Error> {
         let happened = Arc::new(AtomicBool::new(false));
         let store = store.clone();
         let keys = Keys::from(key);
@@ -38,7 +41,8 @@ impl Deletion {
                             break;
                         }
                     }
-                    // A user who may not see the key any more cannot rely on it.
+                    // The key is gone, or the user may no longer read it and so cannot rely on it.
+                    // Both count as a deletion.
                     Ok(_) | Err(Error::Wrong(_)) => break,
                     Err(_) => {}
                 }
@@ -49,7 +53,9 @@ impl Deletion {
                 waiter.unpark();
             }
         };
-        thread::Builder::new().spawn(watch).map_err(|error| Error::NotDone(format!("no thread can watch: {error}")))?;
+        thread::Builder::new()
+            .spawn(watch)
+            .map_err(|error| Error::NotDone(format!("cannot start a thread to watch the lock: {error}")))?;
         Ok(Deletion(happened))
     }
 
@@ -58,45 +64,51 @@ impl Deletion {
     }
 }
 
+/// Watches `key` from revision `from`, and blocks until the key is deleted or `is_wanted` returns
+/// false.
 fn until_deleted(store: &Store, key: &Keys, from: i64, is_wanted: impl Fn() -> bool) -> Result<(), HistoryError> {
     let mut changes = store.watch_keys(key, from, false)?;
     while is_wanted() && !changes.poll()?.is_some_and(|change| change.events.iter().any(|event| event.deleted)) {}
     Ok(())
 }
 
-/// A lock that this client got. It is released when it is dropped.
+/// A lock that this client has acquired. Dropping it releases the lock.
 ///
-/// A holder can be paused until its lease has expired, and go on without knowing. So every write
-/// that relies on the lock must check [`Lock::guard`] or [`Lock::token`].
+/// The holder's process can be paused until its lease has expired, and then continue without
+/// noticing. So every write that relies on the lock must check [`Lock::guard`] or [`Lock::token`].
 pub struct Lock {
     store: Store,
     lease: KeptLease,
     key: String,
     token: i64,
-    /// Of the own key, once it holds the lock.
+    /// Watches this lock's own key. `None` until the lock is acquired.
     deletion: Option<Deletion>,
     is_released: bool,
 }
 
-/// Where a contender's key is in the queue.
+/// A contender's position in the lock's queue.
 enum Position {
+    /// No other contender is ahead, so this one holds the lock.
     First,
+    /// Another contender is ahead. The watcher waits for the deletion of that contender's key.
     Behind(Deletion),
-    /// Its lease has ended, or somebody has deleted it.
+    /// The contender's key no longer exists: its lease has ended, or another client has deleted it.
     Gone,
 }
 
 impl Store {
-    /// Waits for the lock `name`. Contenders get it in the order of their arrival. If the holder
-    /// dies, the lock is free after `ttl`.
+    /// Blocks until the lock `name` is acquired. Contenders get the lock in the order of their
+    /// arrival. If the holder dies, the lock is released after `ttl`.
     ///
-    /// Fails if no node answers at the start. Later it waits for as long as no node answers.
+    /// Fails if no node answers the initial requests. Once it is in the queue, it keeps retrying
+    /// while no node answers.
     pub fn lock(&self, name: &str, ttl: Duration) -> Result<Lock, Error> {
-        Ok(self.lock_unless(name, ttl, || false)?.expect("it never gives up"))
+        Ok(self.lock_unless(name, ttl, || false)?.expect("`give_up` is always false"))
     }
 
-    /// Like [`Store::lock`], but returns `None` once `give_up` is true. That is asked every 50 ms
-    /// while the lock cannot be had, so `|| true` takes only a lock that is free.
+    /// Like [`Store::lock`], but returns `None` as soon as `give_up` returns true. `give_up` is
+    /// called every 50 ms, and only while the lock is unavailable. So with `|| true`, this function
+    /// acquires the lock only if it is free.
     pub fn lock_unless(
         &self,
         name: &str,
@@ -104,14 +116,16 @@ impl Store {
         mut give_up: impl FnMut() -> bool,
     ) -> Result<Option<Lock>, Error> {
         if name.is_empty() {
-            return Err(Error::Wrong("the name of a lock is empty".into()));
+            return Err(Error::Wrong("the lock name must not be empty".into()));
         }
         let mut lock = Lock::enqueue(self, name, ttl)?;
         loop {
-            let step = match lock.position(name) {
-                // After a pause, the answer may be older than the lease.
+            // `Ok(Some(_))` is a new place in the queue, which replaces a lost one.
+            let requeued = match lock.position(name) {
+                // Check the lease too: if this process was paused, the lease may have expired since
+                // the node answered.
                 Ok(Position::First) if lock.lease.remaining() > lock.ttl() / 2 => {
-                    lock.deletion = Some(Deletion::of(self, lock.key.as_bytes(), lock.token)?);
+                    lock.deletion = Some(Deletion::spawn(self, lock.key.as_bytes(), lock.token)?);
                     return Ok(Some(lock));
                 }
                 Ok(Position::Behind(deletion)) => {
@@ -130,8 +144,8 @@ impl Store {
                 Ok(Position::First | Position::Gone) => Lock::enqueue(self, name, ttl).map(Some),
                 Err(error) => Err(error),
             };
-            match step {
-                Ok(Some(again)) => lock = again,
+            match requeued {
+                Ok(Some(new_lock)) => lock = new_lock,
                 Ok(None) | Err(Error::NotDone(_)) => thread::park_timeout(RETRY),
                 Err(error) => return Err(error),
             }
@@ -143,74 +157,80 @@ impl Store {
 }
 
 impl Lock {
-    /// Puts a new key at the end of the queue.
+    /// Grants a lease, and adds a key with that lease to the end of the lock's queue.
     fn enqueue(store: &Store, name: &str, ttl: Duration) -> Result<Lock, Error> {
-        // Whatever was done ends with the lease, which nobody renews.
-        let not_held = |error| match error {
+        // An unknown outcome can be reported as "not done": nobody will renew the lease, so
+        // anything that was created expires with it.
+        let unknown_as_not_done = |error| match error {
             Error::Unknown(why) => Error::NotDone(why),
             other => other,
         };
-        let expired = || Error::NotDone("the lease of the lock expired before it was used: take a longer TTL".into());
-        let lease = store.keep_alive(store.grant(ttl).map_err(not_held)?)?.ok_or_else(expired)?;
+        let expired = || Error::NotDone("the lock's lease expired before it could be used: choose a longer TTL".into());
+        let lease = store.keep_alive(store.grant(ttl).map_err(unknown_as_not_done)?)?.ok_or_else(expired)?;
         let key = format!("{name}/{:x}", lease.id());
         let put = Txn::new().then(Operation::put_with_lease(&key, "", lease.id())).then(Operation::get(&key));
         let mut lock = Lock { store: store.clone(), lease, key, token: 0, deletion: None, is_released: false };
-        let done = match store.txn(&put) {
+        let result = match store.txn(&put) {
             Err(Error::Wrong(_)) if store.renew(lock.lease.id()) == Ok(None) => return Err(expired()),
-            done => done.map_err(not_held)?,
+            result => result.map_err(unknown_as_not_done)?,
         };
-        lock.token = last_read(&done.responses).ok_or_else(expired)?.create_revision;
+        lock.token = last_read(&result.responses).ok_or_else(expired)?.create_revision;
         Ok(lock)
     }
 
+    /// Looks up this contender's position in the queue. If another contender is ahead, starts to
+    /// watch that contender's key.
     fn position(&self, name: &str) -> Result<Position, Error> {
-        let before = Operation::get(Keys::prefix(format!("{name}/")))
+        let predecessor = Operation::get(Keys::prefix(format!("{name}/")))
             .with("max_create_revision", self.token - 1)
             .with("sort", "create")
             .with("order", "descend")
             .with("limit", 1)
             .with("keys_only", true);
-        let found = self.store.txn(&Txn::new().when(self.guard()).then(before))?;
+        let found = self.store.txn(&Txn::new().when(self.guard()).then(predecessor))?;
         Ok(match last_read(&found.responses) {
             _ if !found.succeeded => Position::Gone,
-            Some(record) => Position::Behind(Deletion::of(&self.store, &record.key, record.create_revision)?),
+            Some(record) => Position::Behind(Deletion::spawn(&self.store, &record.key, record.create_revision)?),
             None => Position::First,
         })
     }
 
-    /// The key that holds the lock.
+    /// Returns the key that represents this holder in the store.
     pub fn key(&self) -> &str {
         &self.key
     }
 
-    /// The fencing token: the `create_revision` of the key. Every later holder has a greater one.
+    /// Returns the fencing token, which is the `create_revision` of the key. Every later holder has
+    /// a greater token.
     pub fn token(&self) -> i64 {
         self.token
     }
 
-    /// The ID of the lock's lease. Keys that are put with it are deleted with the lock.
+    /// Returns the ID of the lock's lease. Keys that are attached to this lease are deleted when
+    /// the lock is released or expires.
     pub fn lease(&self) -> i64 {
         self.lease.id()
     }
 
-    /// The TTL of the lock's lease.
+    /// Returns the TTL of the lock's lease.
     pub fn ttl(&self) -> Duration {
         self.lease.ttl()
     }
 
-    /// The condition that holds exactly while this lock is held.
+    /// Returns a transaction condition that is true exactly as long as this lock is held.
     pub fn guard(&self) -> Compare {
         Compare::create_revision(&self.key, Relation::Equal, self.token)
     }
 
-    /// How long the lock cannot expire. At zero it may be lost. It is also zero soon after somebody
-    /// has deleted the key or revoked the lease.
+    /// Returns how much longer the lock is guaranteed not to expire. Zero means that the lock may
+    /// be lost. The result also becomes zero soon after another client deletes the key or revokes
+    /// the lease.
     pub fn remaining(&self) -> Duration {
         if self.deletion.as_ref().is_some_and(Deletion::has_happened) { Duration::ZERO } else { self.lease.remaining() }
     }
 
-    /// Releases the lock, and returns whether it was held until now. After an error it is free
-    /// once its lease has expired.
+    /// Releases the lock, and returns whether it was still held. If this fails, the lock becomes
+    /// free when its lease expires.
     pub fn release(mut self) -> Result<bool, Error> {
         self.is_released = true;
         let held = self.store.txn(&Txn::new().when(self.guard()))?.succeeded;
@@ -228,6 +248,7 @@ impl Lock {
     }
 }
 
+/// Returns the first record of a transaction's last response, if that response is to a read.
 fn last_read(responses: &[Response]) -> Option<&Record> {
     match responses.last() {
         Some(Response::Get(records)) => records.first(),
@@ -238,7 +259,7 @@ fn last_read(responses: &[Response]) -> Option<&Record> {
 impl Drop for Lock {
     fn drop(&mut self) {
         if !self.is_released {
-            // If this fails, the lease expires.
+            // If this fails, the lock is released when its lease expires.
             let _ = self.store.revoke(self.lease.id());
         }
     }

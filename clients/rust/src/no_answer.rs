@@ -6,12 +6,12 @@ use std::io::{self, ErrorKind, Read};
 use std::time::Duration;
 use ureq::Error;
 
-/// Why there is no answer to a request that could take `time`.
+/// Describes, for users, why a request with the timeout `time` got no answer.
 pub fn in_words(error: &Error, time: Duration) -> String {
     match error {
         Error::Timeout(_) => format!("no answer within {} s", time.as_secs_f64()),
-        Error::HostNotFound => "the name of its host has no address".into(),
-        Error::Protocol(_) => format!("what answers there does not speak HTTP ({error})"),
+        Error::HostNotFound => "its host name cannot be resolved".into(),
+        Error::Protocol(_) => format!("the server at this address does not speak HTTP ({error})"),
         Error::Io(error) => match error.kind() {
             ErrorKind::ConnectionRefused => "connection refused: no node listens there".into(),
             ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => {
@@ -24,18 +24,18 @@ pub fn in_words(error: &Error, time: Duration) -> String {
     }
 }
 
-/// Reads an answer that arrives in parts. An error says in words why the rest is missing.
+/// A reader for a streamed response body that rewrites read errors with [`in_words`].
 #[derive(Debug)]
 pub struct InWords<R> {
-    /// The body of the answer.
+    /// The response body.
     pub body: R,
-    /// The longest pause between two parts.
+    /// The timeout for each read, which the error message names.
     pub pause_max: Duration,
 }
 
 impl<R: Read> Read for InWords<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        // The library hides its own errors in those of this kind.
+        // `ureq` wraps its own errors in `io::Error`, and `Error::from` unwraps them.
         self.body.read(buffer).map_err(|error| io::Error::other(in_words(&Error::from(error), self.pause_max)))
     }
 }
@@ -44,25 +44,25 @@ impl<R: Read> Read for InWords<R> {
 mod tests {
     use super::*;
 
-    struct Fails(Option<Error>);
+    struct FailingReader(Option<Error>);
 
-    impl Read for Fails {
+    impl Read for FailingReader {
         fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
-            Err(self.0.take().expect("it is read once").into_io())
+            Err(self.0.take().expect("the reader is used only once").into_io())
         }
     }
 
     #[test]
-    fn a_failure_is_told_in_words() {
-        for (error, words) in [
+    fn errors_are_described_in_plain_words() {
+        for (error, message) in [
             (Error::Timeout(ureq::Timeout::Global), "no answer within 2.5 s"),
             (Error::Io(ErrorKind::ConnectionRefused.into()), "connection refused: no node listens there"),
             (Error::Io(ErrorKind::ConnectionReset.into()), "the connection was closed before the answer was complete"),
         ] {
             let time = Duration::from_millis(2500);
-            assert_eq!(in_words(&error, time), words);
-            let mut answer = InWords { body: Fails(Some(error)), pause_max: time };
-            assert_eq!(answer.read(&mut [0]).expect_err("it fails").to_string(), words);
+            assert_eq!(in_words(&error, time), message);
+            let mut answer = InWords { body: FailingReader(Some(error)), pause_max: time };
+            assert_eq!(answer.read(&mut [0]).expect_err("the read fails").to_string(), message);
         }
     }
 }

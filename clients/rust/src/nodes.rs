@@ -1,4 +1,4 @@
-//! Sends requests to the nodes.
+//! Sends HTTP requests to the nodes of a cluster, and fails over from one node to the next.
 //!
 //! If a node does not answer within a short time, the client also sends the request to the next
 //! node, and uses the first answer. Later requests go first to the node that answered. A write can
@@ -20,35 +20,37 @@ use ureq::Agent;
 use ureq::http::{self, Response, Uri};
 use ureq::tls::TlsConfig;
 
-/// The longest response that is read, in bytes. The listing of a large store needs the most.
+/// The maximum size of a response body, in bytes. The largest responses are listings of a large
+/// store.
 pub(crate) const RESPONSE_MAX: u64 = 1 << 30;
-/// The longest pause between two parts of a stream.
+/// The maximum time to wait for the next part of a streamed response.
 const STREAM_PAUSE_MAX: Duration = Duration::from_secs(30);
-/// How long one endpoint has for a read before the next one is asked, too.
+/// How long the client waits for the answer to a read before it also asks the next node.
 const READ_PATIENCE: Duration = Duration::from_millis(250);
 /// How long the client waits for the answer to a write before it also asks the next node. It waits
 /// longer than for a read, for two reasons. First, a write that is sent to two nodes may enter the
 /// log twice, although it is applied only once. Second, the first node is likely to answer, because
 /// the client found a responsive node when it opened the session.
 const WRITE_PATIENCE: Duration = Duration::from_secs(1);
-/// The time for ending a session, in milliseconds. Nodes end unused sessions by themselves.
+/// The timeout for ending a session, in milliseconds. It can be short, because nodes expire unused
+/// sessions anyway.
 const END_SESSION_MS: u32 = 1000;
-/// The most that a node can add to a default timeout, in milliseconds.
+/// The maximum [`Allowance`] that the client accepts from a node, in milliseconds.
 const ALLOWANCE_MS_MAX: u32 = 120_000;
 
-/// The client's means of authentication, and the certificate authorities that it trusts.
+/// The client's token and certificate, and the certificate authorities that it trusts.
 #[derive(Clone, Debug, Default)]
 pub struct Credentials {
-    /// The token of a user.
+    /// The bearer token that authenticates a user.
     pub token: Option<String>,
-    /// For addresses with `https`: see [`crate::tls`].
+    /// The TLS configuration for `https` endpoints. [`crate::tls`] builds one.
     pub tls: TlsConfig,
 }
 
-/// A node's address, and the agent that reaches it.
+/// A node's address, and the HTTP client that connects to it.
 #[derive(Clone)]
 pub struct Endpoint {
-    /// `http://HOST:PORT`, or the same with `https`.
+    /// The node's URL: `http://HOST:PORT` or `https://HOST:PORT`.
     pub address: String,
     agent: Agent,
     /// Whether the latest request got a response, which shows that TLS handshakes succeed.
@@ -57,50 +59,66 @@ pub struct Endpoint {
     renewal: Arc<OnceLock<Renewal>>,
 }
 
-/// The time that a slow cluster asks its clients to add: see [`Client::with_default_timeout`].
+/// Extra time that a slow cluster asks its clients to add to their default timeout. Nodes send it
+/// in the header `paxos-allowance-ms`. See [`Client::with_default_timeout`].
 #[derive(Default)]
 struct Allowance {
-    /// The timeout to which it is added; 0 if the caller has chosen the timeout.
-    default_ms: AtomicU32,
-    ms: AtomicU32,
+    /// The default timeout. Only requests with this timeout get the extra time. It is 0 if the
+    /// caller has set the timeout explicitly.
+    default_timeout_ms: AtomicU32,
+    /// The extra time that the latest response asked for.
+    extra_ms: AtomicU32,
 }
 
-/// A whole response.
+/// A response whose body has been read completely.
 struct Received {
     status: u16,
     body: Value,
-    /// The ID of the cluster, if the node tells it.
+    /// The cluster's ID, if the node reports it.
     cluster: Option<String>,
 }
 
-/// The beginning of an answer that may be a stream.
+/// A node's answer to a request: either a success, or an error that the caller handles itself.
+pub(crate) struct Answer {
+    pub(crate) body: Value,
+    /// The cluster's ID, if the node reports it.
+    pub(crate) cluster: Option<String>,
+}
+
+/// The result of opening a streamed response.
 pub(crate) enum Opened {
-    /// The body, and the ID of the cluster if the node tells it.
-    Stream(InWords<ureq::BodyReader<'static>>, Option<String>),
-    /// An error that the caller handles.
+    /// The node has started to stream the body.
+    Stream {
+        body: InWords<ureq::BodyReader<'static>>,
+        /// The cluster's ID, if the node reports it.
+        cluster: Option<String>,
+    },
+    /// The body of an error response that the caller handles itself.
     Error(Value),
 }
 
 /// A request that any node can answer.
 pub struct Request {
-    /// The method.
+    /// The HTTP method.
     pub method: &'static str,
-    /// The path with its parameters.
+    /// The URL's path, including the query string.
     pub path: String,
-    /// The path of the same request at a node of the first release, if it has another.
+    /// The legacy path to fall back to if the node runs the first release. `None` if that release
+    /// accepts `path`.
     pub released_path: Option<String>,
-    /// Each header with its value.
+    /// The HTTP headers, as pairs of a name and a value.
     pub headers: Vec<(&'static str, String)>,
-    /// The body.
+    /// The request body.
     pub body: String,
     /// How long the request may take at one node, in milliseconds.
     pub timeout_ms: u32,
-    /// Whether a body is one that a node sends with status 200.
+    /// Tests whether a response body has the form that a node sends for this request with status
+    /// 200.
     pub expected: fn(&Value) -> bool,
 }
 
 impl Request {
-    /// Adds a parameter, `NAME=VALUE`, to the path.
+    /// Adds a query parameter, given as `NAME=VALUE`, to the path.
     pub fn add_parameter(&mut self, parameter: &str) {
         self.path = with(&self.path, parameter);
         self.released_path = self.released_path.as_ref().map(|path| with(path, parameter));
@@ -108,21 +126,24 @@ impl Request {
 }
 
 impl Endpoint {
-    /// The node's time limit for `request`.
+    /// Returns the timeout that is sent to the node with `request`, including any [`Allowance`].
     fn timeout_ms(&self, request: &Request) -> u32 {
-        let is_default = request.timeout_ms == self.allowance.default_ms.load(Ordering::Relaxed);
-        request.timeout_ms + if is_default { self.allowance.ms.load(Ordering::Relaxed) } else { 0 }
+        let is_default = request.timeout_ms == self.allowance.default_timeout_ms.load(Ordering::Relaxed);
+        request.timeout_ms + if is_default { self.allowance.extra_ms.load(Ordering::Relaxed) } else { 0 }
     }
 
-    /// How long the client waits for the response: that limit, plus a margin for the round trip.
-    fn time(&self, request: &Request) -> Duration {
+    /// Returns how long the client waits for the response: the node's timeout, plus a margin for
+    /// the round trip.
+    fn response_timeout(&self, request: &Request) -> Duration {
         Duration::from_millis(u64::from(self.timeout_ms(request)) + 500)
     }
 
-    /// Sends a request, and returns once the head of the response has arrived. With `pause_max`,
-    /// the body may take any time, as long as no pause in it is longer. Otherwise the request's
-    /// timeout also covers reading the body.
-    fn begin(
+    /// Sends a request, and returns once the response headers have arrived. If the node rejects a
+    /// login token, logs in again and repeats the request once.
+    ///
+    /// With `pause_max`, reading the body may take any time, as long as no single pause exceeds
+    /// `pause_max`. Without it, the request's timeout also covers reading the body.
+    fn send_with_login(
         &self,
         request: &Request,
         path: &str,
@@ -139,7 +160,8 @@ impl Endpoint {
         self.send(request, path, pause_max, token.as_deref())
     }
 
-    /// One attempt of [`Endpoint::begin`], with the `token` of a login if there is one.
+    /// Makes one attempt for [`Endpoint::send_with_login`]. `token` is the login token, if there is
+    /// one.
     fn send(
         &self,
         request: &Request,
@@ -149,34 +171,35 @@ impl Endpoint {
     ) -> Result<Response<ureq::Body>, Failure> {
         let timeout_ms = self.timeout_ms(request);
         let uri = format!("{}{}", self.address, with(path, &format!("timeout_ms={timeout_ms}")));
-        let mut built = http::Request::builder().method(request.method).uri(uri);
+        let mut builder = http::Request::builder().method(request.method).uri(uri);
         for (name, value) in &request.headers {
-            built = built.header(*name, value);
+            builder = builder.header(*name, value);
         }
         if let Some(token) = token {
-            built = built.header("authorization", format!("Bearer {token}"));
+            builder = builder.header("authorization", format!("Bearer {token}"));
         }
-        let built = built.body(request.body.clone()).map_err(|error| Failure::Usage(error.to_string()))?;
-        let time = Some(self.time(request));
-        let built = self.agent.configure_request(built);
-        let built = if pause_max.is_none() {
-            built.timeout_global(time)
+        let http_request = builder.body(request.body.clone()).map_err(|error| Failure::Usage(error.to_string()))?;
+        let timeout = Some(self.response_timeout(request));
+        let config = self.agent.configure_request(http_request);
+        let config = if pause_max.is_none() {
+            config.timeout_global(timeout)
         } else {
-            built.timeout_connect(time).timeout_recv_response(time).timeout_per_read(pause_max)
+            config.timeout_connect(timeout).timeout_recv_response(timeout).timeout_per_read(pause_max)
         };
-        let response = self.agent.run(built.build());
+        let response = self.agent.run(config.build());
         self.responds.store(response.is_ok(), Ordering::Relaxed);
-        let response = response.map_err(|error| no_answer(&error, self.time(request)))?;
+        let response = response.map_err(|error| classify_unanswered(&error, self.response_timeout(request)))?;
         let allowance = response.headers().get("paxos-allowance-ms").and_then(|ms| ms.to_str().ok()?.parse().ok());
-        self.allowance.ms.store(ALLOWANCE_MS_MAX.min(allowance.unwrap_or(0)), Ordering::Relaxed);
+        self.allowance.extra_ms.store(ALLOWANCE_MS_MAX.min(allowance.unwrap_or(0)), Ordering::Relaxed);
         Ok(response)
     }
 
     /// Sends a request and reads the whole response.
     fn exchange(&self, request: &Request, path: &str) -> Result<Received, Failure> {
-        let mut response = self.begin(request, path, None)?;
+        let mut response = self.send_with_login(request, path, None)?;
         let bytes = response.body_mut().with_config().limit(RESPONSE_MAX).read_to_vec();
-        let body = parse(&bytes.map_err(|error| no_answer(&error, self.time(request)))?);
+        let bytes = bytes.map_err(|error| classify_unanswered(&error, self.response_timeout(request)))?;
+        let body = parse_body(&bytes);
         Ok(Received { status: response.status().as_u16(), body, cluster: cluster_of(&response) })
     }
 
@@ -184,23 +207,24 @@ impl Endpoint {
     /// it is longer than `bytes_max`.
     #[doc(hidden)]
     pub fn fetch(&self, request: &Request, bytes_max: u64) -> Result<(u16, Option<Vec<u8>>), Failure> {
-        let mut response = self.begin(request, &request.path, None)?;
+        let mut response = self.send_with_login(request, &request.path, None)?;
         match response.body_mut().with_config().limit(bytes_max).read_to_vec() {
             Ok(body) => Ok((response.status().as_u16(), Some(body))),
             Err(ureq::Error::BodyExceedsLimit(_)) => Ok((response.status().as_u16(), None)),
-            Err(error) => Err(no_answer(&error, self.time(request))),
+            Err(error) => Err(classify_unanswered(&error, self.response_timeout(request))),
         }
     }
 
-    /// Sends a request whose answer is a stream. A node's error with one of `codes` is returned as
-    /// [`Opened::Error`].
+    /// Sends a request whose response is a stream. If the node answers with an error whose code is
+    /// in `codes`, returns that error as [`Opened::Error`].
     fn open(&self, request: &Request, pause_max: Duration, codes: &[&str]) -> Result<Opened, Failure> {
-        let mut response = self.begin(request, &request.path, Some(pause_max))?;
+        let mut response = self.send_with_login(request, &request.path, Some(pause_max))?;
         if response.status() == 200 {
             let cluster = cluster_of(&response);
-            return Ok(Opened::Stream(InWords { body: response.into_body().into_reader(), pause_max }, cluster));
+            let body = InWords { body: response.into_body().into_reader(), pause_max };
+            return Ok(Opened::Stream { body, cluster });
         }
-        let body = parse(&response.body_mut().read_to_vec().unwrap_or_default());
+        let body = parse_body(&response.body_mut().read_to_vec().unwrap_or_default());
         if has_code(&body, codes) {
             return Ok(Opened::Error(body));
         }
@@ -209,37 +233,42 @@ impl Endpoint {
 
     /// Sends a request, and returns the body of the answer if the node carried out the request.
     pub fn ask(&self, request: &Request) -> Result<Value, Failure> {
-        self.ask_with_cluster(request, &[]).map(|(body, _)| body)
+        self.ask_with_cluster(request, &[]).map(|answer| answer.body)
     }
 
-    /// Like [`Endpoint::ask`], and also returns the ID of the cluster if the node tells it. A
-    /// node's error with one of `codes` counts as an answer.
-    fn ask_with_cluster(&self, request: &Request, codes: &[&str]) -> Result<(Value, Option<String>), Failure> {
+    /// Like [`Endpoint::ask`], but also returns the cluster's ID. An error response whose code is
+    /// in `codes` is returned as an answer, not as a failure.
+    fn ask_with_cluster(&self, request: &Request, codes: &[&str]) -> Result<Answer, Failure> {
         if request.method != "GET" {
             self.confirm_handshake(request)?;
         }
         let had_allowance = self.timeout_ms(request) > request.timeout_ms;
         let mut received = self.exchange(request, &request.path)?;
-        // The client may learn only from this answer that the cluster needs more time.
+        // This response may be the first to report that the cluster needs more time. In that case,
+        // repeat a harmless request with the longer timeout.
         let is_harmless = request.method == "GET" || request.path == "/session";
         let may_repeat = is_harmless && matches!(received.status, 503 | 504);
         if may_repeat && !had_allowance && self.timeout_ms(request) > request.timeout_ms {
             received = self.exchange(request, &request.path)?;
         }
         if let Some(path) = &request.released_path
-            && is_released(received.status, &received.body)
+            && is_from_first_release(received.status, &received.body)
         {
             received = self.exchange(request, path)?;
         }
         if has_code(&received.body, codes) {
-            return Ok((received.body, received.cluster));
+            return Ok(Answer { body: received.body, cluster: received.cluster });
         }
-        Ok((judge(received.status, received.body, request.expected)?, received.cluster))
+        let body = judge(received.status, received.body, request.expected)?;
+        Ok(Answer { body, cluster: received.cluster })
     }
 
-    /// Sends a read ahead of the first write to an address with TLS. A server that refuses the
-    /// client's certificate may reset the connection before its alert is read. The write would
-    /// then look as if its answer was lost.
+    /// Checks with a read that the TLS handshake succeeds, before a write is sent to an `https`
+    /// endpoint. Does nothing if the endpoint answered its latest request.
+    ///
+    /// A server that refuses the client's certificate may reset the connection before the client
+    /// has read the TLS alert. For a write, that would look like a lost answer, with an unknown
+    /// outcome.
     fn confirm_handshake(&self, write: &Request) -> Result<(), Failure> {
         if !self.address.starts_with("https:") || self.responds.load(Ordering::Relaxed) {
             return Ok(());
@@ -252,14 +281,14 @@ impl Endpoint {
     }
 }
 
-/// Whether this response comes from a node of the first release, which accepts keys only in the
-/// path.
-fn is_released(status: u16, body: &Value) -> bool {
+/// Returns whether this response comes from a node of the first release, which accepts a key only
+/// in the URL's path.
+fn is_from_first_release(status: u16, body: &Value) -> bool {
     let why = answer::own_error(body);
     status == 405 && why.is_some() || status == 400 && why.is_some_and(|why| why.contains("no parameter \"key\""))
 }
 
-/// Whether `body` is a node's error with one of `codes`.
+/// Returns whether `body` is a node's error response whose code is in `codes`.
 fn has_code(body: &Value, codes: &[&str]) -> bool {
     answer::own_error(body).is_some() && codes.iter().any(|code| body["code"] == *code)
 }
@@ -268,35 +297,37 @@ fn cluster_of(response: &Response<ureq::Body>) -> Option<String> {
     response.headers().get("paxos-cluster-id").and_then(|id| id.to_str().ok()).map(str::to_owned)
 }
 
-/// The body of a response. One that is not JSON becomes text.
-fn parse(bytes: &[u8]) -> Value {
+/// Parses a response body as JSON. A body that is not JSON is returned as a JSON string.
+fn parse_body(bytes: &[u8]) -> Value {
     serde_json::from_slice(bytes).unwrap_or_else(|_| Value::String(String::from_utf8_lossy(bytes).into_owned()))
 }
 
-/// The failure of a request that got no answer. One that reached no node was not done.
-fn no_answer(error: &ureq::Error, time: Duration) -> Failure {
+/// Classifies a request that got no answer. It counts as refused if it certainly reached no node;
+/// otherwise its outcome is unknown.
+fn classify_unanswered(error: &ureq::Error, timeout: Duration) -> Failure {
     match not_sent::cause(error) {
-        Some(cause) => Failure::Refused(no_answer::in_words(cause, time)),
-        None => Failure::Unknown(no_answer::in_words(error, time)),
+        Some(cause) => Failure::Refused(no_answer::in_words(cause, timeout)),
+        None => Failure::Unknown(no_answer::in_words(error, timeout)),
     }
 }
 
-/// Percent-encodes text for a path or a parameter.
+/// Percent-encodes text for use in a URL's path or query string.
 pub fn encode(text: &str) -> String {
     percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string()
 }
 
-/// A key or a value as a request with `encoding=base64` has it.
+/// Encodes a key or a value for a request with `encoding=base64`.
 pub fn to_base64(bytes: &[u8]) -> String {
     BASE64_STANDARD.encode(bytes)
 }
 
-/// The bytes in a field of the answer to a request with `encoding=base64`.
+/// Decodes a field of the response to a request with `encoding=base64`. Returns `None` if the field
+/// is not a base64 string.
 pub fn from_base64(field: &Value) -> Option<Vec<u8>> {
     BASE64_STANDARD.decode(field.as_str()?).ok()
 }
 
-/// Adds a parameter to a path.
+/// Returns `path` with the query parameter `parameter` appended.
 pub fn with(path: &str, parameter: &str) -> String {
     format!("{path}{}{parameter}", if path.contains('?') { '&' } else { '?' })
 }
@@ -310,9 +341,9 @@ enum Effect {
     Writes,
 }
 
-/// Sends requests to the nodes at `endpoints`.
+/// The low-level client: sends any request to a cluster, and fails over between its nodes.
 pub struct Client {
-    /// The nodes that are asked.
+    /// The nodes to which requests are sent.
     pub endpoints: Vec<Endpoint>,
     /// The index of the endpoint that answered last. The next request goes there first.
     last_answered: AtomicUsize,
@@ -320,8 +351,9 @@ pub struct Client {
     pub timeout_ms: u32,
     /// The value of the header `authorization`, if there is a token.
     authorization: Option<String>,
+    /// The HTTP client for direct connections.
     direct: Agent,
-    /// Uses the proxy of the environment.
+    /// The HTTP client that uses the proxy named in the environment variables.
     proxied: Agent,
     allowance: Arc<Allowance>,
     renewal: Arc<OnceLock<Renewal>>,
@@ -331,7 +363,7 @@ impl Client {
     /// Creates a client for the nodes at `endpoints`. Each endpoint has the form `http://HOST:PORT`
     /// or `https://HOST:PORT`.
     pub fn new(endpoints: &[String], timeout_ms: u32, Credentials { token, tls }: Credentials) -> Client {
-        // A redirect leads to something that is no node.
+        // Do not follow redirects: their target would not be a node.
         let agent = || Agent::config_builder().http_status_as_error(false).max_redirects(0).tls_config(tls.clone());
         let direct = not_sent::agent(agent().proxy(None).build());
         let proxied = not_sent::agent(agent().build());
@@ -351,15 +383,17 @@ impl Client {
         client
     }
 
-    /// Says that nobody has chosen the timeout. It then grows by what a slow cluster asks for.
+    /// Marks the timeout as a default that the user did not choose. The client then extends it by
+    /// the extra time that a slow cluster asks for.
     #[doc(hidden)]
     pub fn with_default_timeout(self) -> Client {
-        self.allowance.default_ms.store(self.timeout_ms, Ordering::Relaxed);
+        self.allowance.default_timeout_ms.store(self.timeout_ms, Ordering::Relaxed);
         self
     }
 
-    /// For `kv`: sends the `token` of a login, and calls `log_in` for another one when a node
-    /// rejects it. The client must have no token of its own.
+    /// Authenticates requests with the login token `token`, and calls `log_in` for a new token when
+    /// a node rejects the current one. The client's [`Credentials`] must not contain a token. `kv`
+    /// uses this.
     #[doc(hidden)]
     pub fn with_login(
         self,
@@ -370,13 +404,14 @@ impl Client {
         self
     }
 
-    /// The node that clients reach at `HOST:PORT`, by the scheme of the first endpoint.
+    /// Returns the URL of the member whose client address is `address` (`HOST:PORT`). The URL has
+    /// the same scheme as the first endpoint.
     pub fn member(&self, address: &str) -> String {
         let first = self.endpoints.first().map_or("http", |first| &first.address);
         format!("{}://{address}", first.split(':').next().unwrap_or_default())
     }
 
-    /// The node at `address`, which is `http://HOST:PORT`.
+    /// Returns an endpoint for the node at `address`, which has the form `http://HOST:PORT`.
     pub fn endpoint(&self, address: &str) -> Endpoint {
         let uri = address.parse::<Uri>().unwrap_or_default();
         let agent = if proxies::is_direct(uri.host().unwrap_or_default()) { &self.direct } else { &self.proxied };
@@ -389,7 +424,7 @@ impl Client {
         }
     }
 
-    /// A request without a body.
+    /// Builds a request without a body, with this client's token and timeout.
     pub fn request(&self, method: &'static str, path: &str, expected: fn(&Value) -> bool) -> Request {
         Request {
             method,
@@ -415,9 +450,9 @@ impl Client {
         request
     }
 
-    /// Calls `attempt` for each endpoint, starting with the one that answered last. Moves on when
-    /// an endpoint fails or is silent for `patience`. Stops at the first success, or at an error
-    /// that every endpoint would return.
+    /// Calls `attempt` for each endpoint, starting with the one that answered last. Tries the next
+    /// endpoint when an attempt fails or has not finished after `failover_delay`. Stops at the
+    /// first success, or at an error that every endpoint would return.
     ///
     /// If one endpoint rejects a write with such an error, this function still waits for the
     /// attempts at other endpoints, because one of them may carry out the write. The write is
@@ -425,7 +460,7 @@ impl Client {
     fn try_each<T: Send + 'static>(
         &self,
         effect: Effect,
-        patience: Duration,
+        failover_delay: Duration,
         attempt: impl Fn(&Endpoint) -> Result<T, Failure> + Send + Sync + 'static,
     ) -> Result<T, Failure> {
         let first = self.last_answered.load(Ordering::Relaxed);
@@ -435,7 +470,7 @@ impl Client {
         let mut sender = Some(sender);
         let mut failure = None;
         let mut rejection = None;
-        let no_thread = || Failure::Refused("no node was asked, since the system has no thread left".into());
+        let no_thread = || Failure::Refused("the request was not sent: cannot start a thread".into());
         loop {
             match (order.next(), &sender) {
                 (Some(index), Some(sender)) => {
@@ -446,10 +481,11 @@ impl Client {
                     // the thread cannot be spawned, the endpoint is skipped.
                     let _ = thread::Builder::new().spawn(move || sender.send((index, attempt(&endpoint))));
                 }
-                // When the last attempt ends, so does the channel.
+                // No more attempts will start. Drop the sender, so that the channel closes when the
+                // last running attempt ends.
                 _ => sender = None,
             }
-            let wait = if sender.is_some() { patience } else { Duration::MAX };
+            let wait = if sender.is_some() { failover_delay } else { Duration::MAX };
             let (index, why) = match answers.recv_timeout(wait) {
                 Ok((index, Err(why @ (Failure::Refused(_) | Failure::Unknown(_))))) => (index, why),
                 Ok((index, Err(why @ (Failure::Declined(_) | Failure::Usage(_))))) if effect == Effect::Writes => {
@@ -466,6 +502,8 @@ impl Client {
                 Err(mpsc::RecvTimeoutError::Disconnected) => break,
             };
             let address = &self.endpoints[index].address;
+            // Merge the failures. An unknown outcome outweighs refusals, because that attempt may
+            // have been carried out.
             failure = Some(match (failure.take(), why) {
                 (_, Failure::Unknown(why)) => Failure::Unknown(format!("{address}: {why}")),
                 (None, Failure::Refused(why)) => Failure::Refused(format!("{address}: {why}")),
@@ -488,10 +526,11 @@ impl Client {
             .map_err(Failure::without_effect)
     }
 
-    /// Like [`Client::read`], but returns the body of a node's error whose code is one of `codes`.
+    /// Like [`Client::read`], but an error response whose code is in `codes` is returned as a body,
+    /// not as a failure.
     pub fn read_or_error(&self, request: Request, codes: &'static [&str]) -> Result<Value, Failure> {
         self.try_each(Effect::Harmless, READ_PATIENCE, move |endpoint| endpoint.ask_with_cluster(&request, codes))
-            .map(|(body, _)| body)
+            .map(|answer| answer.body)
             .map_err(Failure::without_effect)
     }
 
@@ -501,23 +540,24 @@ impl Client {
             .map_err(Failure::without_effect)
     }
 
-    /// Like [`Client::read`], or like [`Client::poll`] if the request `waits`. Also returns the ID
-    /// of the cluster if the node tells it.
-    pub(crate) fn read_with_cluster(&self, request: Request, waits: bool) -> Result<(Value, Option<String>), Failure> {
-        let patience = if waits { Duration::MAX } else { READ_PATIENCE };
-        self.try_each(Effect::Harmless, patience, move |endpoint| endpoint.ask_with_cluster(&request, &[]))
+    /// Like [`Client::read`], or like [`Client::poll`] if `is_long_poll` is set. Also returns the
+    /// cluster's ID.
+    pub(crate) fn read_with_cluster(&self, request: Request, is_long_poll: bool) -> Result<Answer, Failure> {
+        let failover_delay = if is_long_poll { Duration::MAX } else { READ_PATIENCE };
+        self.try_each(Effect::Harmless, failover_delay, move |endpoint| endpoint.ask_with_cluster(&request, &[]))
             .map_err(Failure::without_effect)
     }
 
     /// Streams the response body from the first node that starts to respond.
     pub fn stream(&self, path: &str) -> Result<impl Read + use<>, Failure> {
         self.open(path, STREAM_PAUSE_MAX, &[], |opened| match opened {
-            Opened::Stream(body, _) => Ok(body),
+            Opened::Stream { body, .. } => Ok(body),
             Opened::Error(body) => Err(Failure::Refused(body.to_string())),
         })
     }
 
-    /// Opens a stream at the first node whose answer `accept` takes.
+    /// Opens a stream at the first node whose response passes `accept`, and returns the result of
+    /// `accept`.
     pub(crate) fn open<T: Send + 'static>(
         &self,
         path: &str,
@@ -530,7 +570,7 @@ impl Client {
         self.try_each(Effect::Harmless, WRITE_PATIENCE, attempt).map_err(Failure::without_effect)
     }
 
-    /// Lets the next request begin at another node than the one that answered last.
+    /// Makes the next request start at the node after the one that answered last.
     pub(crate) fn move_on(&self) {
         let next = self.last_answered.load(Ordering::Relaxed) + 1;
         self.last_answered.store(if next < self.endpoints.len() { next } else { 0 }, Ordering::Relaxed);
@@ -552,20 +592,24 @@ impl Client {
         self.endpoints[self.last_answered.load(Ordering::Relaxed)].ask(&request)
     }
 
-    /// Opens a session. A write in a session may be sent again, and is done once.
+    /// Opens a session and returns its ID. A write in a session can be retried, and is applied at
+    /// most once.
     pub fn open_session(&self) -> Result<String, Failure> {
         self.open_session_if_ready(self.endpoints.len() > 1)
     }
 
-    /// The same for a caller whose last request was confirmed by a quorum, so that its node can do
-    /// writes. That node need not be ready: none is while a restore is unfinished.
+    /// Like [`Client::open_session`], but does not look for a ready node first. Use it after a
+    /// request that a quorum has confirmed, which shows that the current node can write. It also
+    /// works during an unfinished restore, when no node reports that it is ready.
     #[doc(hidden)]
     pub fn open_session_after_read(&self) -> Result<String, Failure> {
         self.open_session_if_ready(false)
     }
 
-    fn open_session_if_ready(&self, asks: bool) -> Result<String, Failure> {
-        let nothing = |failure: Failure| match failure.without_effect() {
+    /// Opens a session. If `find_ready_node` is set, first looks for a node that reports that it is
+    /// ready.
+    fn open_session_if_ready(&self, find_ready_node: bool) -> Result<String, Failure> {
+        let explain_failure = |failure: Failure| match failure.without_effect() {
             Failure::Refused(why) => {
                 Failure::Refused(format!("nothing was written, since no session could be opened: {why}"))
             }
@@ -575,24 +619,26 @@ impl Client {
             | Failure::Unknown(_)
             | Failure::SessionLost(_)) => other,
         };
-        // Each attempt opens a session of its own. So a node that can do writes is found first.
-        if asks {
-            self.read(self.request("GET", "/readyz", answer::is_ready)).map_err(nothing)?;
+        // An attempt at each node would open a separate session, so first find a node that can
+        // write.
+        if find_ready_node {
+            self.read(self.request("GET", "/readyz", answer::is_ready)).map_err(explain_failure)?;
         }
         let request = self.request("POST", "/session", answer::is_session);
-        let opened =
-            self.try_each(Effect::Harmless, WRITE_PATIENCE, move |endpoint| endpoint.ask(&request)).map_err(nothing)?;
+        let opened = self
+            .try_each(Effect::Harmless, WRITE_PATIENCE, move |endpoint| endpoint.ask(&request))
+            .map_err(explain_failure)?;
         Ok(opened["session"].as_str().unwrap_or_default().to_owned())
     }
 
-    /// Ends a session. A failure is ignored, since the nodes end unused sessions by themselves.
+    /// Ends a session. A failure is ignored, because nodes expire unused sessions anyway.
     pub fn end_session(&self, session: &str) {
         let mut request = self.request("DELETE", &format!("/session/{session}"), answer::is_session);
         request.timeout_ms = self.timeout_ms.min(END_SESSION_MS);
         let _ = self.try_each(Effect::Harmless, Duration::MAX, move |endpoint| endpoint.ask(&request));
     }
 
-    /// Does a write as operation number `sequence` of a session.
+    /// Sends a write as operation number `sequence` of `session`.
     pub fn write_in(&self, session: &str, sequence: u64, mut request: Request) -> Result<Value, Failure> {
         request.headers.retain(|(name, _)| !name.starts_with("paxos-"));
         request.headers.push(("paxos-session", session.to_owned()));
@@ -600,11 +646,11 @@ impl Client {
         self.try_each(Effect::Writes, WRITE_PATIENCE, move |endpoint| endpoint.ask(&request))
     }
 
-    /// Does one write in a session of its own.
+    /// Opens a session, sends one write in it, and ends the session.
     pub fn write(&self, request: Request) -> Result<Value, Failure> {
         let session = self.open_session()?;
-        let done = self.write_in(&session, 1, request);
+        let result = self.write_in(&session, 1, request);
         self.end_session(&session);
-        done
+        result
     }
 }

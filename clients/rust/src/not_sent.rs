@@ -1,8 +1,8 @@
-//! Tells whether a request that got no answer can have reached a node.
+//! Determines whether a request that got no answer may have reached a node.
 //!
-//! The kind of an error does not tell: a timeout or a reset can come before or after the request.
-//! So the agent marks each error that occurs while it looks up a name, connects, asks a proxy for a
-//! tunnel, or makes the TLS handshake.
+//! The kind of error does not show this: a timeout or a reset can happen before or after the
+//! request is sent. So the HTTP client wraps in [`NotSent`] every error that occurs while it
+//! resolves a name, connects, asks a proxy for a tunnel, or performs the TLS handshake.
 
 use rustls::AlertDescription as Alert;
 use std::fmt;
@@ -12,15 +12,17 @@ use ureq::unversioned::resolver::{DefaultResolver, ResolvedSocketAddrs, Resolver
 use ureq::unversioned::transport::{ConnectionDetails, Connector, DefaultConnector, NextTimeout};
 use ureq::{Agent, Error};
 
-/// An agent whose errors [`cause`] can judge.
+/// Builds an HTTP client that marks its connection errors, so that [`cause`] can recognize them.
 pub(crate) fn agent(config: Config) -> Agent {
     Agent::with_parts(config, Marking(DefaultConnector::new()), Marking(DefaultResolver::default()))
 }
 
-/// The cause of `error`, if the request has certainly reached no node.
+/// Returns the underlying error if the request certainly reached no node, and `None` if it may
+/// have.
 pub(crate) fn cause(error: &Error) -> Option<&Error> {
     match error {
-        // The connection to a proxy is marked, and so is the tunnel that needs it.
+        // With a proxy, an error can be wrapped twice: once for the connection to the proxy, and
+        // once for the tunnel through it.
         Error::Other(other) => other.downcast_ref().map(|NotSent(inner)| cause(inner).unwrap_or(inner)),
         Error::Io(io) => io.get_ref()?.downcast_ref().is_some_and(refuses_handshake).then_some(error),
         Error::BadUri(_) | Error::InvalidProxyUrl | Error::TlsRequired => Some(error),
@@ -28,8 +30,9 @@ pub(crate) fn cause(error: &Error) -> Option<&Error> {
     }
 }
 
-/// In TLS 1.3 a client sends its request before it learns that its certificate is refused. The
-/// server has not read that request.
+/// Returns whether `error` is an alert with which the server rejects the TLS handshake. In TLS 1.3,
+/// a client sends its request before it learns that its certificate was refused, but the server
+/// never reads that request.
 fn refuses_handshake(error: &rustls::Error) -> bool {
     matches!(
         error,
@@ -48,6 +51,7 @@ fn refuses_handshake(error: &rustls::Error) -> bool {
     )
 }
 
+/// An error that occurred before the request was sent.
 #[derive(Debug)]
 struct NotSent(Error);
 
@@ -63,7 +67,7 @@ fn mark(error: Error) -> Error {
     Error::Other(Box::new(NotSent(error)))
 }
 
-/// A connector or a resolver whose errors are marked.
+/// A connector or a resolver that wraps all its errors in [`NotSent`].
 #[derive(Debug)]
 struct Marking<T>(T);
 

@@ -1,5 +1,5 @@
 //! Decides whether to connect to a node directly or through a proxy. `ureq` takes the proxy from
-//! the first of `ALL_PROXY`, `HTTPS_PROXY` and `HTTP_PROXY`, each also in small letters.
+//! the first of `ALL_PROXY`, `HTTPS_PROXY` and `HTTP_PROXY`, each also in lowercase.
 //!
 //! Those variables are meant for connections to other machines, so loopback addresses bypass the
 //! proxy. The proxy cannot reach this machine's loopback addresses, and the client would get the
@@ -7,13 +7,14 @@
 
 use std::net::IpAddr;
 
-/// Whether `host` is reached directly, whatever proxy is configured.
+/// Returns whether connections to `host` bypass the proxy.
 pub(crate) fn is_direct(host: &str) -> bool {
     let listed = ["no_proxy", "NO_PROXY"].map(|name| std::env::var(name).unwrap_or_default());
     is_loopback(host) || listed.iter().any(|list| is_listed(host, list))
 }
 
-/// The host without the brackets of an IPv6 address, in small letters.
+/// Returns the host in lowercase, without a trailing dot and without the brackets of an IPv6
+/// address.
 fn plain(host: &str) -> String {
     host.trim_matches(['[', ']']).trim_end_matches('.').to_ascii_lowercase()
 }
@@ -26,29 +27,31 @@ fn is_loopback(host: &str) -> bool {
         || address.is_ok_and(|address| address.is_loopback() || address.is_unspecified())
 }
 
-/// Whether `list`, the value of `no_proxy`, matches the host: by `*`, name, domain suffix, address,
-/// or a network such as `10.0.0.0/8`.
+/// Returns whether `list`, the value of `no_proxy`, matches the host: by `*`, name, domain suffix,
+/// address, or a network such as `10.0.0.0/8`.
 fn is_listed(host: &str, list: &str) -> bool {
     let host = plain(host);
     list.split(',').map(str::trim).filter(|entry| !entry.is_empty()).any(|entry| {
         let name = plain(entry.trim_start_matches('*').trim_start_matches('.'));
-        let ends_so = || host.strip_suffix(&name).is_some_and(|before| before.is_empty() || before.ends_with('.'));
-        entry == "*" || !name.is_empty() && ends_so() || is_in_network(&host, entry).unwrap_or(false)
+        let is_in_domain = || host.strip_suffix(&name).is_some_and(|before| before.is_empty() || before.ends_with('.'));
+        entry == "*" || !name.is_empty() && is_in_domain() || is_in_network(&host, entry).unwrap_or(false)
     })
 }
 
+/// Returns whether `host` is in `network`, which is in CIDR notation. Returns `None` if either
+/// cannot be parsed.
 fn is_in_network(host: &str, network: &str) -> Option<bool> {
-    let (first, length) = network.split_once('/')?;
-    let first: IpAddr = first.parse().ok()?;
-    let length: u32 = length.parse().ok()?;
-    // The bits behind the network's part of an address.
-    let behind = |bits: u32| bits.checked_sub(length);
-    Some(match (host.parse().ok()?, first) {
-        (IpAddr::V4(host), IpAddr::V4(first)) => {
-            (host.to_bits() ^ first.to_bits()).checked_shr(behind(32)?).unwrap_or(0) == 0
+    let (base, prefix_length) = network.split_once('/')?;
+    let base: IpAddr = base.parse().ok()?;
+    let prefix_length: u32 = prefix_length.parse().ok()?;
+    // The number of address bits that follow the network prefix.
+    let host_bits = |bits: u32| bits.checked_sub(prefix_length);
+    Some(match (host.parse().ok()?, base) {
+        (IpAddr::V4(host), IpAddr::V4(base)) => {
+            (host.to_bits() ^ base.to_bits()).checked_shr(host_bits(32)?).unwrap_or(0) == 0
         }
-        (IpAddr::V6(host), IpAddr::V6(first)) => {
-            (host.to_bits() ^ first.to_bits()).checked_shr(behind(128)?).unwrap_or(0) == 0
+        (IpAddr::V6(host), IpAddr::V6(base)) => {
+            (host.to_bits() ^ base.to_bits()).checked_shr(host_bits(128)?).unwrap_or(0) == 0
         }
         _ => false,
     })
@@ -59,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn loopback_addresses_are_known_in_every_form() {
+    fn loopback_addresses_are_recognized_in_every_form() {
         for host in [
             "localhost",
             "LocalHost.",
@@ -78,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn no_proxy_names_hosts_domains_addresses_and_networks() {
+    fn no_proxy_matches_hosts_domains_addresses_and_networks() {
         for (host, list, expected) in [
             ("node0", "*", true),
             ("node0", "a, NODE0 ,b", true),

@@ -1,6 +1,7 @@
-//! Keys and values as bytes, with their revisions. All of this needs feature level 2.
+//! Reads and writes keys and values as bytes, with their revisions. Everything here needs feature
+//! level 2.
 //!
-//! Every request is sent with `encoding=base64`, so text and other bytes take one path.
+//! Every request is sent with `encoding=base64`, so the same code handles text and binary data.
 
 use crate::answer::Failure;
 use crate::nodes::{encode, from_base64, to_base64};
@@ -10,21 +11,21 @@ use serde_json::{Value, json};
 use std::fmt;
 use std::time::Duration;
 
-/// The records in the first page of a listing.
+/// The number of records requested for the first page of a listing.
 const FIRST_PAGE: usize = 1000;
-/// About how many bytes later pages have. A node counts the rest of the range for each page, so
-/// pages are large.
+/// The target size of the later pages, in bytes. Pages are large because, for each page, the node
+/// counts all remaining keys in the range.
 const PAGE_BYTES: usize = 4 << 20;
-/// About what a record takes in an answer beside its key and value, in bytes.
+/// The approximate size of a record in a response, excluding its key and value, in bytes.
 const RECORD_BYTES: usize = 100;
-/// The longest path of a read, in bytes. Nodes take 64 KiB, and proxies less.
+/// The maximum length of a read's URL path, in bytes. Nodes accept 64 KiB, but proxies accept less.
 const PATH_BYTES_MAX: usize = 4000;
-/// The longest key that a node takes, in bytes.
+/// The maximum key length that a node accepts, in bytes.
 const KEY_BYTES_MAX: usize = 128 << 10;
-/// How often a listing begins before it reports that compactions overtake it.
+/// How many times a listing is attempted if compactions keep removing the revision that it reads.
 const LIST_ATTEMPTS: usize = 3;
 
-/// A key as one write left it.
+/// The value and metadata of a key after a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Record {
@@ -32,20 +33,22 @@ pub struct Record {
     pub key: Vec<u8>,
     /// The value, which may be empty.
     pub val: Vec<u8>,
-    /// The version that [`Entry`](crate::Entry) has. It outlives a deletion.
+    /// The version as in [`Entry`](crate::Entry). Unlike `version`, it is not reset when the key is
+    /// deleted.
     pub ver: u64,
     /// The revision that created the key.
     pub create_revision: i64,
     /// The revision of this write.
     pub mod_revision: i64,
-    /// The number of writes since the key was created, that one included.
+    /// The number of writes to the key since it was created, including the write that created it.
     pub version: i64,
-    /// The lease with which the key is deleted, or 0.
+    /// The ID of the lease that the key is attached to, or 0 if there is none.
     pub lease: i64,
 }
 
 impl Record {
-    /// The event of a deletion may have only the key and its `mod_revision`.
+    /// Parses a record. Only `key` and `mod_revision` are required, because a deletion event may
+    /// have no other fields.
     pub(crate) fn of(body: &Value) -> Option<Record> {
         let number = |name: &str| body[name].as_i64().unwrap_or_default();
         Some(Record {
@@ -59,33 +62,34 @@ impl Record {
         })
     }
 
-    /// The value, if it is text.
+    /// Returns the value as text, or `None` if it is not valid UTF-8.
     pub fn text(&self) -> Option<&str> {
         str::from_utf8(&self.val).ok()
     }
 }
 
-/// One key or a range of keys. Text and bytes convert into one key.
+/// One key or a range of keys. A string or a byte slice converts into a single key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Keys(Vec<(&'static str, String)>);
 
 impl Keys {
-    /// The keys that begin with `prefix`.
+    /// Selects the keys that begin with `prefix`.
     pub fn prefix(prefix: impl AsRef<[u8]>) -> Keys {
         Keys(vec![("prefix", to_base64(prefix.as_ref()))])
     }
 
-    /// The keys from `first` on that are below `end`. An `end` of one zero byte means no end.
+    /// Selects the keys from `first` (inclusive) to `end` (exclusive). If `end` is a single zero
+    /// byte, the range has no upper bound.
     pub fn between(first: impl AsRef<[u8]>, end: impl AsRef<[u8]>) -> Keys {
         Keys(vec![("key", to_base64(first.as_ref())), ("end", to_base64(end.as_ref()))])
     }
 
-    /// The fields that name the keys in a transaction.
+    /// Returns the JSON fields that select these keys in a transaction.
     pub(crate) fn fields(self) -> Value {
         self.0.into_iter().collect()
     }
 
-    /// `route` with the parameters that name the keys.
+    /// Returns `route` with the query parameters that select these keys.
     pub(crate) fn path(&self, route: &str) -> String {
         let first = format!("{route}?encoding=base64");
         self.0.iter().fold(first, |path, (name, bytes)| format!("{path}&{name}={}", encode(bytes)))
@@ -98,7 +102,8 @@ impl<T: AsRef<[u8]>> From<T> for Keys {
     }
 }
 
-/// The first key above all that begin with `prefix`, or one zero byte if there is none.
+/// Returns the smallest key that is greater than all keys with this prefix. If there is none,
+/// returns a single zero byte, which means "no upper bound".
 fn end_of(prefix: &[u8]) -> Vec<u8> {
     match prefix.iter().rposition(|byte| *byte < u8::MAX) {
         Some(last) => [&prefix[..last], &[prefix[last] + 1]].concat(),
@@ -106,11 +111,12 @@ fn end_of(prefix: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Records that existed together.
+/// The records of a range of keys, all read at the same revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Listing {
-    /// The revision that was read. A watch from the next one shows every later change.
+    /// The revision that was read. A watch that starts at the next revision sees every later
+    /// change.
     pub revision: i64,
     /// The records, in the order of their keys.
     pub records: Vec<Record>,
@@ -127,13 +133,13 @@ impl Listing {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum HistoryError {
-    /// The revision is compacted. List the keys again, and watch from there.
+    /// The revision has been compacted. List the keys again, and watch from the listing's revision.
     Compacted {
         /// The oldest revision that the store still has.
         oldest: i64,
     },
-    /// Another cluster has taken the place of the watched one. List the keys again, and watch from
-    /// there.
+    /// The watched cluster was restored or rebuilt, and now has a different ID. List the keys
+    /// again, and watch from the listing's revision.
     Restored,
     /// The request failed.
     Failed(Error),
@@ -176,7 +182,7 @@ impl From<HistoryError> for Error {
     }
 }
 
-/// The failure of a read whose answer has the form of a node's, but not its content.
+/// Returns the failure for a response that looks like a node's, but contains a malformed record.
 fn unreadable() -> Failure {
     Failure::Refused("the answer has a record that cannot be read".into())
 }
@@ -185,35 +191,33 @@ fn is_range(body: &Value) -> bool {
     body["revision"].is_i64() && body["records"].is_array()
 }
 
-/// A TTL in whole seconds, rounded up.
+/// Converts a TTL to whole seconds, rounding up.
 pub(crate) fn seconds(ttl: Duration) -> u64 {
     ttl.as_secs().saturating_add(u64::from(ttl.subsec_nanos() > 0))
 }
 
 impl Store {
-    /// The record of a key, or `None` if the key is absent. Its value may be any bytes.
+    /// Returns the record of a key, or `None` if the key is absent. The value may be binary.
     pub fn record(&self, key: impl AsRef<[u8]>) -> Result<Option<Record>, Error> {
         Ok(self.range(&key.into())?.records.pop())
     }
 
-    /// The records of `keys`, in one request.
+    /// Reads the records of `keys` in a single request.
     pub fn range(&self, keys: &Keys) -> Result<Listing, Error> {
-        Ok(Listing::of(&self.read_range(keys, (0, 0), &[])?).ok_or_else(unreadable)?)
+        Ok(Listing::of(&self.read_range(keys, 0, 0, &[])?).ok_or_else(unreadable)?)
     }
 
-    /// The answer to a range, or an error with one of `codes`. Long keys go in a transaction.
-    fn read_range(
-        &self,
-        keys: &Keys,
-        (limit, revision): (usize, i64),
-        codes: &'static [&str],
-    ) -> Result<Value, Failure> {
+    /// Reads up to `limit` records at `revision`; 0 means no limit, or the current revision.
+    /// Returns the response body, which may be an error whose code is in `codes`. If the keys are
+    /// too long for a URL, the read is sent as a transaction.
+    fn read_range(&self, keys: &Keys, limit: usize, revision: i64, codes: &'static [&str]) -> Result<Value, Failure> {
         let path = format!("{}&limit={limit}&revision={revision}", keys.path("/range"));
         if path.len() <= PATH_BYTES_MAX {
             return self.client.read_or_error(self.client.request("GET", &path, is_range), codes);
         }
         let mut get = keys.clone().fields();
-        (get["limit"], get["revision"]) = (limit.into(), revision.into());
+        get["limit"] = limit.into();
+        get["revision"] = revision.into();
         let mut request =
             self.client.request("POST", "/txn?encoding=base64", |body| is_range(&body["responses"][0]["get"]));
         request.body = json!({"success": [{"get": get}]}).to_string();
@@ -221,41 +225,48 @@ impl Store {
         Ok(body.pointer("/responses/0/get").unwrap_or(&body).clone())
     }
 
-    /// The records of all keys with this prefix. They are read page by page, at one revision.
+    /// Returns the records of all keys with this prefix. They are read page by page, all at the
+    /// same revision.
     pub fn list(&self, prefix: impl AsRef<[u8]>) -> Result<Listing, Error> {
         for _ in 1..LIST_ATTEMPTS {
             match self.list_at(&prefix, 0) {
                 Err(HistoryError::Compacted { .. }) => {}
-                done => return Ok(done?),
+                result => return Ok(result?),
             }
         }
         Ok(self.list_at(prefix, 0)?)
     }
 
-    /// Like [`Store::list`], but as the keys were at `revision`. 0 means the present one.
+    /// Like [`Store::list`], but returns the keys as they were at `revision`. Revision 0 means the
+    /// current revision.
     pub fn list_at(&self, prefix: impl AsRef<[u8]>, revision: i64) -> Result<Listing, HistoryError> {
         let mut keys = Keys::prefix(&prefix);
         let end = end_of(prefix.as_ref());
         let mut listing = Listing { revision, records: Vec::new() };
         let mut limit = FIRST_PAGE;
         loop {
+            // A page that is too large is requested again with fewer records, down to one.
             let codes: &[&str] = if limit > 1 { &["compacted", "too_large"] } else { &["compacted"] };
-            let body = self.read_range(&keys, (limit, listing.revision), codes)?;
+            let body = self.read_range(&keys, limit, listing.revision, codes)?;
             HistoryError::check(&body)?;
             if body["code"] == "too_large" {
                 limit = limit.div_ceil(16);
                 continue;
             }
             let page = Listing::of(&body).ok_or_else(unreadable)?;
-            // The answer has the present revision, also for a read of an earlier one.
+            // A response always reports the current revision, even for a read of an earlier one. So
+            // use it only if no revision has been fixed yet.
             if listing.revision <= 0 {
                 listing.revision = page.revision;
             }
-            let bytes: usize = page.records.iter().map(|one| one.key.len() + one.val.len() + RECORD_BYTES).sum();
+            let bytes: usize =
+                page.records.iter().map(|record| record.key.len() + record.val.len() + RECORD_BYTES).sum();
             let Some(last) = page.records.last().filter(|_| body["more"] == true) else {
                 listing.records.extend(page.records);
                 return Ok(listing);
             };
+            // The next page starts at the smallest possible key after the last one. A key of the
+            // maximum length cannot be extended by a zero byte.
             let next = if last.key.len() < KEY_BYTES_MAX { [&last.key[..], &[0]].concat() } else { end_of(&last.key) };
             keys = Keys::between(next, &end);
             limit = PAGE_BYTES.div_ceil(bytes / page.records.len());
@@ -263,7 +274,8 @@ impl Store {
         }
     }
 
-    /// Writes any bytes, once, and returns the revision. An empty value does not delete the key.
+    /// Writes a key and a value that may be binary, and returns the write's revision. The write is
+    /// applied at most once. An empty value does not delete the key.
     pub fn put_bytes(&self, key: impl AsRef<[u8]>, val: impl AsRef<[u8]>) -> Result<i64, Error> {
         Ok(self.txn(&Txn::new().then(Operation::put(key, val)))?.revision)
     }
@@ -277,7 +289,8 @@ impl Store {
         Ok(self.client.write(request)?["lease"].as_i64().unwrap_or_default())
     }
 
-    /// Makes the revisions below this one unreadable. The store also does that by itself.
+    /// Discards the history before `revision`, so that earlier revisions can no longer be read. The
+    /// store also compacts its history automatically.
     pub fn compact(&self, revision: i64) -> Result<(), Error> {
         let mut request = self.client.request("POST", "/compact", |body| body["revision"].is_i64());
         request.body = json!({"revision": revision}).to_string();

@@ -1,14 +1,15 @@
-//! Replaces the token of a login when it has expired.
+//! Logs in again when a login token has expired.
 //!
-//! Such a token expires at each node where it is not used. Without a new login, a watch or a lock
-//! would end as soon as it has to move to another node.
+//! A login token expires separately at each node where it is not used. Without a new login, a watch
+//! or a lock would fail as soon as it has to switch to another node.
 
 use crate::answer::Failure;
 use std::sync::{Mutex, PoisonError};
 
-/// Logs in. Returns no token if the cluster needs none.
+/// A callback that logs in and returns the new token, or `None` if the cluster requires no token.
 type LogIn = Box<dyn Fn() -> Result<Option<String>, Failure> + Send + Sync>;
 
+/// The current login token, and the callback that obtains a new one.
 pub(crate) struct Renewal {
     token: Mutex<Option<String>>,
     log_in: LogIn,
@@ -23,7 +24,8 @@ impl Renewal {
         self.token.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Returns the successor of a `rejected` token. Concurrent requests share one login.
+    /// Returns a token to use instead of `rejected`. Logs in only if no other request has replaced
+    /// that token yet, so concurrent requests share one login.
     pub(crate) fn replace(&self, rejected: Option<&str>) -> Result<Option<String>, Failure> {
         let mut token = self.token.lock().unwrap_or_else(PoisonError::into_inner);
         if token.as_deref() == rejected {

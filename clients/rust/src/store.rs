@@ -1,4 +1,5 @@
-//! Keys and values, without the requests behind them.
+//! The high-level client, [`Store`], with its options and errors. Its methods read, write and watch
+//! keys, and hide the HTTP requests.
 
 use crate::answer::{self, Failure};
 use crate::nodes::{Client, Credentials, encode};
@@ -12,17 +13,19 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-/// The shortest and the longest pause of a watcher while no node answers.
-pub(crate) const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+/// A watcher's first pause between attempts while no node answers. Each further pause doubles.
+pub(crate) const RETRY_PAUSE_MIN: Duration = Duration::from_millis(20);
+/// A watcher's longest pause between attempts.
+pub(crate) const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// The value of a key. An absent key has the empty value.
+/// A key with its value and version. An absent key has an empty value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// The key.
     pub key: String,
     /// The value; empty if the key is absent.
     pub val: String,
-    /// The version, which each write raises.
+    /// The key's version, which increases with each write.
     pub ver: u64,
 }
 
@@ -36,13 +39,14 @@ impl Entry {
 /// Why a request did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Error {
-    /// It was not done, and never will be. It may succeed later.
+    /// The request was not carried out, and never will be. A new attempt may succeed.
     NotDone(String),
-    /// It was not done, since the request itself is wrong.
+    /// The request was not carried out, because it is invalid or not permitted.
     Wrong(String),
-    /// It was not done, since the version is not greater than the present one.
+    /// The write was not applied, because its version is not greater than the key's current
+    /// version. Holds the key's current entry.
     Conflict(Entry),
-    /// It was done once, or not at all: nobody can tell.
+    /// The outcome is unknown: the request was carried out once or not at all.
     Unknown(String),
 }
 
@@ -64,7 +68,7 @@ impl From<Failure> for Error {
         match failure {
             Failure::Refused(why) | Failure::Declined(why) => Error::NotDone(why),
             Failure::Usage(why) => Error::Wrong(why),
-            // An `Entry` would show the key as absent.
+            // An `Entry` cannot hold a binary value, and would show the key as absent.
             Failure::Conflict(body) if body["val_base64"].is_string() => {
                 Error::NotDone(format!("{} has version {}, and a value that is not text", body["key"], body["ver"]))
             }
@@ -79,9 +83,10 @@ impl From<Failure> for Error {
 pub struct Options {
     /// The token of a user, if the cluster has users.
     pub token: Option<String>,
-    /// The file of the authorities to believe. Without it, those of the system are.
+    /// The file with the CA certificates to trust. By default, the system's CAs are trusted.
     pub ca: Option<PathBuf>,
-    /// The files of a certificate and its key, which stand for a user.
+    /// The paths of a client certificate and of its private key, in that order. The certificate
+    /// authenticates a user.
     pub certificate: Option<(PathBuf, PathBuf)>,
     /// How long one node may take for a request.
     pub timeout: Duration,
@@ -93,7 +98,7 @@ impl Default for Options {
     }
 }
 
-/// The keys and values of a cluster. Its clones share their connections.
+/// A client for the key-value store of a cluster. Its clones share their connections.
 #[derive(Clone)]
 pub struct Store {
     pub(crate) client: Arc<Client>,
@@ -115,15 +120,16 @@ impl Store {
             let host = address.strip_prefix("http://").or_else(|| address.strip_prefix("https://"));
             host.is_some_and(|host| !host.is_empty() && !host.contains('/'))
         };
-        if let Some(wrong) = endpoints.iter().find(|address| !is_address(address)) {
-            return Err(Error::Wrong(format!("{wrong:?} is not http://HOST:PORT or https://HOST:PORT")));
+        if let Some(invalid) = endpoints.iter().find(|address| !is_address(address)) {
+            return Err(Error::Wrong(format!("{invalid:?} is not http://HOST:PORT or https://HOST:PORT")));
         }
         if endpoints.is_empty() {
-            return Err(Error::Wrong("there is no endpoint".into()));
+            return Err(Error::Wrong("at least one endpoint is required".into()));
         }
-        let own = options.certificate.as_ref().map(|(certificate, key)| (certificate.as_path(), key.as_path()));
+        let client_certificate =
+            options.certificate.as_ref().map(|(certificate, key)| (certificate.as_path(), key.as_path()));
         let tls = if endpoints.iter().any(|address| address.starts_with("https:")) {
-            tls::of_files(options.ca.as_deref(), own).map_err(Error::Wrong)?
+            tls::of_files(options.ca.as_deref(), client_certificate).map_err(Error::Wrong)?
         } else {
             Default::default()
         };
@@ -132,17 +138,18 @@ impl Store {
         Ok(client.into())
     }
 
-    /// Sends requests for which this type has no method.
+    /// Returns the low-level client, which can send requests for which `Store` has no method.
     pub fn client(&self) -> &Client {
         &self.client
     }
 
-    /// The value of a key, with every write that was answered before this call.
+    /// Reads a key. The read is linearizable: it sees every write that was acknowledged before this
+    /// call.
     pub fn get(&self, key: &str) -> Result<Entry, Error> {
         Ok(Entry::of(&self.client.read(self.client.key_request("GET", key))?))
     }
 
-    /// Writes a value, once. The empty value deletes the key.
+    /// Writes a value. The write is applied at most once. An empty value deletes the key.
     pub fn put(&self, key: &str, val: &str) -> Result<Entry, Error> {
         let mut request = self.client.key_request("PUT", key);
         request.body = json!({"val": val}).to_string();
@@ -154,14 +161,15 @@ impl Store {
         Ok(Entry::of(&self.client.write(self.client.key_request("DELETE", key))?))
     }
 
-    /// The keys with this prefix that have a value, in order.
+    /// Returns the keys that have this prefix and a value, in sorted order.
     pub fn keys(&self, prefix: &str) -> Result<Vec<String>, Error> {
         let path = format!("/kvstore/?prefix={}", encode(prefix));
         let keys = self.client.read(self.client.request("GET", &path, answer::is_listing))?;
         Ok(keys.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect())
     }
 
-    /// A session. It begins with its first write, and ends when it is dropped.
+    /// Creates a session. It is opened in the cluster by its first write, and ended when it is
+    /// dropped.
     pub fn session(&self) -> Session {
         Session::new(self.clone())
     }
@@ -175,8 +183,8 @@ impl Store {
 
 /// Watches a key for changes. It survives node restarts, and ends after a permanent error.
 ///
-/// If the cluster was restored or rebuilt, it yields one [`Error::NotDone`] that says so. It then
-/// goes on with the present entry, whose version may be lower.
+/// If the cluster was restored or rebuilt, the iterator reports this with one [`Error::NotDone`].
+/// It then continues with the key's current entry, whose version may be lower than before.
 pub struct Watch {
     store: Store,
     poller: Poller,
@@ -192,15 +200,15 @@ impl Iterator for Watch {
             return None;
         }
         let client = &self.store.client;
-        let mut pause = PAUSE.0;
+        let mut pause = RETRY_PAUSE_MIN;
         loop {
             match self.poller.poll(client) {
                 Ok(Polled::Changed(entry)) => return Some(Ok(Entry::of(&entry))),
                 Ok(Polled::Restored(why)) => return Some(Err(Error::NotDone(why))),
-                Ok(Polled::Unchanged) => pause = PAUSE.0,
+                Ok(Polled::Unchanged) => pause = RETRY_PAUSE_MIN,
                 Err(Failure::Refused(_) | Failure::Unknown(_) | Failure::SessionLost(_)) => {
                     thread::park_timeout(pause);
-                    pause = (2 * pause).min(PAUSE.1);
+                    pause = (2 * pause).min(RETRY_PAUSE_MAX);
                 }
                 Err(failure) => {
                     self.has_ended = true;

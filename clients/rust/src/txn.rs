@@ -1,26 +1,27 @@
-//! Transactions: conditions, two branches, and one revision for all writes.
+//! Builds and sends transactions. A transaction checks its conditions, and then runs one of two
+//! lists of operations. All its writes get the same revision.
 
 use crate::nodes::to_base64;
 use crate::records::{Keys, Listing, Record};
 use crate::store::{Error, Store};
 use serde_json::{Value, json};
 
-/// How a field of a key must relate to a value.
+/// The comparison operator of a [`Compare`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Relation {
     /// The field equals the value.
     Equal,
-    /// The field differs.
+    /// The field differs from the value.
     NotEqual,
-    /// The field is less.
+    /// The field is less than the value.
     Less,
-    /// The field is greater.
+    /// The field is greater than the value.
     Greater,
 }
 
-/// A condition on every one of some keys. An absent key has 0 in all numbers, and fails every
-/// condition on its value.
+/// A condition that must hold for one key, or for every key in a range. For an absent key, all
+/// numeric fields count as 0, and every condition on the value is false.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Compare(Value);
 
@@ -63,7 +64,7 @@ impl Compare {
     }
 }
 
-/// One step of a transaction.
+/// One operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
     name: &'static str,
@@ -72,12 +73,12 @@ pub struct Operation {
 }
 
 impl Operation {
-    /// Reads keys, with the earlier writes of the transaction.
+    /// Reads keys. The read sees the earlier writes of the same transaction.
     pub fn get(keys: impl Into<Keys>) -> Operation {
         Operation { name: "get", fields: keys.into().fields(), writes: false }
     }
 
-    /// Writes a key. An empty value is a value, too.
+    /// Writes a key. An empty value is stored like any other, and does not delete the key.
     pub fn put(key: impl AsRef<[u8]>, val: impl AsRef<[u8]>) -> Operation {
         Operation { name: "put", fields: Keys::from(key).fields(), writes: true }.with("val", to_base64(val.as_ref()))
     }
@@ -92,34 +93,36 @@ impl Operation {
         Operation { name: "delete", fields: keys.into().fields(), writes: true }
     }
 
-    /// A nested transaction. Its conditions see the state before the outermost one.
+    /// Runs a nested transaction. Its conditions are checked against the state before the outermost
+    /// transaction.
     pub fn txn(txn: &Txn) -> Operation {
         Operation { name: "txn", fields: txn.body(), writes: txn.writes() }
     }
 
-    /// Lets a put or a deletion return the records that it replaces.
+    /// Makes a put or a deletion return the records that it replaces.
     pub fn with_previous(self) -> Operation {
         self.with("previous", true)
     }
 
-    /// Lets a read return only its first `limit` records.
+    /// Makes a read return only its first `limit` records.
     pub fn with_limit(self, limit: u64) -> Operation {
         self.with("limit", limit)
     }
 
-    /// Lets a read see the keys as they were at `revision`.
+    /// Makes a read return the keys as they were at `revision`.
     pub fn at_revision(self, revision: i64) -> Operation {
         self.with("revision", revision)
     }
 
-    /// Sets any field of the operation that the HTTP API has, such as `sort` or `ignore_lease`.
+    /// Sets any field that the HTTP API defines for the operation, such as `sort` or
+    /// `ignore_lease`.
     pub fn with(mut self, name: &str, value: impl Into<Value>) -> Operation {
         self.fields[name] = value.into();
         self
     }
 }
 
-/// A transaction. It is done as a whole or not at all.
+/// A transaction. It is applied completely or not at all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[must_use = "`Store::txn` sends a transaction"]
 pub struct Txn {
@@ -129,7 +132,7 @@ pub struct Txn {
 }
 
 impl Txn {
-    /// A transaction without conditions and operations.
+    /// Creates a transaction with no conditions and no operations.
     pub fn new() -> Txn {
         Txn::default()
     }
@@ -140,13 +143,13 @@ impl Txn {
         self
     }
 
-    /// Adds an operation that is done if all conditions hold.
+    /// Adds an operation that runs if all conditions hold.
     pub fn then(mut self, operation: Operation) -> Txn {
         self.success.push(operation);
         self
     }
 
-    /// Adds an operation that is done if a condition does not hold.
+    /// Adds an operation that runs if any condition is false.
     pub fn otherwise(mut self, operation: Operation) -> Txn {
         self.failure.push(operation);
         self
@@ -157,7 +160,9 @@ impl Txn {
     }
 
     fn body(&self) -> Value {
-        let list = |branch: &[Operation]| branch.iter().map(|one| json!({one.name: one.fields})).collect::<Value>();
+        let list = |branch: &[Operation]| {
+            branch.iter().map(|operation| json!({operation.name: operation.fields})).collect::<Value>()
+        };
         json!({"compare": self.compares, "success": list(&self.success), "failure": list(&self.failure)})
     }
 }
@@ -180,13 +185,14 @@ pub struct TxnResult {
 pub enum Response {
     /// The records that were read.
     Get(Vec<Record>),
-    /// A key was written. It had this record, if it existed and the put asked for it.
+    /// A key was written. Holds the previous record, if the key existed and the put used
+    /// [`Operation::with_previous`].
     Put(Option<Record>),
     /// Keys were deleted.
     Delete {
-        /// How many.
+        /// The number of deleted keys.
         deleted: u64,
-        /// Their records, if the deletion asked for them.
+        /// The deleted records, if the deletion used [`Operation::with_previous`].
         previous: Vec<Record>,
     },
     /// The result of a nested transaction.
@@ -195,7 +201,7 @@ pub enum Response {
 
 impl TxnResult {
     fn of(body: &Value, revision: i64) -> Option<TxnResult> {
-        let responses = body["responses"].as_array()?.iter().map(|one| Response::of(one, revision));
+        let responses = body["responses"].as_array()?.iter().map(|response| Response::of(response, revision));
         Some(TxnResult {
             revision,
             succeeded: body["succeeded"].as_bool()?,
@@ -226,11 +232,12 @@ fn result_of(body: &Value) -> Option<TxnResult> {
 }
 
 impl Store {
-    /// Does a transaction, once. One without writes is sent as a read.
+    /// Runs a transaction, which is applied at most once. A transaction without writes is sent as a
+    /// read.
     pub fn txn(&self, txn: &Txn) -> Result<TxnResult, Error> {
         let mut request = self.client.request("POST", "/txn?encoding=base64", |body| result_of(body).is_some());
         request.body = txn.body().to_string();
         let body = if txn.writes() { self.client.write(request) } else { self.client.read(request) }?;
-        Ok(result_of(&body).expect("the request expects such a body"))
+        Ok(result_of(&body).expect("the client has already checked that the body parses"))
     }
 }

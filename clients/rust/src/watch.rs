@@ -1,41 +1,43 @@
-//! Follows one key, poll by poll, and notices if another cluster has taken the place of the first.
+//! Watches one key by long polling, and detects when the cluster was restored or rebuilt.
 //!
-//! Each poll is a linearizable read, so within one cluster a version never falls and never gets
-//! another value. A cluster that was restored or rebuilt can do both. From feature level 1 on it
-//! also has another ID, which tells even if its entry happens to fit.
+//! Each poll is a linearizable read. So within one cluster, a key's version never decreases, and
+//! the same version always has the same value. A restored or rebuilt cluster can break both rules.
+//! From feature level 1 on, such a cluster also has a different ID, which reveals it even if the
+//! key's entry breaks neither rule.
 
 use crate::answer::Failure;
-use crate::nodes::Client;
+use crate::nodes::{Answer, Client};
 use serde_json::Value;
 
-/// How long a node may wait for a change, in milliseconds. It also bounds the wait for a hung node.
+/// How long a node may wait for a change, in milliseconds. This also limits how long the client
+/// waits for a hung node.
 const POLL_MS: u32 = 2000;
 
-/// What one poll has found.
+/// The result of one poll.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Polled {
-    /// The first entry, or a later one.
+    /// The key's entry, from the first poll or after a change.
     Changed(Value),
-    /// The time was up without a change.
+    /// The poll timed out without a change.
     Unchanged,
-    /// The cluster was restored or rebuilt; the text says what shows it. The next poll returns the
-    /// present entry.
+    /// The cluster was restored or rebuilt; the text describes the evidence. The next poll returns
+    /// the key's current entry.
     Restored(String),
 }
 
-/// What a watcher of one key has seen.
+/// Polls one key for changes, and remembers what it has seen.
 #[derive(Debug)]
 pub struct Poller {
     key: String,
     /// The entry that was returned last.
     seen: Option<Value>,
-    /// The ID of the cluster, once a node has told it.
+    /// The cluster's ID, once a node has reported it.
     cluster: Option<String>,
 }
 
 impl Poller {
-    /// Begins to follow `key`.
+    /// Creates a poller for `key`.
     pub fn new(key: &str) -> Poller {
         Poller { key: key.into(), seen: None, cluster: None }
     }
@@ -47,28 +49,29 @@ impl Poller {
             request.add_parameter(&format!("wait_ver_gt={}", seen["ver"]));
             request.timeout_ms = client.timeout_ms.min(POLL_MS);
         }
-        let (entry, cluster) = client.read_with_cluster(request, self.seen.is_some())?;
+        let Answer { body: entry, cluster } = client.read_with_cluster(request, self.seen.is_some())?;
         let Some(seen) = self.seen.take() else {
-            (self.seen, self.cluster) = (Some(entry.clone()), cluster);
+            self.seen = Some(entry.clone());
+            self.cluster = cluster;
             return Ok(Polled::Changed(entry));
         };
-        let sign = match (&self.cluster, &cluster) {
+        let evidence = match (&self.cluster, &cluster) {
             (Some(before), Some(now)) if before != now => Some(format!("its ID was {before}, and is {now}")),
             _ => contradiction(&seen, &entry),
         };
-        if let Some(sign) = sign {
-            return Ok(Polled::Restored(format!("the cluster was restored or rebuilt: {sign}")));
+        if let Some(evidence) = evidence {
+            return Ok(Polled::Restored(format!("the cluster was restored or rebuilt: {evidence}")));
         }
-        // A node of a release tells no ID.
+        // Nodes of older releases report no ID, so keep the known one.
         self.cluster = cluster.or(self.cluster.take());
         self.seen = Some(entry.clone());
         Ok(if entry == seen { Polled::Unchanged } else { Polled::Changed(entry) })
     }
 }
 
-/// Why `entry` cannot follow `seen` in one cluster.
+/// Explains why `entry` cannot follow `seen` within one cluster. Returns `None` if it can.
 fn contradiction(seen: &Value, entry: &Value) -> Option<String> {
-    /// A key with this version keeps it when it is deleted.
+    /// The highest version. Deleting a key that has this version does not change the version.
     const VERSION_MAX: u64 = (1 << 53) - 1;
     let before = seen["ver"].as_u64()?;
     let now = entry["ver"].as_u64()?;

@@ -1,4 +1,5 @@
-//! The outcome that the clients report when the attempts of one write get different answers.
+//! Tests which outcome the Rust and Python clients report when the attempts of one request get
+//! different answers from mock nodes.
 
 #![allow(clippy::disallowed_types, reason = "the mock nodes listen on loopback")]
 
@@ -10,19 +11,26 @@ use std::process::Command;
 use std::sync::mpsc;
 use std::thread;
 
-type Answer = (u16, &'static str);
+/// An HTTP response of a mock node.
+#[derive(Clone, Copy)]
+struct Answer {
+    status: u16,
+    body: &'static str,
+}
 
-const DONE: Answer = (200, r#"{"key":"k","val":"v","ver":1}"#);
-const CONFLICT: Answer = (409, r#"{"key":"k","val":"other","ver":1}"#);
-const UNKNOWN: Answer = (504, r#"{"error":"no answer in time"}"#);
-const BUSY: Answer = (503, r#"{"error":"busy"}"#);
-const FORBIDDEN: Answer = (403, r#"{"error":"forbidden"}"#);
-const DECLINED: Answer = (503, r#"{"error":"not here","code":"wrong_address"}"#);
+const DONE: Answer = Answer { status: 200, body: r#"{"key":"k","val":"v","ver":1}"# };
+const CONFLICT: Answer = Answer { status: 409, body: r#"{"key":"k","val":"other","ver":1}"# };
+const UNKNOWN: Answer = Answer { status: 504, body: r#"{"error":"no answer in time"}"# };
+const BUSY: Answer = Answer { status: 503, body: r#"{"error":"busy"}"# };
+const FORBIDDEN: Answer = Answer { status: 403, body: r#"{"error":"forbidden"}"# };
+const DECLINED: Answer = Answer { status: 503, body: r#"{"error":"not here","code":"wrong_address"}"# };
+/// Satisfies both a readiness check and a request to open or end a session.
+const READY_WITH_SESSION: Answer = Answer { status: 200, body: r#"{"session":"7.0","ready":true}"# };
 
 /// Starts a mock node that calls `answer` for each request for a key. Returns its address.
-fn node_with(mut answer: impl FnMut() -> Answer + Send + 'static) -> String {
+fn mock_node_with(mut answer: impl FnMut() -> Answer + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-    let address = format!("http://{}", listener.local_addr().expect("it is bound"));
+    let address = format!("http://{}", listener.local_addr().expect("the listener is bound"));
     thread::spawn(move || {
         for mut stream in listener.incoming().flatten().map(BufReader::new) {
             let lines = stream.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty());
@@ -30,7 +38,7 @@ fn node_with(mut answer: impl FnMut() -> Answer + Send + 'static) -> String {
             let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
             let _ = stream.read_exact(&mut vec![0; length.unwrap_or(0)]);
             let is_for_key = head.first().is_some_and(|line| line.contains("/kvstore/"));
-            let (status, body) = if is_for_key { answer() } else { (200, r#"{"session":"7.0","ready":true}"#) };
+            let Answer { status, body } = if is_for_key { answer() } else { READY_WITH_SESSION };
             let head = format!("HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {}", body.len());
             let _ = write!(stream.get_mut(), "{head}\r\npaxos-allowance-ms: 9000\r\n\r\n{body}");
         }
@@ -38,18 +46,18 @@ fn node_with(mut answer: impl FnMut() -> Answer + Send + 'static) -> String {
     address
 }
 
-/// A mock node that answers `first` once, and `later` from then on.
-fn node(mut first: Answer, later: Answer) -> String {
-    node_with(move || std::mem::replace(&mut first, later))
+/// Starts a mock node that answers `first` once, and `later` from then on. Returns its address.
+fn mock_node(mut first: Answer, later: Answer) -> String {
+    mock_node_with(move || std::mem::replace(&mut first, later))
 }
 
 fn store<const N: usize>(nodes: [String; N]) -> Store {
-    Store::new(nodes, Options::default()).expect("these are addresses")
+    Store::new(nodes, Options::default()).expect("the endpoints are valid")
 }
 
 #[test]
 fn a_refused_retry_leaves_the_outcome_unknown() {
-    let write = |first, later| store([node(first, later)]).session().put_version("k", "v", 1);
+    let write = |first, later| store([mock_node(first, later)]).session().put_version("k", "v", 1);
     assert!(matches!(write(UNKNOWN, FORBIDDEN), Err(Error::Unknown(_))));
     assert!(matches!(write(UNKNOWN, DECLINED), Err(Error::Unknown(_))));
     assert!(matches!(write(UNKNOWN, CONFLICT), Err(Error::Conflict(_))));
@@ -58,41 +66,42 @@ fn a_refused_retry_leaves_the_outcome_unknown() {
 }
 
 #[test]
-fn a_read_is_repeated_with_the_allowance_of_a_slow_cluster_unless_its_timeout_was_chosen() {
-    let client = || Client::new(&[node(BUSY, DONE)], 5000, Credentials::default());
+fn a_read_with_the_default_timeout_is_retried_when_the_cluster_asks_for_more_time() {
+    let client = || Client::new(&[mock_node(BUSY, DONE)], 5000, Credentials::default());
     let succeeds = |client: Client, method| client.endpoints[0].ask(&client.key_request(method, "k")).is_ok();
     assert!(succeeds(client().with_default_timeout(), "GET"));
     assert!(!succeeds(client().with_default_timeout(), "PUT"));
     assert!(!succeeds(client(), "GET"));
 }
 
-/// Two mock nodes. The one that is asked first answers `first`, and the other one `second`.
-fn pair(first: Answer, second: Answer) -> Store {
+/// Returns a client of two mock nodes. The node that is asked first answers `first`, and the other
+/// one answers `second`.
+fn store_with_two_nodes(first: Answer, second: Answer) -> Store {
     let next = std::sync::Arc::new(std::sync::Mutex::new(first));
     let answer = move || std::mem::replace(&mut *next.lock().expect("no mock panics"), second);
-    store([node_with(answer.clone()), node_with(answer)])
+    store([mock_node_with(answer.clone()), mock_node_with(answer)])
 }
 
 #[test]
 fn a_refusal_by_the_next_node_leaves_the_outcome_of_a_write_unknown() {
-    assert!(matches!(pair(UNKNOWN, FORBIDDEN).put("k", "v"), Err(Error::Unknown(_))));
-    assert!(matches!(pair(UNKNOWN, DECLINED).delete("k"), Err(Error::Unknown(_))));
-    assert!(matches!(pair(BUSY, FORBIDDEN).put("k", "v"), Err(Error::Wrong(_))));
-    assert!(matches!(pair(UNKNOWN, FORBIDDEN).get("k"), Err(Error::Wrong(_))));
+    assert!(matches!(store_with_two_nodes(UNKNOWN, FORBIDDEN).put("k", "v"), Err(Error::Unknown(_))));
+    assert!(matches!(store_with_two_nodes(UNKNOWN, DECLINED).delete("k"), Err(Error::Unknown(_))));
+    assert!(matches!(store_with_two_nodes(BUSY, FORBIDDEN).put("k", "v"), Err(Error::Wrong(_))));
+    assert!(matches!(store_with_two_nodes(UNKNOWN, FORBIDDEN).get("k"), Err(Error::Wrong(_))));
 }
 
 #[test]
-fn a_refusal_says_nothing_about_an_attempt_that_is_still_running() {
+fn a_refusal_leaves_the_outcome_unknown_while_another_attempt_is_still_running() {
     let (_release, released) = mpsc::channel();
-    let hanging = node_with(move || released.recv().unwrap_or(DONE));
-    let client = Client::new(&[hanging, node(FORBIDDEN, FORBIDDEN)], 1500, Default::default());
+    let hanging = mock_node_with(move || released.recv().unwrap_or(DONE));
+    let client = Client::new(&[hanging, mock_node(FORBIDDEN, FORBIDDEN)], 1500, Default::default());
     let written = client.write_in("7.0", 1, client.key_request("PUT", "k"));
     assert!(matches!(written.map_err(Error::from), Err(Error::Unknown(_))));
 }
 
 #[test]
 fn a_watch_ends_after_a_permanent_error() {
-    let seen: Vec<_> = store([node(DONE, FORBIDDEN)]).watch("k").take(3).collect();
+    let seen: Vec<_> = store([mock_node(DONE, FORBIDDEN)]).watch("k").take(3).collect();
     assert!(matches!(seen[..], [Ok(_), Err(Error::Wrong(_))]), "{seen:?}");
 }
 
@@ -102,7 +111,8 @@ fn a_refused_retry_leaves_the_outcome_unknown_in_python_too() {
     for refusal in [FORBIDDEN, BUSY] {
         let mut python = Command::new("python3");
         python.env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
-        let output = python.args(["-B", "-c", SCRIPT, &node(UNKNOWN, refusal)]).output().expect("there is python3");
+        let output =
+            python.args(["-B", "-c", SCRIPT, &mock_node(UNKNOWN, refusal)]).output().expect("python3 is installed");
         assert_eq!(output.stdout, b"OutcomeUnknown\nOutcomeUnknown\n", "{output:?}");
     }
 }

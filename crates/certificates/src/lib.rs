@@ -1,4 +1,5 @@
-//! Reads certificates and keys as people save them, and explains the errors of TLS.
+//! Reads certificates and keys, tolerating common variations in encoding and layout, and explains
+//! TLS errors in plain language.
 
 #![forbid(unsafe_code)]
 
@@ -14,21 +15,21 @@ use std::path::Path;
 use std::sync::Arc;
 use tls_errors::{KEYS, of_refused};
 
-/// The crypto provider, `ring`. The alternative, `aws-lc-rs`, adds post-quantum algorithms but
-/// takes minutes to build.
+/// Returns the crypto provider, `ring`. The alternative, `aws-lc-rs`, adds post-quantum algorithms
+/// but takes minutes to build.
 #[allow(deprecated, reason = "see above")]
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// The file in which this system lists the CAs that it trusts, if it has one.
+/// Returns the path of the operating system's bundle of trusted CAs, if it has one.
 #[doc(hidden)]
 pub fn system_ca_file() -> Option<&'static Path> {
-    let usual = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
-    usual.into_iter().map(Path::new).find(|file| file.exists())
+    let candidates = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
+    candidates.into_iter().map(Path::new).find(|file| file.exists())
 }
 
-/// A store that trusts all of `roots`. Fails if one of them cannot be used.
+/// Builds a store that trusts all of `roots`. Fails if one of them is unusable.
 #[doc(hidden)]
 pub fn root_store(roots: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore>, String> {
     let mut store = RootCertStore::empty();
@@ -38,38 +39,38 @@ pub fn root_store(roots: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore
     Ok(store.into())
 }
 
-/// Makes a private key ready to sign.
+/// Parses a private key so that it can be used for signing.
 #[doc(hidden)]
 pub fn load_key(key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, String> {
     provider().key_provider.load_private_key(key).map_err(|_| {
-        format!("the key is damaged, or of a kind that is not supported, such as P-521: make one that is {KEYS}")
+        format!("the key is damaged, or has an unsupported type, such as P-521: create one that is {KEYS}")
     })
 }
 
-/// Checks that `key` belongs to the first certificate of `chain`, from the file `of_chain`.
-/// An error says which is at fault, "certificate" or "key", and why.
+/// Checks that `key` belongs to the first certificate of `chain`, which was read from `chain_path`.
+/// An error holds the file at fault, "certificate" or "key", and the reason.
 #[doc(hidden)]
 pub fn check_pair(
     chain: &[CertificateDer<'static>],
-    of_chain: &Path,
+    chain_path: &Path,
     key: PrivateKeyDer<'static>,
 ) -> Result<(), (&'static str, String)> {
     root_store(chain).map_err(|why| ("certificate", why))?;
     let key = load_key(key).map_err(|why| ("key", why))?;
-    let fits = |from: usize| CertifiedKey::new(chain[from..].to_vec(), key.clone()).keys_match();
-    let Err(error) = fits(0) else { return Ok(()) };
-    if let Some(at) = (1..chain.len()).find(|at| fits(*at).is_ok()) {
+    let check_match_at = |start: usize| CertifiedKey::new(chain[start..].to_vec(), key.clone()).keys_match();
+    let Err(error) = check_match_at(0) else { return Ok(()) };
+    if let Some(index) = (1..chain.len()).find(|index| check_match_at(*index).is_ok()) {
         let why = format!(
-            "the chain is in the wrong order: the key belongs to certificate {} of {}. Put that one first, and after \
-             each certificate the one that has signed it",
-            at + 1,
+            "the chain is in the wrong order: the key belongs to certificate {} of {}. Put that one first, and follow \
+             each certificate with its issuer",
+            index + 1,
             chain.len()
         );
         return Err(("certificate", why));
     }
     Err(match error {
         Error::InconsistentKeys(_) => {
-            ("key", format!("it does not belong to the certificate {}: copy both files again", of_chain.display()))
+            ("key", format!("it does not belong to the certificate {}: copy both files again", chain_path.display()))
         }
         other => ("certificate", of_refused(&other)),
     })

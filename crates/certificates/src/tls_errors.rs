@@ -1,16 +1,17 @@
-//! Says in words why TLS failed, and what to do about it. Nodes and clients share these texts.
+//! Turns TLS errors into messages with a cause and a remedy. Nodes and clients share these
+//! messages.
 
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
 use std::fmt::Debug;
 use std::io;
 
-/// The keys that `ring` supports.
+/// The key types that `ring` supports, for use in error messages.
 pub(crate) const KEYS: &str = "P-256, P-384, Ed25519, or RSA of 2048 to 4096 bits";
 
-/// What the texts say of a revoked certificate, on both sides of a connection.
+/// The phrase for a revoked certificate, which the messages on both sides of a connection contain.
 pub const REVOKED: &str = "it was revoked";
 
-/// The name of an error's variant, as words: `BadDer` is "bad der".
+/// Converts the name of an error's variant to lowercase words: `BadDer` becomes "bad der".
 fn spelled(error: &dyn Debug) -> String {
     let mut words = String::new();
     let mut in_word = false;
@@ -24,7 +25,7 @@ fn spelled(error: &dyn Debug) -> String {
     words
 }
 
-/// What is wrong with a certificate that was checked here.
+/// Explains why this side of the connection rejected a certificate.
 fn of_certificate(error: &CertificateError) -> String {
     match error {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => "it has expired: renew it".into(),
@@ -42,22 +43,22 @@ fn of_certificate(error: &CertificateError) -> String {
              than 2048 bits. Trust the right CA, or issue the certificate again"
                 .into()
         }
-        CertificateError::BadEncoding => "it is damaged, or no X.509 certificate: copy it again".into(),
+        CertificateError::BadEncoding => "it is damaged, or is not an X.509 certificate: copy it again".into(),
         CertificateError::UnsupportedSignatureAlgorithmContext { .. }
         | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => format!(
             "it was signed with an algorithm that is not supported, such as P-521, Ed448 or SHA-1: issue it with \
              SHA-256 or SHA-384, from a CA whose key is {KEYS}"
         ),
         CertificateError::NotValidForNameContext { expected, presented } => {
-            // `DnsName("db-1")`
+            // rustls formats each name like `DnsName("db-1")`, so extract the quoted part.
             let plain = |name: &String| name.split(['(', ')', '"']).rfind(|part| !part.is_empty()).map(str::to_owned);
             let presented: Vec<String> = presented.iter().filter_map(plain).collect();
             let name = expected.to_str();
             let kind = if name.parse::<std::net::IpAddr>().is_ok() { "IP" } else { "DNS" };
             let cause = if presented.is_empty() {
-                "it has no subject alternative names, and the common name does not count".into()
+                "it has no subject alternative names, and the common name is ignored".into()
             } else if presented.iter().any(|other| *other == name) {
-                format!("it has {name} as a name of another kind than {kind}")
+                format!("it lists {name}, but not as a name of type {kind}")
             } else {
                 format!("it belongs to {}, and not to {name}", presented.join(", "))
             };
@@ -73,7 +74,8 @@ fn of_certificate(error: &CertificateError) -> String {
     }
 }
 
-/// The causes for which rustls has no variant, and passes on the error of its verifier.
+/// Explains an error for which rustls has no variant of its own. `name` is the name of the
+/// underlying `webpki` error, in words.
 fn of_webpki(name: &str) -> String {
     match name {
         "ca used as end entity" => {
@@ -84,20 +86,21 @@ fn of_webpki(name: &str) -> String {
             "it is of X.509 version 1, and version 3 is needed: issue it with extensions, as by `openssl x509 -req \
              -extfile FILE` with `extendedKeyUsage=serverAuth,clientAuth` and a node's `subjectAltName` in FILE"
         }
-        "end entity used as ca" => "its signer is no CA: give that one `basicConstraints=CA:TRUE`",
+        "end entity used as ca" => "its issuer is not a CA: give the issuer's certificate `basicConstraints=CA:TRUE`",
         "path len constraint violated" => "its chain is longer than a CA allows (pathlen): issue it from a higher CA",
         "name constraint violation" => {
             "it has a name that its CA may not certify (name constraints): issue it with permitted names only"
         }
         "unsupported critical extension" | "unhandled critical extension" => {
-            "it has a critical extension that is not supported: issue it without that one"
+            "it has a critical extension that is not supported: issue it without that extension"
         }
         _ => return format!("it cannot be used ({name}): issue it again"),
     }
     .into()
 }
 
-/// Why a certificate was refused here. The text calls the certificate "it".
+/// Explains why this side rejected a certificate. The message calls the certificate "it", so the
+/// caller must name the certificate first.
 pub fn of_refused(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(error) => of_certificate(error),
@@ -105,31 +108,34 @@ pub fn of_refused(error: &Error) -> String {
     }
 }
 
+/// Explains an alert with which the other side ended the handshake.
 fn of_alert(alert: AlertDescription) -> String {
     let why = match alert {
         AlertDescription::CertificateExpired => "it has expired, or is not valid yet: renew it, or set the clock",
         AlertDescription::CertificateRevoked => &format!("{REVOKED}: get a new one"),
         AlertDescription::UnknownCA => {
-            "it was signed by no CA that is trusted there: add its CA there, or its intermediate certificates here"
+            "it was signed by no CA that the other side trusts: add its CA there, or send its \
+             intermediate certificates from here"
         }
-        AlertDescription::CertificateRequired => "there was none",
+        AlertDescription::CertificateRequired => "no certificate was sent",
         AlertDescription::UnsupportedCertificate => {
             "it is not meant for this side of a connection: issue it with the right `extendedKeyUsage`"
         }
         AlertDescription::DecryptError => {
-            "its signature is wrong, or has an algorithm that is not supported, such as P-521: see the log there"
+            "its signature is wrong, or has an algorithm that is not supported, such as P-521: see the other side's log"
         }
         AlertDescription::BadCertificate | AlertDescription::CertificateUnknown => {
-            "it may be self-signed, or lack a name or an extension: see the log there"
+            "it may be self-signed, or lack a name or an extension: see the other side's log"
         }
-        other => return format!("the other side ended the TLS handshake ({}): see the log there", spelled(&other)),
+        other => return format!("the other side ended the TLS handshake ({}): see its log", spelled(&other)),
     };
-    format!("the other side refused the certificate of this one: {why}")
+    format!("the other side refused this side's certificate: {why}")
 }
 
-/// Why a connection failed.
+/// Explains why a TLS connection failed.
 pub fn of(error: &Error) -> String {
-    let broken = |how: &dyn Debug| format!("the other side does not follow the TLS protocol ({})", spelled(how));
+    let protocol_violation =
+        |how: &dyn Debug| format!("the other side does not follow the TLS protocol ({})", spelled(how));
     match error {
         Error::InvalidCertificate(error) => format!("the certificate of the other side: {}", of_certificate(error)),
         Error::AlertReceived(alert) => of_alert(*alert),
@@ -137,9 +143,9 @@ pub fn of(error: &Error) -> String {
         Error::InvalidMessage(InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion) => {
             "the other side does not speak TLS: turn on TLS there, or use http:// in place of https://".into()
         }
-        Error::InvalidMessage(how) => broken(how),
-        Error::PeerMisbehaved(how) => broken(how),
-        Error::InappropriateMessage { .. } | Error::InappropriateHandshakeMessage { .. } => broken(error),
+        Error::InvalidMessage(how) => protocol_violation(how),
+        Error::PeerMisbehaved(how) => protocol_violation(how),
+        Error::InappropriateMessage { .. } | Error::InappropriateHandshakeMessage { .. } => protocol_violation(error),
         Error::PeerIncompatible(how) => format!(
             "the two sides have no TLS version or algorithm in common ({}): use TLS 1.3, and keys that are {KEYS}",
             spelled(how)
@@ -149,7 +155,7 @@ pub fn of(error: &Error) -> String {
     }
 }
 
-/// The same for an error of a connection, which may have another cause than TLS.
+/// Explains an I/O error on a connection, whether or not TLS caused it.
 pub fn of_io(error: &io::Error) -> String {
     if error.kind() == io::ErrorKind::UnexpectedEof {
         return "the other side closed the connection".into();

@@ -33,22 +33,23 @@ pub fn code(source: &str) -> Result<String, String> {
 /// Whether a comma before a closing delimiter belongs to the code.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Commas {
-    /// Layout: the code means the same without it.
+    /// The trailing comma is only layout: the code means the same without it.
     Layout,
     /// The trailing comma is part of the code. This applies to a one-element tuple, and to the
     /// arguments of a macro, which may treat `a, b` and `a, b,` differently. Trailing commas inside
-    /// nested delimiters are judged separately.
+    /// nested delimiters are decided separately.
     Count,
-    /// A token like any other, within inner delimiters too: the definition of a macro.
+    /// Trailing commas are part of the code at every depth. This applies to macro definitions.
     CountBelow,
 }
 
 /// Appends to `code` the tokens of a whole file, or those between two delimiters.
 fn append(tokens: TokenStream, commas: Commas, code: &mut String) {
     let tokens = without_docs(tokens.into_iter().collect());
-    let kept = |place: usize| commas != Commas::Layout || !is_trailing_comma(&tokens, place);
-    let tokens: Vec<&TokenTree> = (0..tokens.len()).filter(|place| kept(*place)).map(|place| &tokens[place]).collect();
-    for (place, token) in tokens.iter().enumerate() {
+    let is_kept = |index: usize| commas != Commas::Layout || !is_trailing_comma(&tokens, index);
+    let tokens: Vec<&TokenTree> =
+        (0..tokens.len()).filter(|index| is_kept(*index)).map(|index| &tokens[index]).collect();
+    for (index, token) in tokens.iter().enumerate() {
         match token {
             TokenTree::Group(group) => {
                 let (open, close) = match group.delimiter() {
@@ -58,12 +59,12 @@ fn append(tokens: TokenStream, commas: Commas, code: &mut String) {
                     Delimiter::None => ("", ""),
                 };
                 *code += open;
-                append(group.stream(), commas_in(group, &tokens[..place], commas), code);
+                append(group.stream(), commas_in(group, &tokens[..index], commas), code);
                 *code += close;
             }
             token => *code += &token.to_string(),
         }
-        if !is_joined(token, tokens.get(place + 1).copied()) {
+        if !is_joined(token, tokens.get(index + 1).copied()) {
             code.push(' ');
         }
     }
@@ -82,8 +83,8 @@ fn without_docs(tokens: Vec<TokenTree>) -> Vec<TokenTree> {
     let mut kept: Vec<TokenTree> = Vec::with_capacity(tokens.len());
     for token in tokens {
         if is_doc(&token) {
-            let inner = kept.last().is_some_and(|last| is(last, '!'));
-            let attribute = kept.len().saturating_sub(1 + usize::from(inner));
+            let is_inner_attribute = kept.last().is_some_and(|last| is(last, '!'));
+            let attribute = kept.len().saturating_sub(1 + usize::from(is_inner_attribute));
             if kept.get(attribute).is_some_and(|hash| is(hash, '#')) {
                 kept.truncate(attribute);
                 continue;
@@ -94,17 +95,17 @@ fn without_docs(tokens: Vec<TokenTree>) -> Vec<TokenTree> {
     kept
 }
 
-/// Whether the token at `place` is a comma that ends a list: the last token between two delimiters,
-/// or the one before the `>` of generic arguments.
-fn is_trailing_comma(tokens: &[TokenTree], place: usize) -> bool {
-    place > 0 && is(&tokens[place], ',') && tokens.get(place + 1).is_none_or(|next| is(next, '>'))
+/// Returns whether the token at `index` is a comma that ends a list: the last token between two
+/// delimiters, or the one before the `>` of generic arguments.
+fn is_trailing_comma(tokens: &[TokenTree], index: usize) -> bool {
+    index > 0 && is(&tokens[index], ',') && tokens.get(index + 1).is_none_or(|next| is(next, '>'))
 }
 
 /// Decides whether a trailing comma in `group` is layout or code. `before` holds the tokens that
-/// precede the group, and `around` is the decision for the enclosing group.
-fn commas_in(group: &Group, before: &[&TokenTree], around: Commas) -> Commas {
+/// precede the group, and `enclosing` is the decision for the enclosing group.
+fn commas_in(group: &Group, before: &[&TokenTree], enclosing: Commas) -> Commas {
     let is_definition = matches!(before, [.., TokenTree::Ident(word), _, TokenTree::Ident(_)] if word == "macro_rules");
-    if around == Commas::CountBelow || is_definition {
+    if enclosing == Commas::CountBelow || is_definition {
         return Commas::CountBelow;
     }
     let is_macro_call = matches!(before, [.., TokenTree::Ident(_), bang] if is(bang, '!'));
@@ -125,7 +126,7 @@ fn is_tuple_of_one(group: &Group, before: Option<&TokenTree>) -> bool {
     group.delimiter() == Delimiter::Parenthesis && commas == 1 && !follows_name
 }
 
-/// Whether `token` and `next` are parts of one operator.
+/// Returns whether `token` and `next` are parts of one operator.
 fn is_joined(token: &TokenTree, next: Option<&TokenTree>) -> bool {
     match (token, next) {
         (TokenTree::Punct(first), Some(TokenTree::Punct(second))) => {

@@ -1,8 +1,8 @@
 //! Digests that identify the sources on which the model check passed.
 //!
-//! A digest covers the files below `src/` of some packages. Comments and layout don't count
-//! ([`code`]), and neither do manifests, dependencies, build profiles or the compiler. So equal
-//! sources have the same digest in this workspace, in a git checkout, and in packages.
+//! A digest covers the files below `src/` of the given packages. It ignores comments and layout
+//! ([`code`]), as well as manifests, dependencies, build profiles and the compiler. So the same
+//! sources have the same digest in this workspace, in a git checkout, and in published packages.
 
 #![forbid(unsafe_code)]
 
@@ -30,17 +30,17 @@ pub type Package = (&'static str, &'static str);
 /// `paxos-model` also stands for the crates that it re-exports.
 pub const MODEL: [Package; 2] = [("paxos-model", "model"), ("actor-step", "crates/step")];
 
-/// The files of each crate, by the crate's name. Their paths begin with `src/`.
+/// The source files of each crate, keyed by crate name. Their paths begin with `src/`.
 #[doc(hidden)]
 pub type Sources = BTreeMap<String, Files>;
 
-/// The output of `rustc -Vv`, on one line. The error is one line.
+/// Returns the output of `rustc -Vv`, joined into one line. An error is a one-line message.
 pub fn compiler(rustc: Option<OsString>) -> Result<String, String> {
     let rustc = rustc.unwrap_or_else(|| "rustc".into());
     let output = Command::new(&rustc).arg("-Vv").output().map_err(|error| format!("cannot run rustc -Vv: {error}"))?;
     let text = String::from_utf8_lossy(&output.stdout);
     if !output.status.success() || text.trim().is_empty() {
-        return Err("rustc -Vv does not say which compiler it is".into());
+        return Err("rustc -Vv failed, or printed no version".into());
     }
     Ok(text.lines().collect::<Vec<_>>().join("; "))
 }
@@ -51,30 +51,32 @@ pub fn compiler(rustc: Option<OsString>) -> Result<String, String> {
 pub fn digest(root: &Path, packages: &[Package], left_out: &[&str], _compiler: &str) -> Result<String, String> {
     let packages: Vec<_> = packages.iter().map(|(name, directory)| (*name, root.join(directory))).collect();
     let left_out: Vec<_> = left_out.iter().map(|prefix| root.join(prefix).display().to_string()).collect();
-    let counts = |path: &Path| !left_out.iter().any(|prefix| path.to_string_lossy().starts_with(prefix));
-    Ok(sha256(&crates(&sources(&packages, counts)?)?))
+    let is_included = |path: &Path| !left_out.iter().any(|prefix| path.to_string_lossy().starts_with(prefix));
+    Ok(sha256(&crates(&sources(&packages, is_included)?)?))
 }
 
-/// Reads those source files of `packages`, given by name and directory, for which `counts` is true.
+/// Reads the source files of `packages`, given by name and directory. Skips the files for which
+/// `is_included` returns false.
 #[doc(hidden)]
-pub fn sources(packages: &[(&str, PathBuf)], counts: impl Fn(&Path) -> bool) -> Result<Sources, String> {
+pub fn sources(packages: &[(&str, PathBuf)], is_included: impl Fn(&Path) -> bool) -> Result<Sources, String> {
     let mut all: Vec<_> = packages.iter().map(|(name, directory)| ((*name).to_owned(), directory.clone())).collect();
     if let Some((_, model)) = packages.iter().find(|(name, _)| *name == MODEL[0].0) {
         // `paxos-NAME` is in `model/NAME`, so a new crate is covered as soon as it exists.
-        let below = fs::read_dir(model).into_iter().flatten().flatten().filter(|it| it.path().join("src").is_dir());
-        all.extend(below.map(|entry| (format!("paxos-{}", entry.file_name().display()), entry.path())));
+        let subdirectories =
+            fs::read_dir(model).into_iter().flatten().flatten().filter(|entry| entry.path().join("src").is_dir());
+        all.extend(subdirectories.map(|entry| (format!("paxos-{}", entry.file_name().display()), entry.path())));
     }
     let read = |(name, directory): (String, PathBuf)| {
         let mut files = Files::new();
         source_snapshot::read(&directory.join("src"), "src/", &mut files)
             .map_err(|error| format!("cannot read the sources of {name}: {error}"))?;
-        files.retain(|path, _| counts(&directory.join(path)));
+        files.retain(|path, _| is_included(&directory.join(path)));
         Ok((name, files))
     };
     all.into_iter().map(read).collect()
 }
 
-/// The digest of each crate's code, by the crate's name.
+/// Returns the digest of each crate's code, keyed by crate name.
 #[doc(hidden)]
 pub fn crates(sources: &Sources) -> Result<BTreeMap<String, String>, String> {
     let mut digests = BTreeMap::new();
@@ -88,7 +90,7 @@ pub fn crates(sources: &Sources) -> Result<BTreeMap<String, String>, String> {
     Ok(digests)
 }
 
-/// The SHA-256 digest of named byte strings, in hexadecimal.
+/// Returns the SHA-256 digest of named byte strings, in hexadecimal.
 #[doc(hidden)]
 pub fn sha256(parts: &BTreeMap<String, impl AsRef<[u8]>>) -> String {
     let mut digest = Sha256::new();

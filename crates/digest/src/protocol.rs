@@ -1,5 +1,5 @@
-//! Tells whether the protocol being built has passed the model check. It compares a digest of the
-//! protocol's sources with the digest that the last successful check recorded.
+//! Determines whether the protocol being built has passed the model check, by comparing a digest of
+//! its sources with the digest that the last successful check recorded.
 
 use super::{MODEL, compiler, crates, sha256, sources};
 use std::ffi::OsString;
@@ -12,14 +12,14 @@ pub use super::legacy::versions;
 /// The path of the record of the last successful check: `spec/record.json`, or a package's copy.
 pub const RECORD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/", env!("RECORD"));
 
-/// The result of comparing a protocol with the record.
+/// The result of comparing the protocol's sources with the record of the last model check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Judged {
     /// The digest of the protocol, or `unknown`.
     pub digest: String,
     /// Whether the record has the same digest.
     pub checked: bool,
-    /// [`Self::checked`] in words, for people who run the program.
+    /// A sentence for users that says whether the protocol was checked.
     pub verdict: String,
 }
 
@@ -27,13 +27,14 @@ pub struct Judged {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Scopes {
-    /// The default scopes, and the larger ones that have passed.
+    /// The number of scopes that passed: all default scopes, plus the larger ones that were run.
     pub checked: usize,
-    /// All scopes.
+    /// The number of all scopes.
     pub total: usize,
 }
 
-/// Counts the scopes in the file `record`. `None` if it can't be read or doesn't name all scopes.
+/// Counts the scopes in the file `record`. Returns `None` if the file cannot be read, or lacks one
+/// of the lists of scopes.
 pub fn scopes(record: &Path) -> Option<Scopes> {
     let record = read(record);
     let count = |list: &str| record[list].as_array().map(Vec::len);
@@ -41,20 +42,20 @@ pub fn scopes(record: &Path) -> Option<Scopes> {
     Some(Scopes { checked: default + count("larger")?, total: default + count("all_larger")? })
 }
 
-/// The dependencies of the model in the file `record`, each as `NAME VERSION`.
+/// Returns the model's dependencies as listed in the file `record`, each as `NAME VERSION`.
 #[doc(hidden)]
 pub fn dependencies(record: &Path) -> Vec<String> {
     serde_json::from_value(read(record)["dependencies"].clone()).unwrap_or_default()
 }
 
-/// A record that can't be read is `null`, which matches no protocol.
+/// Reads the record. Returns `null`, which matches no protocol, if the file cannot be read.
 fn read(record: &Path) -> serde_json::Value {
     serde_json::from_str(&fs::read_to_string(record).unwrap_or_default()).unwrap_or_default()
 }
 
-/// The protocol's packages by name and directory, for the build script of a package that depends on
-/// the model. The directories hold the sources that the model is compiled from, and cargo runs the
-/// script again when they change.
+/// Returns the protocol's packages by name and directory, for the build script of a package that
+/// depends on the model. The directories hold the sources that the model is compiled from, and
+/// cargo runs the script again when they change.
 pub fn watched_packages() -> [(&'static str, PathBuf); 2] {
     let snapshot = std::env::var_os("DEP_PAXOS_MODEL_SOURCE_SNAPSHOT").unwrap_or_else(|| "no-snapshot".into());
     MODEL.map(|(name, directory)| (name, Path::new(&snapshot).join(directory)))
@@ -62,7 +63,8 @@ pub fn watched_packages() -> [(&'static str, PathBuf); 2] {
 
 /// Computes the digest of the protocol's `packages`, given by name and directory, and compares it
 /// with the digest saved in the file `record`. If the sources cannot be read, the protocol is
-/// reported as unchecked. If `rustc` is not the record's compiler, only the verdict says so.
+/// reported as unchecked. A compiler that differs from the recorded one is mentioned in the
+/// verdict, but does not make the protocol unchecked.
 pub fn judge(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsString>) -> Judged {
     let crates = match sources(packages, |_| true).and_then(|sources| crates(&sources)) {
         Ok(crates) => crates,
@@ -73,7 +75,7 @@ pub fn judge(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsString
     };
     let scopes = scopes(record);
     let record = read(record);
-    let extent = scopes.map(|Scopes { checked, total }| {
+    let coverage = scopes.map(|Scopes { checked, total }| {
         let methods = record["seeded"].as_u64().zip(record["cases"].as_u64()).map(|(seeded, cases)| {
             let exhausted = (checked as u64).saturating_sub(seeded).saturating_sub(cases);
             format!("{exhausted} of them exhausted, {seeded} by seeded runs and {cases} by lists of cases, ")
@@ -90,10 +92,11 @@ pub fn judge(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsString
             }
             _ => "; whether the compiler differs from the record's is unknown".into(),
         };
-        format!("checked, {}as spec/record.json records{note}", extent.unwrap_or_default())
+        format!("checked, {}as spec/record.json records{note}", coverage.unwrap_or_default())
     } else {
-        let differs =
-            |(name, digest): &(String, String)| record["crates"][name].as_str().is_some_and(|it| it != digest);
+        let differs = |(name, digest): &(String, String)| {
+            record["crates"][name].as_str().is_some_and(|recorded| recorded != digest)
+        };
         let changed: Vec<_> = crates.into_iter().filter(differs).map(|(name, _)| name).collect();
         let other = if changed.is_empty() { "one".into() } else { changed.join(" and ") };
         format!("NOT checked, since spec/record.json records another {other}; `check --record` checks this one")
@@ -101,7 +104,7 @@ pub fn judge(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsString
     Judged { digest, checked, verdict }
 }
 
-/// The version and the host in the output of [`compiler`].
+/// Extracts the version and the host from the output of [`compiler`].
 fn short(compiler: &str) -> String {
     let host = compiler.split("; ").find_map(|part| part.strip_prefix("host: "));
     format!("{} on {}", compiler.split("; ").next().unwrap_or_default(), host.unwrap_or("an unknown host"))

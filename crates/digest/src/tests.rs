@@ -1,6 +1,6 @@
 use super::code::code;
 
-/// Each line has sources that differ in comments and layout alone.
+/// Each row lists sources that differ only in comments and layout.
 const SAME_CODE: [&[&str]; 14] = [
     &["fn f() {}", "fn f() { /* none */ }", "//! Module.\n\n// Line.\nfn f(\n) {\n}\n"],
     &["struct A;", "/// One.\nstruct A;", "/** Another. */ struct A;", "#[doc = \"A\"]\n#[doc = r\"B\"]\nstruct A;"],
@@ -18,7 +18,7 @@ const SAME_CODE: [&[&str]; 14] = [
     &["a\n    && b", "a && b"],
 ];
 
-/// Each line has two sources that mean different things, or may.
+/// Each row has two sources whose meanings differ, or may differ.
 const OTHER_CODE: [(&str, &str); 19] = [
     ("f(a)", "f(b)"),
     ("a b", "ab"),
@@ -42,7 +42,7 @@ const OTHER_CODE: [(&str, &str); 19] = [
 ];
 
 #[test]
-fn comments_and_layout_are_no_code_and_all_else_is() {
+fn only_comments_and_layout_are_ignored() {
     for sources in SAME_CODE {
         for source in sources {
             assert_eq!(code(source), code(sources[0]), "{source}");
@@ -56,7 +56,7 @@ fn comments_and_layout_are_no_code_and_all_else_is() {
 
 #[cfg(feature = "toml")]
 #[test]
-fn a_dependency_that_the_lock_lacks_is_named() {
+fn the_error_names_a_dependency_that_is_missing_from_the_lock_file() {
     let lock = "[[package]]\nname = 'paxos-model'\ndependencies = ['imbl']\n[[package]]\nname = 'actor-step'\n";
     let lock = lock.parse().expect("it is TOML");
     assert_eq!(super::resolved(&lock, &super::MODEL).unwrap_err(), "Cargo.lock lacks imbl: build first");

@@ -1,7 +1,8 @@
-//! A saved state, and its file.
+//! Backups of a state machine, and their file format.
 //!
-//! The file has [`MAGIC`]; then, in `postcard`, the machine's name, its version, the feature level,
-//! `Some((place, item))` for each item, and `None`; and last the CRC-32 of all that.
+//! A backup file consists of [`MAGIC`], a body, and the CRC-32 of both. The body is encoded with
+//! `postcard`. It holds the machine's name, its version and the feature level, then
+//! `Some((place, item))` for each item, and finally `None`.
 
 use crate::shared::Shared;
 use crate::{Error, Handle};
@@ -16,21 +17,23 @@ use std::sync::Arc;
 
 const MAGIC: &[u8] = b"paxos-embed backup 1\n";
 
-/// A state from which [`Node::restore`](crate::Node::restore) makes a new cluster.
+/// A saved state, from which [`Node::restore`](crate::Node::restore) creates a new cluster.
 #[derive(Clone, Debug)]
 pub struct Backup<M> {
     pub(crate) state: Arc<M>,
-    /// The machine must be told of each feature level only once.
+    /// The feature level of `state`. A restore needs it, because the machine must be notified of
+    /// each level only once.
     pub(crate) level: u32,
 }
 
 impl<M: Hosted> Handle<M> {
-    /// A backup with every write that was acknowledged before this call. It costs what
-    /// [`Handle::state`] does.
+    /// Returns a backup that contains every write acknowledged before this call. Has the same cost
+    /// as [`Handle::state`].
     pub async fn backup(&self) -> Result<Backup<M>, Error> {
         loop {
             let level = self.level();
             let state = self.state().await?;
+            // Retry if the level rose during the read, since it might then not match the state.
             if level == self.level() {
                 return Ok(Backup { state, level });
             }
@@ -39,18 +42,19 @@ impl<M: Hosted> Handle<M> {
 }
 
 impl<M: Hosted> Backup<M> {
-    /// A state that you have built or saved yourself, for the machine's highest feature level.
+    /// Creates a backup from a state that you have built or saved yourself. The state must be at
+    /// the machine's highest feature level.
     pub fn of(state: impl Into<Arc<M>>) -> Self {
         Backup { state: state.into(), level: M::highest_level() }
     }
 
-    /// The state in it.
+    /// Returns the saved state.
     pub fn state(&self) -> &M {
         &self.state
     }
 
-    /// Writes and syncs the file `path`, which only its owner may read. An older file stays until
-    /// the new one is whole. This blocks, so call it outside the threads of tokio.
+    /// Writes and syncs the file `path`, which only its owner may read. An existing file is
+    /// replaced atomically. This function blocks, so do not call it on a tokio worker thread.
     pub fn save(&self, path: impl AsRef<Path>) -> io::Result<()> {
         let save = || {
             Shared::check_snapshot(
@@ -59,10 +63,10 @@ impl<M: Hosted> Backup<M> {
             )
             .map_err(invalid)?;
             let mut file = BufWriter::new(NewFile::at_user_path(path.as_ref())?);
-            let mut sum = crc32fast::Hasher::new();
+            let mut checksum = crc32fast::Hasher::new();
             let mut write = |bytes: postcard::Result<Vec<u8>>| {
                 let bytes = bytes.map_err(invalid)?;
-                sum.update(&bytes);
+                checksum.update(&bytes);
                 file.write_all(&bytes)
             };
             write(postcard::to_extend(&(M::NAME, M::VERSION, self.level), MAGIC.to_vec()))?;
@@ -70,24 +74,26 @@ impl<M: Hosted> Backup<M> {
                 write(postcard::to_stdvec(&Some((place, item))))?;
             }
             write(postcard::to_stdvec(&None::<()>))?;
-            file.write_all(&sum.finalize().to_le_bytes())?;
+            file.write_all(&checksum.finalize().to_le_bytes())?;
             file.into_inner()?.finish(true)
         };
-        let is_special = path.as_ref().metadata().is_ok_and(|it| !it.is_file());
-        in_file(path.as_ref(), if is_special { Err(invalid("it is no regular file")) } else { save() })
+        let is_special = path.as_ref().metadata().is_ok_and(|metadata| !metadata.is_file());
+        in_file(path.as_ref(), if is_special { Err(invalid("it is not a regular file")) } else { save() })
     }
 
-    /// Reads the file `path`, whole or not at all. This blocks.
+    /// Reads the backup file `path`. Fails if the file is incomplete or damaged. This function
+    /// blocks.
     pub fn load(path: impl AsRef<Path>) -> io::Result<Self> {
         in_file(path.as_ref(), fs::read(&path).and_then(|bytes| Backup::decode(&bytes).map_err(invalid)))
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, String> {
         if !bytes.starts_with(MAGIC) {
-            return Err("it is no file of `Backup::save`, or it was compressed or converted as text".into());
+            return Err("it was not written by `Backup::save`, or it was compressed or converted as text".into());
         }
-        let whole = bytes.split_last_chunk().filter(|(content, sum)| crc32fast::hash(content).to_le_bytes() == **sum);
-        let header = whole
+        let verified =
+            bytes.split_last_chunk().filter(|(content, checksum)| crc32fast::hash(content).to_le_bytes() == **checksum);
+        let header = verified
             .and_then(|(content, _)| postcard::take_from_bytes::<(&str, u32, u32)>(content.strip_prefix(MAGIC)?).ok());
         let ((name, version, level), mut rest) = header.ok_or("the backup is incomplete or damaged")?;
         let mut state = M::default();
@@ -102,7 +108,8 @@ impl<M: Hosted> Backup<M> {
             }
         }
         Err(format!(
-            "the backup is intact, but this machine cannot decode it. Version {version} of {name:?} wrote it, at feature level {level}"
+            "the backup is intact, but this machine cannot decode it. It was written by version \
+             {version} of {name:?}, at feature level {level}"
         ))
     }
 }

@@ -1,4 +1,4 @@
-//! The configuration of an embedded cluster, and the options that follow for one node.
+//! The configuration of an embedded cluster, and the derivation of one node's options from it.
 
 use crate::Ticket;
 use paxos_model::identity::lineage::{are_related, recovered};
@@ -7,15 +7,15 @@ use paxos_runtime::machine::Hosted;
 use paxos_runtime::options::{CLUSTER_NAME_MAX, NodeConfig, Options};
 use std::path::{Path, PathBuf};
 
-/// A cluster at level 0 raises its feature level after this time: no embedded node is of the first
-/// release.
+/// The delay after which a cluster at feature level 0 raises its level. It can be short, because no
+/// embedded node runs the first release.
 const RAISE_LEVEL_AFTER_MS: u64 = 1000;
 
-/// What all nodes of a cluster are started with.
+/// The configuration that all nodes of a cluster are started with.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The members with which the cluster begins: `host:port` for each, in the order of their
-    /// numbers. The list stays as it is when members are added or removed.
+    /// The addresses of the initial members, as `host:port`, in the order of their node numbers. Do
+    /// not change this list when members are added or removed.
     pub addresses: Vec<String>,
     /// The options of the cluster, as `docs/reference/configuration.md` describes them. The `nodes`
     /// option is ignored.
@@ -25,7 +25,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// The configuration of a cluster with this name.
+    /// Creates the configuration of a cluster with this name and these initial members.
     pub fn new(cluster: &str, addresses: impl IntoIterator<Item = impl Into<String>>) -> Config {
         let options = config::Config {
             cluster: cluster.into(),
@@ -35,9 +35,9 @@ impl Config {
         Config { addresses: addresses.into_iter().map(Into::into).collect(), options, insecure: false }
     }
 
-    /// Requires TLS between the nodes. The files are in PEM, and `{node}` in a path stands for the
-    /// node's number. A certificate must name its node or that node's host, and be valid for
-    /// servers and clients.
+    /// Requires TLS between the nodes. The files must be in PEM format, and `{node}` in a path is
+    /// replaced by the node's number. A certificate must name its node or that node's host, and be
+    /// valid for both server and client authentication.
     #[must_use]
     pub fn with_tls(
         mut self,
@@ -61,28 +61,29 @@ impl Config {
         self
     }
 
-    /// Accepts a certificate for `host` from member `number`. A node needs this if that member was
-    /// added while it was down, and no member that it knows is up.
+    /// Accepts a certificate for `host` from member `number`. A node needs this setting if that
+    /// member was added while the node was down, and none of the members that the node knows is up.
     #[must_use]
     pub fn with_peer_host(self, number: u64, host: &str) -> Config {
         Config { options: self.options.with_peer_host(number, host.into()), ..self }
     }
 
-    /// The name of the cluster with that of its machine. A recovery appends to it.
+    /// Returns the cluster's name combined with the state machine's name. A recovery appends a
+    /// suffix to it.
     pub(crate) fn group<M: Hosted>(&self) -> String {
         Options::from(&self.options).cluster_of::<M>()
     }
 
-    /// The options of the node with this `ticket`. They list no other node.
-    pub(crate) fn of_joining<M: Hosted>(&self, ticket: &Ticket, directory: &Path) -> Result<Options, String> {
+    /// Returns the options of the node that joins with `ticket`. They list no other nodes.
+    pub(crate) fn joining_options<M: Hosted>(&self, ticket: &Ticket, directory: &Path) -> Result<Options, String> {
         let group = self.group::<M>();
         let options = Options::from(&self.options);
         ensure_short(&group)?;
-        // A recovery cuts a long name.
+        // A recovery truncates a long name, so compare with the truncated form too.
         let is_related = [&group, &recovered(&group, 0)].iter().any(|name| are_related(&ticket.cluster, name));
         if ticket.machine != M::NAME || !is_related {
             return Err(format!(
-                "this node belongs to the cluster {:?}, and the configuration is that of {group:?}",
+                "this node belongs to the cluster {:?}, but the configuration is for {group:?}",
                 ticket.cluster
             ));
         }
@@ -91,16 +92,18 @@ impl Config {
         let options =
             options.of_joining(self.options.cluster.clone(), node_at(&ticket.address, directory.into()), listen);
         let mut options = options.map_err(|error| error.to_string())?;
-        (options.full_cluster_name, options.peer_hosts) = (Some(ticket.cluster.clone()), hosts);
+        options.full_cluster_name = Some(ticket.cluster.clone());
+        options.peer_hosts = hosts;
         options.limit_store(1)?;
         Ok(options)
     }
 
-    /// The options of node `number` of [`Config::addresses`].
-    pub(crate) fn of_founder<M: Hosted>(&self, number: usize, directory: &Path) -> Result<Options, String> {
+    /// Returns the options of the initial member `number`, an index into [`Config::addresses`].
+    pub(crate) fn initial_member_options<M: Hosted>(&self, number: usize, directory: &Path) -> Result<Options, String> {
         ensure_short(&self.group::<M>())?;
         let node = |(index, address): (usize, &String)| {
-            // Nobody uses the directories of the others here, but no two may be the same.
+            // The other nodes' directories are never used here, but validation requires them to be
+            // distinct.
             node_at(address, if index == number { directory.into() } else { format!("of node {index}").into() })
         };
         let nodes = self.addresses.iter().enumerate().map(node).collect();
@@ -112,16 +115,19 @@ impl Config {
     }
 }
 
-/// An error if the name of a cluster with that of its machine is too long.
+/// Fails if the combined name of the cluster and the state machine is too long.
 fn ensure_short(name: &str) -> Result<(), String> {
     let length = name.len();
     let error = || {
-        format!("`{name}`, the name of the cluster and the machine, has {length} bytes of at most {CLUSTER_NAME_MAX}")
+        format!(
+            "the combined name of the cluster and the machine, `{name}`, has {length} bytes, but \
+             the limit is {CLUSTER_NAME_MAX}"
+        )
     };
     if length > CLUSTER_NAME_MAX { Err(error()) } else { Ok(()) }
 }
 
 fn node_at(address: &str, data: PathBuf) -> NodeConfig {
-    // No client comes over HTTP.
+    // An embedded node serves no HTTP clients, so the client address is a placeholder.
     NodeConfig { data, rpc: address.into(), store: "127.0.0.1:0".into(), transport: None }
 }

@@ -19,8 +19,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// The way to a running [`Node`](crate::Node). Every call works at every member. Once the node has
-/// ended, calls fail at once.
+/// A cloneable handle to a running [`Node`](crate::Node). Every method works on every member,
+/// whether or not it is the leader. Once the node has ended, calls fail immediately.
 #[derive(Clone)]
 pub struct Handle<M: Hosted> {
     pub(crate) node: NodeHandle<Shared<M>>,
@@ -28,7 +28,7 @@ pub struct Handle<M: Hosted> {
     pub(crate) book: Arc<AddressBook>,
     pub(crate) pins: Arc<Pins>,
     pub(crate) timeout: DefaultTimeout,
-    /// A session that was not used for this long is opened again.
+    /// A session that has been idle for this long is replaced by a new one before its next write.
     pub(crate) session_lasts: Duration,
     health: watch::Receiver<Health>,
 }
@@ -46,8 +46,9 @@ impl<M: Hosted> Handle<M> {
         }
     }
 
-    /// Applies `command` at most once, and returns its reply once a majority has it on disk. Such
-    /// writes run side by side, in any order. A command that peers could not decode is refused.
+    /// Applies `command` at most once, and returns its reply once a majority has it on disk.
+    /// Concurrent calls may be applied in any order. A command that peers could not decode is
+    /// refused.
     pub async fn write(&self, command: M::Command) -> Result<M::Reply, Error> {
         // A second attempt would be a second write, so only a refusal is retried.
         reply::<M>(self.ask(Request::Write { session: None, act: self.admit(command).await? }, |_| false).await?)
@@ -59,19 +60,19 @@ impl<M: Hosted> Handle<M> {
         Session::open(self.clone()).await
     }
 
-    /// A linearizable read: it sees every write that any node acknowledged before this call. The
-    /// node does nothing else during the query, so use [`Handle::state`] for a long one.
+    /// Performs a linearizable read, which sees every write that any node acknowledged before this
+    /// call. The query blocks the node while it runs, so use [`Handle::state`] for a slow query.
     pub async fn read(&self, query: M::Query) -> Result<M::Answer, Error> {
         self.answer(Request::Read(Query::Of(query))).await.map(of_query)
     }
 
-    /// Answers `query` from what this node has applied, which may lag behind.
+    /// Answers `query` from this node's applied state, which may be stale.
     pub async fn read_local(&self, query: M::Query) -> Result<M::Answer, Error> {
         self.answer(Request::LocalRead(Query::Of(query))).await.map(of_query)
     }
 
-    /// The whole state, by a linearizable read. It is shared with the node, which clones it once if
-    /// a write comes while you still have it.
+    /// Returns the whole state, by a linearizable read. The state is shared with the node: if a
+    /// write arrives while you still hold it, the node clones the state once.
     pub async fn state(&self) -> Result<Arc<M>, Error> {
         self.answer(Request::Read(Query::State)).await.map(of_state)
     }
@@ -81,44 +82,49 @@ impl<M: Hosted> Handle<M> {
         States { handle: self.clone(), status: self.node.status(), seen: 0 }
     }
 
-    /// Whether the node leads, and what is wrong with it. The receiver is told of each change.
+    /// Returns a receiver that is notified whenever the node's role or its warnings change.
     pub fn health(&self) -> watch::Receiver<Health> {
         self.health.clone()
     }
 
     /// Waits until the node has ended, and returns why.
     pub async fn ended(&self) -> NodeState {
-        self.health().wait_for(|it| it.state.has_ended()).await.map_or(NodeState::Stopped, |it| it.state.clone())
+        self.health()
+            .wait_for(|health| health.state.has_ended())
+            .await
+            .map_or(NodeState::Stopped, |health| health.state.clone())
     }
 
-    /// The number of this node.
+    /// Returns the number of this node.
     pub fn number(&self) -> u64 {
         self.book.me.from
     }
 
     pub(crate) fn level(&self) -> u32 {
-        self.node.common().borrow().settings.as_ref().map_or(0, |it| it.level)
+        self.node.common().borrow().settings.as_ref().map_or(0, |settings| settings.level)
     }
 
-    /// Refuses a command that would harm the cluster, or that no leader would propose.
+    /// Validates `command`, and wraps it for submission. Refuses a command that would harm the
+    /// cluster, or that no leader would propose.
     pub(crate) async fn admit(&self, command: M::Command) -> Result<Act<Measured<M::Command>>, Error> {
         check_command::<M>(&command).map_err(Error::NotDone)?;
         let no_snapshot = self.node.vitals().no_snapshot.borrow().clone();
-        if let Some(kept) = no_snapshot.filter(|it| it.is_log_full && M::brings_values(&command)) {
-            let remedy = "To let the command that repairs this pass, return false for it from `Hosted::brings_values`";
+        if let Some(failure) = no_snapshot.filter(|failure| failure.is_log_full && M::brings_values(&command)) {
+            let remedy =
+                "To allow the command that repairs the state, return false for it from `Hosted::brings_values`";
             return Err(Error::NotDone(format!(
                 "the log is full, and no snapshot can replace it: {}. {remedy}",
-                kept.why
+                failure.why
             )));
         }
         let level = M::command_level(&command);
         if level > 0 && level > self.level() {
-            let time = self.timeout.for_request(self.node.timeouts(), 0);
+            let wait_max = self.timeout.for_request(self.node.timeouts(), 0);
             let mut status = self.node.status();
-            if timeout(time, status.wait_for(|it| it.level >= level)).await.is_err() {
-                let remedy = "It rises once all members are up, and run a version that supports it";
+            if timeout(wait_max, status.wait_for(|status| status.level >= level)).await.is_err() {
+                let remedy = "The level rises once all members are up, and run a version that supports it";
                 return Err(Error::NotDone(format!(
-                    "the command needs feature level {level}, and this node has {}. {remedy}",
+                    "the command needs feature level {level}, but this node is at level {}. {remedy}",
                     self.level()
                 )));
             }
@@ -127,7 +133,7 @@ impl<M: Hosted> Handle<M> {
     }
 
     async fn answer(&self, request: RequestOf<Shared<M>>) -> Result<Answer<M::Answer>, Error> {
-        // A read can be repeated, so it is never unknown whether it was done.
+        // A read has no effect, so it can always be retried, and its outcome is never unknown.
         match self.ask(request, |_| true).await {
             Ok(Outcome::Answer { answer, .. }) => Ok(answer),
             Ok(other) => Err(Error::NotDone(format!("unexpected: {other:?}"))),
@@ -142,19 +148,20 @@ impl<M: Hosted> Handle<M> {
 }
 
 fn of_query<A>(answer: Answer<A>) -> A {
-    let Answer::Of(answer) = answer else { unreachable!("the adapter answers in kind") };
+    let Answer::Of(answer) = answer else { unreachable!("a query gets a query's answer") };
     answer
 }
 
 fn of_state<M: Hosted>(answer: Answer<M::Answer>) -> Arc<M> {
-    let Answer::State(Local(state)) = answer else { unreachable!("the adapter answers in kind") };
-    state.downcast().expect("it is this node's machine")
+    let Answer::State(Local(state)) = answer else { unreachable!("a request for the state gets the state") };
+    state.downcast().expect("the state has the type of this node's machine")
 }
 
-/// A subscription to the state of a node. It only notifies, and so costs no copy.
+/// A subscription to changes of a node's state. It only sends notifications, so it never causes a
+/// copy of the state.
 ///
-/// A slow subscriber skips states, and so does a node that gets a snapshot. To see every event,
-/// keep recent ones in the state, and ask for those after the last that you saw.
+/// A slow subscriber skips states, and so does a node that receives a snapshot. To see every event,
+/// keep recent events in the state, and query for those after the last one that you saw.
 pub struct States<M: Hosted> {
     handle: Handle<M>,
     status: watch::Receiver<Status>,
@@ -162,20 +169,22 @@ pub struct States<M: Hosted> {
 }
 
 impl<M: Hosted> States<M> {
-    /// Waits until the node has applied more than at the last call, and returns the position in the
-    /// log. The machine may be unchanged. Fails once the node has ended. It is safe to cancel.
+    /// Waits until the node has applied more entries than at the last call, and returns its
+    /// position in the log. The machine's state may be unchanged. Fails once the node has ended.
+    /// This method is cancel safe.
     pub async fn changed(&mut self) -> Result<u64, Error> {
         let applied = self.status.wait_for(|status| status.applied > self.seen).await.map(|status| status.applied);
         self.seen = applied.map_err(|_| Error::NotDone(self.handle.why_ended()))?;
         Ok(self.seen)
     }
 
-    /// Asks a state that is at least as new as the last change.
+    /// Answers `query` from a state that is at least as new as the last reported change.
     pub async fn query(&self, query: M::Query) -> Result<M::Answer, Error> {
         self.handle.read_local(query).await
     }
 
-    /// That state itself, at the price of [`Handle::state`].
+    /// Returns a state that is at least as new as the last reported change. Has the same cost as
+    /// [`Handle::state`].
     pub async fn latest(&self) -> Result<Arc<M>, Error> {
         self.handle.answer(Request::LocalRead(Query::State)).await.map(of_state)
     }

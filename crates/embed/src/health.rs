@@ -1,4 +1,4 @@
-//! Tells every holder of a handle how its node is, and stops a node that can never serve again.
+//! Publishes a node's health to its handles, and stops a node that can never serve again.
 
 use crate::Handle;
 use crate::shared::Shared;
@@ -17,47 +17,50 @@ use std::time::Duration;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
 
-/// How often health and metrics are renewed. A change of the leader is told at once.
+/// How often health and metrics are refreshed. A change of leader is published immediately.
 const INTERVAL: Duration = Duration::from_millis(100);
 
-/// The pause between two attempts to release replies. Writes may be in flight during the first.
+/// The pause between two attempts to release stored replies. One attempt may not suffice, because
+/// writes may still be in flight.
 const RELEASE_PAUSE: Duration = Duration::from_secs(20);
 
-/// How a node is: see [`Handle::health`].
+/// The health of a node: see [`Handle::health`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Health {
-    /// What it does.
+    /// The node's role, or why it has ended.
     pub state: NodeState,
-    /// What needs an operator, although the node runs.
+    /// Problems that need an operator's attention, although the node is running.
     pub warnings: Vec<Warning>,
 }
 
-/// What a node does. Each text has the cause and the remedy.
+/// A node's role, or why it has ended. Each message gives the cause and the remedy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum NodeState {
-    /// It leads, as far as it knows. Two nodes may say so for a moment, so this is no lock.
+    /// The node believes that it is the leader. Two nodes may briefly both believe so, so do not
+    /// use this state as a lock.
     Leading,
-    /// It follows the member with this number.
+    /// The node follows the member with this number.
     Following(u64),
-    /// It knows no leader: there is an election, or it reaches no majority.
+    /// The node knows no leader: an election is in progress, or the node cannot reach a majority.
     #[default]
     NoLeader,
-    /// It serves nobody while another cluster claims its address.
+    /// The node serves no requests while another cluster claims its address.
     Paused(String),
-    /// It has ended, because its peers refuse its disk: that is empty, a copy, or outdated.
+    /// The node has ended, because its peers refuse its data directory, which is empty, copied or
+    /// outdated.
     Refused(String),
-    /// It has ended, because it was removed from the cluster.
+    /// The node has ended, because it was removed from the cluster.
     Removed,
-    /// It has ended with an error, such as a panic of the machine or a fault of the disk.
+    /// The node has ended with an error, such as a panic in the state machine or a disk fault.
     Failed(String),
-    /// It was stopped or dropped.
+    /// The node was stopped or dropped.
     Stopped,
 }
 
 impl NodeState {
-    /// Whether this state is the last.
+    /// Returns whether this state is final.
     pub fn has_ended(&self) -> bool {
         matches!(self, Self::Refused(_) | Self::Removed | Self::Failed(_) | Self::Stopped)
     }
@@ -77,26 +80,29 @@ impl fmt::Display for NodeState {
     }
 }
 
-/// What is wrong at a node that still runs.
+/// A problem of a node that is still running.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Warning {
-    /// The member with this number does not answer. A follower does not notice that.
+    /// The member with this number does not respond. Followers do not report this warning.
     Silent(u64),
     /// The disk is nearly full, so commands that [bring values](Hosted::brings_values) are refused.
     StoreFull,
-    /// An item or a reply cannot be stored, for this reason. The log is kept in place of snapshots.
+    /// An item or a reply cannot be stored, for this reason. The node takes no snapshots, and keeps
+    /// its log instead.
     NoSnapshot(String),
-    /// That log has reached its bound, so commands that bring values are refused.
+    /// The log that is kept instead of a snapshot has reached its size limit, so commands that add
+    /// values are refused.
     LogFull,
-    /// As the leader, this node has found that no majority has the same state. The machine is
-    /// probably not deterministic.
+    /// This node, as the leader, has found that no majority of the nodes has the same state. The
+    /// state machine is probably not deterministic.
     StatesDiffer,
-    /// Its files have this damage, so it may not start again. Replace it.
+    /// The node's files have this damage, so it may be unable to restart. Replace the node.
     Damaged(String),
 }
 
-/// The text of `failure`, with the remedy of the library.
+/// Formats `failure`, with a remedy that refers to this library rather than to the server's
+/// commands.
 pub(crate) fn in_words(mut failure: Failure) -> String {
     let cause = failure.cause().clone();
     match failure {
@@ -129,20 +135,23 @@ impl<M: Hosted> Monitor<M> {
         tokio::select! { last = self.follow() => self.finish(last).await, never = self.release_replies() => match never {}, }
     }
 
-    /// A reply that cannot be stored is kept until its session's next write, which a full log
-    /// refuses. So this acknowledges the node's own replies, and ends the idle sessions.
+    /// Releases stored replies while the log is full.
+    ///
+    /// A reply that cannot be stored prevents snapshots. It is kept until its session's next write,
+    /// which a full log refuses. To break this cycle, this task acknowledges the node's own
+    /// replies, and ends the idle sessions.
     async fn release_replies(&self) -> Infallible {
         let node = &self.handle.node;
         let mut health = self.health.subscribe();
         loop {
-            let _ = health.wait_for(|it| it.warnings.contains(&Warning::LogFull)).await;
+            let _ = health.wait_for(|health| health.warnings.contains(&Warning::LogFull)).await;
             let applied = node.status().borrow().applied;
             submit(node, Act::ExpireUnused(applied)).await;
             sleep(RELEASE_PAUSE).await;
         }
     }
 
-    /// Publishes the node's health while it can serve, and returns its last state.
+    /// Publishes the node's health for as long as it can serve, and returns its final state.
     async fn follow(&self) -> NodeState {
         let Handle { node, pins, .. } = &self.handle;
         loop {
@@ -153,7 +162,7 @@ impl<M: Hosted> Monitor<M> {
                 _ if node.has_ended() => break NodeState::Stopped,
                 (Some(why), _) => NodeState::Paused(why.to_string()),
                 _ if status.role == "leader" => NodeState::Leading,
-                (None, leader) => leader.map_or(NodeState::NoLeader, |it| NodeState::Following(usize::from(it) as u64)),
+                (None, leader) => leader.map_or(NodeState::NoLeader, |id| NodeState::Following(usize::from(id) as u64)),
             };
             self.publish(Health { state, warnings: self.warnings(status.full) });
             let _ = timeout(INTERVAL, node.vitals().leader_changed.notified()).await;
@@ -164,15 +173,15 @@ impl<M: Hosted> Monitor<M> {
         let vitals = self.handle.node.vitals();
         let reading = vitals.read();
         let no_snapshot = vitals.no_snapshot.borrow().clone();
-        let own = [
+        let own_warnings = [
             is_full.then_some(Warning::StoreFull),
-            no_snapshot.as_ref().map(|it| Warning::NoSnapshot(it.why.clone())),
-            no_snapshot.filter(|it| it.is_log_full).map(|_| Warning::LogFull),
+            no_snapshot.as_ref().map(|failure| Warning::NoSnapshot(failure.why.clone())),
+            no_snapshot.filter(|failure| failure.is_log_full).map(|_| Warning::LogFull),
             vitals.disagreement.load().map(|_| Warning::StatesDiffer),
             reading.damage.map(Warning::Damaged),
         ];
         let silent = vitals.missed.borrow().clone().into_iter().map(|peer| Warning::Silent(usize::from(peer) as u64));
-        own.into_iter().flatten().chain(silent).collect()
+        own_warnings.into_iter().flatten().chain(silent).collect()
     }
 
     fn publish(&self, health: Health) {
@@ -186,11 +195,13 @@ impl<M: Hosted> Monitor<M> {
             gauges::tell_node(number, &status, node.queued(), Some(node.vitals().space().0.used));
             metrics::tell_fenced(number, node.fenced().is_some());
         });
-        self.health.send_if_modified(|known| !known.state.has_ended() && std::mem::replace(known, health) != *known);
+        self.health.send_if_modified(|published| {
+            !published.state.has_ended() && std::mem::replace(published, health) != *published
+        });
     }
 
-    /// Stops the node, and then publishes `state` or the node's failure. So whoever sees the end
-    /// can start a node in its place.
+    /// Stops the node, and only then publishes `state` or the node's failure. So a caller that sees
+    /// the final state can immediately start a new node in its place.
     async fn finish(&self, state: NodeState) {
         let mut slot = self.running.lock().await;
         let Some(running) = slot.as_mut() else { return };
@@ -210,9 +221,10 @@ impl<M: Hosted> Monitor<M> {
         if let NodeState::Failed(why) = &self.health.borrow().state { Err(why.clone()) } else { Ok(()) }
     }
 
-    /// Ends the node without waiting. If its task has the lock, that is ending it already.
+    /// Ends the node without waiting. If the lock is held, the monitor's task is already ending the
+    /// node.
     pub(crate) fn abandon(&self) {
-        self.running.try_lock().ok().and_then(|mut it| it.take()).iter().for_each(Running::end);
+        self.running.try_lock().ok().and_then(|mut slot| slot.take()).iter().for_each(Running::end);
         if !self.health.borrow().state.has_ended() {
             self.publish(Health { state: NodeState::Stopped, warnings: Vec::new() });
         }

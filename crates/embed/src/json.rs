@@ -6,30 +6,30 @@ use std::ops::{Deref, DerefMut};
 
 /// Stores and sends `T` as JSON, with the names of its fields and variants.
 ///
-/// Use it for a type that has serde's `default`, `tag`, `untagged`, `flatten` or
+/// Use this wrapper for a type that has serde's `default`, `tag`, `untagged`, `flatten` or
 /// `skip_serializing_if`, or that will get more fields. The keys of its maps must be strings or
-/// numbers. Wrapping a type changes its encoding, so do that before it is first stored.
+/// numbers. Wrapping a type changes its encoding, so wrap it before it is first stored.
 ///
-/// In formats for people, such as JSON itself, the wrapper is invisible.
+/// In human-readable formats, such as JSON itself, the wrapper is transparent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Json<T>(pub T);
 
 impl<T: Serialize> Serialize for Json<T> {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        // The digest of a state takes this way, too, and leaves the names out.
-        if to.is_human_readable() {
-            return self.0.serialize(to);
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        // The digest of a state also takes this branch, and omits the field names.
+        if serializer.is_human_readable() {
+            return self.0.serialize(serializer);
         }
-        to.serialize_str(&serde_json::to_string(&self.0).map_err(ser::Error::custom)?)
+        serializer.serialize_str(&serde_json::to_string(&self.0).map_err(ser::Error::custom)?)
     }
 }
 
 impl<'de, T: DeserializeOwned> Deserialize<'de> for Json<T> {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        if from.is_human_readable() {
-            return T::deserialize(from).map(Json);
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        if deserializer.is_human_readable() {
+            return T::deserialize(deserializer).map(Json);
         }
-        serde_json::from_str(&String::deserialize(from)?).map(Json).map_err(de::Error::custom)
+        serde_json::from_str(&String::deserialize(deserializer)?).map(Json).map_err(de::Error::custom)
     }
 }
 

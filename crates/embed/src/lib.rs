@@ -1,5 +1,6 @@
-//! Replicates a state machine of your own, by a Multi-Paxos that is model checked as it ships.
-//! Disk, network, TLS, snapshots, forwarding to the leader and changes of members are included.
+//! Replicates your own state machine with Multi-Paxos. The protocol code that ships is the code
+//! that is model checked. Storage, networking, TLS, snapshots, forwarding to the leader and
+//! membership changes are included.
 //!
 //! ```
 //! use paxos_embed::{Config, Hosted, Node, StateMachine};
@@ -61,7 +62,8 @@
 //! | survive the loss of a majority | [`Handle::backup`], [`Node::restore`], [`Node::recover`] |
 //! | change your types later | [`Json`], [`Hosted::VERSION`] |
 //!
-//! The guide is `docs/library.md` in the repository, and `examples/work_queue` is a whole service.
+//! The guide is `docs/library.md` in the repository, and `examples/work_queue` is a complete
+//! service.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! Changes the members, by the steps that [`Desired`] plans for the server, too.
+//! Membership changes. [`Desired`] plans their steps, as it does for the server.
 
 use crate::{Error, Handle, Ticket};
 use paxos_model::replica::message::Request;
@@ -13,18 +13,19 @@ use stateright::actor::Id;
 use std::sync::Arc;
 use tokio::time::timeout;
 
-/// The timeout of a change, in request timeouts. It takes several writes, and may need an election.
+/// The timeout of a membership change, as a multiple of the request timeout. A change takes several
+/// writes, and may need an election.
 const STEPS: u32 = 4;
 
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Member {
-    /// Its number, which no other member ever gets.
+    /// The member's number, which is never reused.
     pub number: u64,
-    /// Where the others reach it.
+    /// The address at which the other members reach it.
     pub address: String,
-    /// False until a new member has caught up.
+    /// Whether the member votes. False until a new member has caught up.
     pub is_voter: bool,
 }
 
@@ -32,54 +33,59 @@ fn id(number: u64) -> Id {
     Id::from(usize::try_from(number).unwrap_or(usize::MAX))
 }
 
-/// A change names its result, so it is safe to repeat after any error, at any member.
+/// Each membership change specifies the desired result, so it is safe to repeat after any error, on
+/// any member.
 impl<M: Hosted> Handle<M> {
-    /// The members, as far as this node has applied the log.
+    /// Returns the members according to this node's applied state, which may be stale.
     pub fn members(&self) -> Vec<Member> {
         let settings = self.node.common().borrow().settings.clone();
-        let is_voter = |number| settings.as_ref().is_none_or(|it| it.latest().is_voter(id(number)));
+        let is_voter = |number| settings.as_ref().is_none_or(|settings| settings.latest().is_voter(id(number)));
         let members = self.members.of(settings.as_deref()).into_iter();
-        members.map(|(number, it)| Member { number, address: it.rpc, is_voter: is_voter(number) }).collect()
+        members.map(|(number, member)| Member { number, address: member.rpc, is_voter: is_voter(number) }).collect()
     }
 
-    /// Adds a member at `address`, which is `host:port`. Start it with
-    /// [`Node::join`](crate::Node::join). It votes once it has caught up, so a wrong address costs
-    /// no availability.
+    /// Adds a member at `address`, which is `host:port`. Start the member with
+    /// [`Node::join`](crate::Node::join). It votes only once it has caught up, so a wrong address
+    /// does not reduce availability.
     pub async fn add(&self, address: &str) -> Result<Ticket, Error> {
-        self.ticket(address, Promotion::Votes).await
+        self.add_member(address, Promotion::Votes).await
     }
 
-    /// The same for a member that takes the place of member `number`, which may have lost its disk.
-    /// That is removed once the new one votes. If it is down, the two may have the same address.
+    /// Adds a member like [`Handle::add`], to replace member `number`, which may have lost its
+    /// disk. The old member is removed once the new one votes. If the old member is down, both may
+    /// have the same address.
     pub async fn replace(&self, number: u64, address: &str) -> Result<Ticket, Error> {
-        self.ticket(address, Promotion::Replaces(id(number))).await
+        self.add_member(address, Promotion::Replaces(id(number))).await
     }
 
-    /// Removes member `number`, unless too few of the others answer. If it runs, it then ends.
+    /// Removes member `number`, unless too few of the other members respond. If the member is
+    /// running, it then ends.
     pub async fn remove(&self, number: u64) -> Result<(), Error> {
         match self.change(&Desired::Gone(id(number))).await {
-            // A removed node gets no further entry.
+            // A node that removes itself may never receive the confirmation, because it gets no
+            // further entries.
             Err(_) if number == self.number() && self.node.is_removed() => Ok(()),
             result => result.map(drop),
         }
     }
 
-    async fn ticket(&self, address: &str, promotion: Promotion) -> Result<Ticket, Error> {
+    async fn add_member(&self, address: &str, promotion: Promotion) -> Result<Ticket, Error> {
         check_advertised(address).map_err(Error::NotDone)?;
-        if self.members().iter().any(|it| split(&it.address).is_some_and(|(_, port)| port == 0)) {
+        if self.members().iter().any(|member| split(&member.address).is_some_and(|(_, port)| port == 0)) {
             return Err(Error::NotDone(
-                "no other node could reach port 0: start this one with a fixed port first".into(),
+                "other nodes cannot connect to port 0: restart this node with a fixed port first".into(),
             ));
         }
         let (node, settings) =
             self.change(&Desired::Add { rpc: address.into(), http: String::new(), is_told: false, promotion }).await?;
-        if settings.registration(node).is_some_and(|it| it.promotion == Promotion::Never) {
+        if settings.registration(node).is_some_and(|registration| registration.promotion == Promotion::Never) {
             let number = usize::from(node);
             return Err(Error::NotDone(format!(
                 "node {number} has this address. If its disk is lost, call `Handle::replace`"
             )));
         }
-        let host = |(number, it): (u64, paxos_runtime::cluster::Member)| Some((number, split(&it.rpc)?.0.to_owned()));
+        let host =
+            |(number, member): (u64, paxos_runtime::cluster::Member)| Some((number, split(&member.rpc)?.0.to_owned()));
         Ok(Ticket {
             cluster: self.book.me.cluster.clone(),
             machine: M::NAME.into(),
@@ -90,13 +96,15 @@ impl<M: Hosted> Handle<M> {
         })
     }
 
-    /// Returns the member that `desired` is about, and the settings in which it holds.
+    /// Carries out the change `desired`. Returns the affected member, and the settings that include
+    /// the change.
     async fn change(&self, desired: &Desired) -> Result<(Id, Arc<Settings>), Error> {
-        // Outdated settings could seem to be as desired.
+        // Catch up with a linearizable read first. Stale settings could wrongly appear to match
+        // `desired`.
         self.read(M::probe()).await?;
-        let time = STEPS * self.timeout.for_admin(self.node.timeouts());
+        let time_max = STEPS * self.timeout.for_admin(self.node.timeouts());
         let mut has_begun = false;
-        let result = timeout(time, self.take_steps(desired, &mut has_begun)).await;
+        let result = timeout(time_max, self.take_steps(desired, &mut has_begun)).await;
         let result = result.unwrap_or_else(|_| Err("a change of the members is not complete; repeat the call".into()));
         result.map_err(if has_begun { Error::Unknown } else { Error::NotDone })
     }
@@ -105,8 +113,8 @@ impl<M: Hosted> Handle<M> {
         let mut changes = self.node.common();
         loop {
             let Common { settings, is_complete } = changes.borrow_and_update().clone();
-            let settings =
-                settings.ok_or("members can be changed from feature level 1 on, which needs all nodes once")?;
+            let settings = settings
+                .ok_or("changing members requires feature level 1, which is reached once all nodes have been up")?;
             match desired.step(&settings, is_complete, |node| format!("Handle::remove({node})")) {
                 Step::Done(node) => return Ok((node, settings)),
                 Step::Refused(why) => return Err(why),
@@ -121,13 +129,14 @@ impl<M: Hosted> Handle<M> {
                         );
                     }
                     *has_begun = true;
-                    // It is conditional on these settings, so a repetition has no effect.
+                    // The write is conditional on these settings, so repeating it has no effect.
                     let request =
                         Request::Write { session: None, act: of_replica(act).expect("no step has a command") };
                     self.ask(request, |_| true).await.map_err(|(Error::NotDone(why) | Error::Unknown(why))| why)?;
                     if !changes.has_changed().unwrap_or(true) {
                         return Err(
-                            "the cluster has refused the change: it may have the most members that it can".into()
+                            "the cluster has refused the change: it may already have the maximum number of members"
+                                .into(),
                         );
                     }
                 }

@@ -1,8 +1,9 @@
-//! Makes a cluster of one node from a backup, or from the directory of a survivor.
+//! Creates a single-node cluster from a backup, or from the data directory of a surviving node.
 //!
-//! All checks come before the first change. The node's ticket is saved last, after the survivor is
-//! retired. So no interruption leaves two directories that both start. A survivor whose disk is
-//! read-only cannot be retired, which is logged.
+//! All checks are made before anything is changed. The node's ticket is saved last, after the
+//! survivor's directory is retired, so an interruption never leaves two directories that can both
+//! start. If the survivor's disk is read-only, its directory cannot be retired, and a warning is
+//! logged.
 
 use crate::node::{listen, of_peek, of_store, refuse_retired};
 use crate::shared::Shared;
@@ -29,22 +30,24 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Both start a cluster of one node at `address`, in an unused `directory`. Grow it with
-/// [`Handle::add`](crate::Handle::add), and start it again with [`Node::open`]. No node of the old
-/// cluster can take part in it. Stop them all first, or both clusters may serve.
+/// Both methods start a single-node cluster at `address`, in an unused `directory`. Grow the
+/// cluster with [`Handle::add`](crate::Handle::add), and restart the node with [`Node::open`]. No
+/// node of the old cluster can take part in the new one. Stop all old nodes first, or both clusters
+/// may serve clients.
 impl<M: Hosted> Node<M> {
-    /// Begins a new cluster with the state of `backup`. The node has the number 0.
+    /// Creates a new cluster with the state of `backup`. The node has the number 0.
     pub async fn restore(
         config: &Config,
         backup: Backup<M>,
         address: &str,
         directory: impl Into<PathBuf>,
     ) -> Result<Node<M>, StartError> {
-        let first = Settings::of_file(&Configuration::of_voters(1), &Options::from(&config.options).of_replica());
-        // The state stands for slot 0, so every later member gets it as a snapshot.
-        let settings = Some(Arc::new(Settings { level: backup.level.max(first.level), since: 1, ..first }));
+        let initial = Settings::of_file(&Configuration::of_voters(1), &Options::from(&config.options).of_replica());
+        // The restored state counts as slot 0, which is in no log, so every later member receives
+        // it as a snapshot.
+        let settings = Some(Arc::new(Settings { level: backup.level.max(initial.level), since: 1, ..initial }));
         let snapshot = Executor { applied: 1, machine: Shared(backup.state), settings, sessions: Default::default() };
-        Node::begin_again(
+        Node::start_new_cluster(
             config,
             Durable { decided: 1, snapshot, ..Durable::default() },
             None,
@@ -54,11 +57,12 @@ impl<M: Hosted> Node<M> {
         .await
     }
 
-    /// Begins a new cluster with the data of the stopped node in `survivor`, after a majority was
-    /// lost for good. **Acknowledged writes that the survivor lacks are lost.**
+    /// Creates a new cluster from the data of the stopped node in the directory `survivor`, after a
+    /// majority was permanently lost. **Acknowledged writes that the survivor lacks are lost.**
     ///
-    /// The node keeps its number, and the survivor's data stays as it is. If `address` is the
-    /// survivor's, no node starts on that directory any more, and old members that call are fenced.
+    /// The node keeps its number, and the survivor's data is not modified. If `address` is the
+    /// survivor's address, its directory is retired, so that no node can start on it, and old
+    /// members that connect are fenced.
     pub async fn recover(
         config: &Config,
         survivor: impl AsRef<Path>,
@@ -68,12 +72,12 @@ impl<M: Hosted> Node<M> {
         let survivor = survivor.as_ref();
         let is_in_use = is_in_use(survivor);
         if !survivor.join(STORE_FILE).exists() {
-            return Err(StartError::Storage(format!("{} has no node's data", survivor.display())));
+            return Err(StartError::Storage(format!("{} contains no node's data", survivor.display())));
         }
-        // Its successor has the later writes.
+        // A retired directory lacks the writes of the cluster that replaced it.
         refuse_retired(survivor)?;
-        let founders = if has_joined_in(survivor) == Ok(true) { 0 } else { config.addresses.len() };
-        let read = || OldStore::<Shared<M>>::read(survivor, founders, &Options::from(&config.options));
+        let initial_members = if has_joined_in(survivor) == Ok(true) { 0 } else { config.addresses.len() };
+        let read = || OldStore::<Shared<M>>::read(survivor, initial_members, &Options::from(&config.options));
         let old = (!is_in_use).then(read).transpose().map_err(of_peek)?;
         let facts = Facts { is_in_use, survivor: old.as_ref().map(|old| old.facts.clone()), ..Facts::default() };
         let old = match (plan(Request::Recover { accepts_loss: true }, &facts), old) {
@@ -88,12 +92,15 @@ impl<M: Hosted> Node<M> {
         };
         let id = Id::from(old.identity.node as usize);
         let mut state = old.replica.recover(id, old.replica.decide_votes(id, old.stored.clone()));
-        // No client outlives its node, and a reply that cannot be stored must not prevent this.
+        // Drop all sessions: their clients ended with their nodes, and a reply that cannot be
+        // stored must not block the recovery.
         state.snapshot.sessions.clear();
-        Node::begin_again(config, state, Some(old), address, &directory.into()).await
+        Node::start_new_cluster(config, state, Some(old), address, &directory.into()).await
     }
 
-    pub(crate) async fn begin_again(
+    /// Creates the data directory of a new cluster with `state`, and starts its node. `old` is the
+    /// survivor's data in a recovery, and `None` in a restore.
+    pub(crate) async fn start_new_cluster(
         config: &Config,
         mut state: Durable<Shared<M>>,
         old: Option<OldStore<Shared<M>>>,
@@ -102,7 +109,8 @@ impl<M: Hosted> Node<M> {
     ) -> Result<Node<M>, StartError> {
         if M::IS_BUILT_IN {
             return Err(StartError::Config(
-                "the key-value store must raise its revisions, which only its server does".into(),
+                "the key-value store can only be restored or recovered by its server, which raises its revisions"
+                    .into(),
             ));
         }
         let (name, number) =
@@ -115,11 +123,16 @@ impl<M: Hosted> Node<M> {
             address: address.into(),
             hosts: Default::default(),
         };
-        state.snapshot.settings.iter_mut().for_each(|it| Arc::make_mut(it).begin_again(ticket.cluster_id, &[]));
+        state
+            .snapshot
+            .settings
+            .iter_mut()
+            .for_each(|settings| Arc::make_mut(settings).begin_again(ticket.cluster_id, &[]));
 
-        let options = config.of_joining::<M>(&ticket, directory).map_err(StartError::Config)?;
+        let options = config.joining_options::<M>(&ticket, directory).map_err(StartError::Config)?;
         if !can_create_store(directory) {
-            let remedy = "If its node has run, call `Node::open`. Otherwise move it aside, or name an unused directory";
+            let remedy = "If a node has already run in it, call `Node::open`. Otherwise move it \
+                          aside, or name an unused directory";
             return Err(StartError::Storage(format!(
                 "nothing was changed: {} is not empty. {remedy}",
                 directory.display()
@@ -147,22 +160,27 @@ impl<M: Hosted> Node<M> {
         };
         build()
             .map_err(|why| StartError::Storage(format!("{why}. Move {} aside, and try again", directory.display())))?;
-        Node::launch(config, (options, 0), sockets, Some(&ticket))
+        Node::launch(config, options, 0, sockets, Some(&ticket))
     }
 }
 
-/// Keeps the old cluster from starting again at `address`. A drill elsewhere retires nothing.
+/// Prevents the old cluster from starting again at `address`. A recovery at another address, such
+/// as a drill, leaves the survivor usable.
 fn retire<M: Hosted>(old: &OldStore<M>, address: &str, successor: &Path) -> io::Result<()> {
-    let in_log = old.voted.settings.as_ref().and_then(|it| it.registration(Id::from(old.identity.node as usize)));
-    let before = last_address_in(&old.data, old.identity.node).into_iter().chain(in_log.map(|it| it.rpc.to_string()));
+    let registration =
+        old.voted.settings.as_ref().and_then(|settings| settings.registration(Id::from(old.identity.node as usize)));
+    let old_addresses = last_address_in(&old.data, old.identity.node)
+        .into_iter()
+        .chain(registration.map(|member| member.rpc.to_string()));
     let successor = std::path::absolute(successor).unwrap_or_else(|_| successor.into());
-    if !retires_survivor(address, &Vec::from_iter(before)) {
+    if !retires_survivor(address, &Vec::from_iter(old_addresses)) {
         return Ok(());
     }
     match write_line(&old.data.join(RETIRED_FILE), successor.display()) {
         // A failing disk may never be writable again, and must not prevent the recovery.
         Err(why) if why.kind() == ErrorKind::ReadOnlyFilesystem => {
-            tracing::warn!(%why, "the survivor's directory is not retired: start no node on it");
+            tracing::warn!(%why, "the survivor's directory is read-only, so it is not retired: do \
+                                  not start a node on it");
             Ok(())
         }
         written => written,

@@ -46,10 +46,10 @@ impl fmt::Display for StartError {
 
 impl std::error::Error for StartError {}
 
-/// A running node. Dropping it stops it, even if a [`Handle`] is left. For a graceful shutdown call
-/// [`Node::stop`], which hands over leadership and waits until the store is closed.
+/// A running node. Dropping it stops the node, even if a [`Handle`] still exists. For a graceful
+/// shutdown call [`Node::stop`], which hands over leadership and waits until the store is closed.
 ///
-/// Every way to start one needs a runtime of tokio, and blocks its thread while the state loads.
+/// All constructors need a tokio runtime, and block their thread while the state is loaded.
 pub struct Node<M: Hosted> {
     handle: Handle<M>,
     monitor: Arc<Monitor<M>>,
@@ -60,35 +60,36 @@ impl<M: Hosted> Node<M> {
     /// Starts node `number` of [`Config::addresses`], with its data in `directory`. Nodes with
     /// empty directories bootstrap a new cluster, so prefer [`Node::open`] for later starts.
     pub async fn start(config: &Config, number: usize, directory: impl Into<PathBuf>) -> Result<Node<M>, StartError> {
-        let options = config.of_founder::<M>(number, &directory.into()).map_err(StartError::Config)?;
+        let options = config.initial_member_options::<M>(number, &directory.into()).map_err(StartError::Config)?;
         let sockets = listen(config, &options, number).await?;
-        Node::launch(config, (options, number), sockets, None)
+        Node::launch(config, options, number, sockets, None)
     }
 
-    /// Starts the member for which [`Handle::add`] or [`Handle::replace`] has returned `ticket`. It
-    /// gets the state from the others, and votes once it has caught up.
+    /// Starts the member for which [`Handle::add`] or [`Handle::replace`] returned `ticket`. The
+    /// new member fetches the state from the others, and votes once it has caught up.
     pub async fn join(config: &Config, ticket: Ticket, directory: impl Into<PathBuf>) -> Result<Node<M>, StartError> {
-        let options = config.of_joining::<M>(&ticket, &directory.into()).map_err(StartError::Config)?;
+        let options = config.joining_options::<M>(&ticket, &directory.into()).map_err(StartError::Config)?;
         let sockets = listen(config, &options, 0).await?;
-        Node::launch(config, (options, 0), sockets, Some(&ticket))
+        Node::launch(config, options, 0, sockets, Some(&ticket))
     }
 
-    /// Starts the node in `directory` again, however it was first started. It fails on an empty
-    /// directory, so a disk that is lost or not mounted cannot begin a second cluster.
+    /// Restarts the node in `directory`, regardless of how it was first started. Fails on an empty
+    /// directory, so that a lost or unmounted disk cannot bootstrap a second cluster.
     pub async fn open(config: &Config, directory: impl Into<PathBuf>) -> Result<Node<M>, StartError> {
         let directory = directory.into();
         if !directory.join(STORE_FILE).exists() {
             let remedy = "If its disk is not mounted, mount it. If it is lost, call `Handle::replace` at a member. \
                           If its first start was interrupted, move it aside, and repeat that call";
-            return Err(StartError::Storage(format!("{} has no node's data. {remedy}", directory.display())));
+            return Err(StartError::Storage(format!("{} contains no node's data. {remedy}", directory.display())));
         }
         match Ticket::read(&directory).map_err(StartError::Storage)? {
             Some(ticket) => Node::join(config, ticket, directory).await,
             None if is_in_use(&directory) => Err(of_store(OpenError::InUse(directory))),
             None => {
                 let owner = identity_in(&directory).map_err(of_store)?;
-                let is_founder = owner.cluster == config.group::<M>() && owner.node < config.addresses.len() as u64;
-                if is_founder {
+                let is_initial_member =
+                    owner.cluster == config.group::<M>() && owner.node < config.addresses.len() as u64;
+                if is_initial_member {
                     return Node::start(config, owner.node as usize, directory).await;
                 }
                 Err(StartError::Storage(format!(
@@ -102,9 +103,11 @@ impl<M: Hosted> Node<M> {
         }
     }
 
+    /// Opens the data directory of node `index` of `options`, and starts the node and its monitor.
     pub(crate) fn launch(
         config: &Config,
-        (mut options, index): (Options, usize),
+        mut options: Options,
+        index: usize,
         sockets: NodeSockets,
         ticket: Option<&Ticket>,
     ) -> Result<Node<M>, StartError> {
@@ -112,10 +115,10 @@ impl<M: Hosted> Node<M> {
         let directory = &options.nodes[index].data;
         refuse_retired(directory)?;
         refuse_undecodable::<M>(directory)?;
-        let founders = config.addresses.iter().map(|rpc| Member { rpc: rpc.clone(), store: String::new() });
+        let initial_members = config.addresses.iter().map(|rpc| Member { rpc: rpc.clone(), store: String::new() });
         let identity = match ticket {
             Some(ticket) => NodeIdentity { number: ticket.number, file: Vec::new(), cluster_id: ticket.cluster_id },
-            None => NodeIdentity { number: index as u64, file: founders.collect(), cluster_id: 0 },
+            None => NodeIdentity { number: index as u64, file: initial_members.collect(), cluster_id: 0 },
         };
         let number = identity.number;
         let name = Arc::<str>::from(config.group::<M>());
@@ -143,7 +146,7 @@ impl<M: Hosted> Node<M> {
         Ok(Node { handle, monitor, task })
     }
 
-    /// Everything that a service does with its node. Clone it for each task.
+    /// Returns a handle, through which a service uses the node. Clone it for each task.
     pub fn handle(&self) -> Handle<M> {
         self.handle.clone()
     }
@@ -168,7 +171,8 @@ impl<M: Hosted> Node<M> {
         self.handle.read_local(query).await
     }
 
-    /// The progress of the node's log. The receiver is told of each change.
+    /// Returns a receiver that is notified whenever the node's position in the log or its role
+    /// changes.
     pub fn status(&self) -> watch::Receiver<Status> {
         self.handle.node.status()
     }
@@ -205,15 +209,17 @@ pub(crate) fn of_store(error: OpenError) -> StartError {
     StartError::Storage(in_words(error.into()))
 }
 
-/// For an error of a read that names no node, and so finds only another machine's store foreign.
+/// Converts an error from a read-only inspection of a data directory. Such a read expects no
+/// particular node, so `Foreign` can only mean that the data has another state machine's encoding.
 pub(crate) fn of_peek(error: OpenError) -> StartError {
     let OpenError::Foreign { path, why } = error else { return of_store(error) };
     let remedy = "Nothing was changed. Run the version that wrote it, or one whose types have the same encoding";
     StartError::Storage(format!("{}: {why}. {remedy}", path.display()))
 }
 
-/// Opening a store writes to it, so it is only read first. Other faults are left to the opening,
-/// which mends what a crash has left.
+/// Fails if this state machine cannot decode the data in `directory`. Opening the directory would
+/// write to it, so it is inspected read-only first. Other errors are ignored here, because opening
+/// repairs what a crash left behind.
 fn refuse_undecodable<M: Hosted>(directory: &Path) -> Result<(), StartError> {
     let lock = lock_for_reading(directory).filter(|_| !M::IS_BUILT_IN);
     match lock.map(|lock| peek_locked::<Shared<M>>(directory, Some(&lock))) {

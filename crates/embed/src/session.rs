@@ -1,4 +1,4 @@
-//! Writes that are done at most once, however often they are sent.
+//! Sessions and retries: a write is applied at most once, however often it is sent.
 
 use crate::Handle;
 use crate::shared::Shared;
@@ -14,21 +14,21 @@ use tokio::time::{Instant, sleep};
 
 /// The pause before a request is sent again.
 const PAUSE: Duration = Duration::from_millis(20);
-/// For how long a request is retried while there is no space, which a compaction may free.
-/// Slow disks and links add to it.
+/// How long a request is retried while the store is full, since a compaction may free space. The
+/// allowance for slow disks and links is added to this time.
 const FULL_TIMEOUT: Duration = Duration::from_secs(1);
-/// How much longer than a request the answer may take.
+/// How long to keep waiting for a response after the request's deadline.
 const GRACE: Duration = Duration::from_millis(500);
 
 const FULL: &str = "the disk of this node is full, or a majority lacks disk space or memory. \
     If the disks have space, delete data or raise `store_max_mib`";
 
-/// Why a request has no answer.
+/// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Error {
-    /// It was not done, and never will be.
+    /// The request was not executed, and never will be.
     NotDone(String),
-    /// It was done once, or not at all.
+    /// The outcome is unknown: the request is executed once, or not at all.
     Unknown(String),
 }
 
@@ -44,35 +44,42 @@ impl fmt::Display for Error {
 impl std::error::Error for Error {}
 
 impl<M: Hosted> Handle<M> {
-    /// Submits `request`, and retries until it is carried out, its time has passed, or the node has
-    /// ended. If an attempt's outcome is unknown, `may_repeat` decides whether to retry.
+    /// Submits `request`, and retries until it succeeds, times out, or the node ends. If an
+    /// attempt's outcome is unknown, `may_repeat` decides whether to retry.
     pub(crate) async fn ask(
         &self,
         request: RequestOf<Shared<M>>,
         may_repeat: impl Fn(Option<Uncertainty>) -> bool,
     ) -> Result<OutcomeOf<Shared<M>>, Error> {
         let node = &self.node;
-        let time = self.timeout;
+        let default_timeout = self.timeout;
         let bytes =
             if let Request::Write { act: Act::Apply(command), .. } = &request { Shared::<M>::size(command) } else { 0 };
         let began = Instant::now();
-        let deadline = began + time.for_request(node.timeouts(), bytes);
-        // Once an attempt was left open, a later refusal says nothing about it.
-        let mut open = false;
+        let deadline = began + default_timeout.for_request(node.timeouts(), bytes);
+        // Once an attempt has had an unknown outcome, a later refusal does not prove that the
+        // request was never executed.
+        let mut may_have_executed = false;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             let left_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
-            let answer = match node.queue_for((time.waiter(), true), request.clone(), left_ms.max(1)) {
-                Ok(answer) => time.waiter().wait(answer, deadline + GRACE, || node.timeouts()).await.ok_or(()),
+            let answer = match node.queue_for((default_timeout.waiter(), true), request.clone(), left_ms.max(1)) {
+                Ok(answer) => {
+                    default_timeout.waiter().wait(answer, deadline + GRACE, || node.timeouts()).await.ok_or(())
+                }
                 Err(_) if node.has_ended() => {
                     let why = self.why_ended();
-                    return Err(if open { Error::Unknown(why) } else { Error::NotDone(why) });
+                    return Err(if may_have_executed { Error::Unknown(why) } else { Error::NotDone(why) });
                 }
                 Err(_) => Ok(Ok(ClientAnswer::Outcome(Outcome::Refused(Refusal::Busy)))),
             };
-            let (why, uncertain) = match answer {
+            // `uncertainty` is `Some` if this attempt's outcome is unknown, and holds the reason if
+            // there is one.
+            let (why, uncertainty) = match answer {
                 Ok(Ok(ClientAnswer::Outcome(Outcome::Refused(reason)))) => (refused(reason), None),
-                Ok(Ok(ClientAnswer::Full)) if !open && began.elapsed() >= FULL_TIMEOUT + node.timeouts().request(0) => {
+                Ok(Ok(ClientAnswer::Full))
+                    if !may_have_executed && began.elapsed() >= FULL_TIMEOUT + node.timeouts().request(0) =>
+                {
                     return Err(Error::NotDone(FULL.into()));
                 }
                 Ok(Ok(ClientAnswer::Full)) => (FULL, None),
@@ -80,10 +87,10 @@ impl<M: Hosted> Handle<M> {
                 Ok(Ok(ClientAnswer::Outcome(outcome))) => return Ok(outcome),
                 Ok(Ok(ClientAnswer::Interrupted) | Err(_)) | Err(_) => ("the node was interrupted", Some(None)),
             };
-            open |= uncertain.is_some();
-            let ends = uncertain.is_some_and(|reason| !may_repeat(reason)) || Instant::now() + PAUSE >= deadline;
-            if ends {
-                return Err(if open { Error::Unknown(why.into()) } else { Error::NotDone(why.into()) });
+            may_have_executed |= uncertainty.is_some();
+            let gives_up = uncertainty.is_some_and(|reason| !may_repeat(reason)) || Instant::now() + PAUSE >= deadline;
+            if gives_up {
+                return Err(if may_have_executed { Error::Unknown(why.into()) } else { Error::NotDone(why.into()) });
             }
             sleep(PAUSE).await;
         }
@@ -92,9 +99,9 @@ impl<M: Hosted> Handle<M> {
 
 fn refused(reason: Refusal) -> &'static str {
     match reason {
-        Refusal::Busy => "too many requests wait at this node",
-        Refusal::Deadline => "no leader took it in time",
-        Refusal::SessionExpired => "the session of this node had ended",
+        Refusal::Busy => "too many requests are waiting at this node",
+        Refusal::Deadline => "no leader accepted the request in time",
+        Refusal::SessionExpired => "this node's session had ended",
     }
 }
 
@@ -102,9 +109,9 @@ fn uncertain(reason: Uncertainty) -> &'static str {
     match reason {
         Uncertainty::Deadline => "the cluster did not answer in time",
         Uncertainty::SessionExpired => "the session has ended",
-        Uncertainty::Acknowledged => "its answer is no longer kept",
-        Uncertainty::BeyondWindow => "too many writes of the session are open",
-        Uncertainty::Superseded => "it was sent again meanwhile",
+        Uncertainty::Acknowledged => "the reply is no longer stored",
+        Uncertainty::BeyondWindow => "the session has too many writes in flight",
+        Uncertainty::Superseded => "the request was sent again in the meantime",
     }
 }
 
@@ -117,10 +124,11 @@ fn uncertain(reason: Uncertainty) -> &'static str {
 pub struct Session<M: Hosted> {
     handle: Handle<M>,
     id: SessionId,
-    /// The number of the next write.
+    /// The sequence number of the next write.
     next: u64,
     used: Instant,
-    /// Whether the session may have ended, or the outcome of its last write is unknown.
+    /// Whether the next write needs a new session, because this one may have ended or the outcome
+    /// of its last write is unknown.
     is_lost: bool,
 }
 
@@ -135,7 +143,7 @@ impl<M: Hosted> Session<M> {
         if self.is_lost || self.used.elapsed() >= self.handle.session_lasts {
             // End the old session first, so that its last write cannot be applied after this one.
             if submit(&self.handle.node, Act::ExpireSession(self.id)).await.is_none() {
-                return Err(Error::NotDone("the session of an earlier write cannot be ended yet".into()));
+                return Err(Error::NotDone("the previous session could not be closed yet: try again".into()));
             }
             let id = open(&self.handle).await.map_err(|error| Error::NotDone(error.to_string()))?;
             (self.id, self.next, self.is_lost) = (id, 1, false);
@@ -152,7 +160,7 @@ impl<M: Hosted> Session<M> {
         reply::<M>(outcome?).inspect(|_| self.next += 1)
     }
 
-    /// Lets the cluster forget the session. It would do so by itself after a while.
+    /// Asks the cluster to forget the session, which would otherwise expire after a while.
     fn end(&self) {
         let node = self.handle.node.clone();
         let id = self.id;

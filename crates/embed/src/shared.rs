@@ -1,9 +1,10 @@
-//! The adapter through which a node runs a user's machine.
+//! The adapter through which a node runs a user's state machine.
 //!
-//! The replica clones its state freely. Here a clone shares the machine, and the next write copies
-//! it if another clone still exists: once after each snapshot, and for each chunk of an arriving
-//! one. The adapter also spaces snapshots by the size of the state, and checks what goes into them.
-//! It changes no byte on disk or wire.
+//! The replica clones its state freely, so the adapter makes clones cheap with copy-on-write. A
+//! clone shares the machine, and the next write copies the machine if another clone still exists.
+//! That happens once after each snapshot, and for each chunk of an incoming snapshot. The adapter
+//! also takes snapshots less often as the state grows, and validates their contents. It does not
+//! change the encoding on disk or on the wire.
 
 use paxos_model::encoding::{Form, encoded_bytes};
 use paxos_model::machine::StateMachine;
@@ -21,14 +22,15 @@ use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, OnceLock};
 
-/// Visiting an item costs about as much as copying so many bytes. So each slot between two
-/// snapshots pays for up to 32 small items.
+/// Visiting an item in a snapshot costs about as much as copying this many bytes. So each slot
+/// between two snapshots adds up to 32 small items to the snapshot's budget.
 const ITEM_BYTES: u64 = 512;
 
+/// A user's state machine, shared by copy-on-write.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Shared<M>(pub(crate) Arc<M>);
 
-/// A part of a value that stays in this process, and does not count in comparisons.
+/// Wraps a value that never leaves this process, and is ignored by comparisons and hashes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Local<T>(pub(crate) T);
 
@@ -56,13 +58,20 @@ impl<T> Hash for Local<T> {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
-/// A command, with its sizes on the wire and in memory. The replica asks for them often.
+/// A command with its cached sizes, which the replica asks for often.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Measured<C> {
     command: C,
     #[serde(skip)]
-    sizes: Local<OnceLock<(usize, usize)>>,
+    sizes: Local<OnceLock<CommandSizes>>,
+}
+
+/// The sizes of a command, in bytes.
+#[derive(Clone, Copy, Debug)]
+struct CommandSizes {
+    on_wire: usize,
+    in_memory: usize,
 }
 
 impl<C> From<C> for Measured<C> {
@@ -71,7 +80,8 @@ impl<C> From<C> for Measured<C> {
     }
 }
 
-/// Queries and answers never leave their node.
+/// A query for the user's machine, or a request for the whole state. Queries and answers never
+/// leave their node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) enum Query<Q> {
     Of(Q),
@@ -86,19 +96,21 @@ pub(crate) enum Answer<A> {
 }
 
 impl<M: Hosted> Shared<M> {
-    /// With an `estimate` that is too low, a batch could outgrow a frame.
+    /// Returns `estimate`, or the encoded size of `value` if that is larger. With an estimate that
+    /// is too low, a batch could exceed the maximum frame size.
     fn at_least(estimate: usize, value: &impl Serialize) -> usize {
         if M::IS_BUILT_IN { estimate } else { estimate.max(encoded_bytes(value)) }
     }
 
-    fn sizes(Measured { command, sizes }: &Measured<M::Command>) -> (usize, usize) {
+    fn sizes(Measured { command, sizes }: &Measured<M::Command>) -> CommandSizes {
         *sizes.0.get_or_init(|| {
             let size = Self::at_least(M::size(command), command);
-            (size, size.max(M::memory(command)))
+            CommandSizes { on_wire: size, in_memory: size.max(M::memory(command)) }
         })
     }
 
-    /// The state without the adapter, for hooks that only the key-value store has.
+    /// Returns the state without the adapter, for the hooks that only the built-in key-value store
+    /// implements. Returns `None` for other machines.
     fn built_in(state: &Executor<Self>) -> Option<Executor<M>> {
         let machine = M::IS_BUILT_IN.then(|| M::clone(&state.machine.0))?;
         Some(Executor {
@@ -110,7 +122,7 @@ impl<M: Hosted> Shared<M> {
     }
 }
 
-/// Defines each method by its body, which calls that of the user's machine.
+/// Defines one-line methods that delegate to the user's machine.
 macro_rules! forward {
     ($(fn $name:ident $arguments:tt $(-> $result:ty)? = $body:expr;)*) => {$(
         fn $name $arguments $(-> $result)? { $body }
@@ -134,23 +146,30 @@ impl<M: Hosted> StateMachine for Shared<M> {
         }
     }
 
-    /// Whatever a full store refuses must wait for credit. Else the leader could propose a command
-    /// that no quorum stores, and no delete could pass it.
+    /// Every command that a full store refuses must wait for space credit. Otherwise the leader
+    /// could propose a command that no quorum can store, which would also block all later deletes.
     fn adds_data(command: &Self::Command) -> bool {
         Self::brings_values(command)
     }
 
-    /// It stops counting at the budget, so that costs no more than the slots pay for.
+    /// Stops counting as soon as the budget for `slots` is spent, so that the check itself stays
+    /// within that budget.
     fn affords_snapshot(&self, slots: u64) -> bool {
-        let pay = |left: u64, (place, item)| left.checked_sub(ITEM_BYTES.max(encoded_bytes(&(place, item)) as u64));
-        M::IS_BUILT_IN || self.0.items(None).try_fold(slots.saturating_mul(SLOT_BYTES), pay).is_some()
+        let spend =
+            |budget: u64, (place, item)| budget.checked_sub(ITEM_BYTES.max(encoded_bytes(&(place, item)) as u64));
+        M::IS_BUILT_IN || self.0.items(None).try_fold(slots.saturating_mul(SLOT_BYTES), spend).is_some()
     }
 
     fn check_snapshot(state: &Executor<Self>, before: &Executor<Self>) -> Result<(), String> {
         if M::IS_BUILT_IN {
             return Ok(());
         }
-        for done in state.sessions.values().filter(|it| it.used >= before.applied).flat_map(|it| it.done.values()) {
+        for done in state
+            .sessions
+            .values()
+            .filter(|session| session.used >= before.applied)
+            .flat_map(|session| session.done.values())
+        {
             if let Done::Applied(reply) = done {
                 check_reply::<M>(reply)?;
             }
@@ -164,29 +183,33 @@ impl<M: Hosted> StateMachine for Shared<M> {
                 None => {}
             }
         }
-        // A snapshot is put into a default machine, so it may be unable to delete what that has.
+        // A snapshot is restored by putting its items into `M::default()`. An item that exists by
+        // default and was deleted could therefore reappear.
         if deleted.is_empty() {
             return Ok(());
         }
-        let mut again = M::default();
-        state.machine.items(None).for_each(|(place, item)| again.put(place, item));
-        let Some((place, _)) = again.items(None).find(|(place, _)| deleted.contains(place)) else { return Ok(()) };
+        let mut restored = M::default();
+        state.machine.items(None).for_each(|(place, item)| restored.put(place, item));
+        let Some((place, _)) = restored.items(None).find(|(place, _)| deleted.contains(place)) else { return Ok(()) };
         let remedy = "Put it back, or keep an item there that marks it as deleted";
-        Err(format!("the deleted item at {place:?} would come back, because `Default` has it. {remedy}"))
+        Err(format!(
+            "the deleted item at {place:?} would come back after a restore, because the machine's \
+             `Default` contains it. {remedy}"
+        ))
     }
 
     forward! {
-        fn apply(&mut self, it: &Self::Command) -> M::Reply = Arc::make_mut(&mut self.0).apply(&it.command);
+        fn apply(&mut self, measured: &Self::Command) -> M::Reply = Arc::make_mut(&mut self.0).apply(&measured.command);
         fn put(&mut self, place: M::Place, item: M::Item) = Arc::make_mut(&mut self.0).put(place, item);
         fn raise_level(&mut self, level: u32) = Arc::make_mut(&mut self.0).raise_level(level);
         fn seed(&mut self, cluster_id: u64) = Arc::make_mut(&mut self.0).seed(cluster_id);
         fn items(&self, after: Option<&M::Place>) -> impl Iterator<Item = (M::Place, M::Item)> = self.0.items(after);
-        fn size(it: &Self::Command) -> usize = Self::sizes(it).0;
+        fn size(measured: &Self::Command) -> usize = Self::sizes(measured).on_wire;
         fn reply_size(reply: &M::Reply) -> usize = Self::at_least(M::reply_size(reply), reply);
         fn item_size(at: &M::Place, item: &M::Item) -> usize = Self::at_least(M::item_size(at, item), &(at, item));
         fn highest_level() -> u32 = M::highest_level();
         fn draft() -> u32 = M::draft();
-        fn command_level(it: &Self::Command) -> u32 = M::command_level(&it.command);
+        fn command_level(measured: &Self::Command) -> u32 = M::command_level(&measured.command);
         fn level(&self) -> u32 = self.0.level();
         fn permissions_version(&self) -> u64 = self.0.permissions_version();
         fn is_final(reply: &M::Reply) -> bool = M::is_final(reply);
@@ -204,18 +227,19 @@ impl<M: Hosted> Hosted for Shared<M> {
         (!Arc::ptr_eq(&self.0, &before.0)).then(|| self.0.changes(&before.0)).into_iter().flatten()
     }
 
-    /// Sharing it would cost the next write a copy. Only the collection of tombstones needs it.
+    /// Returns an empty machine unless tombstones need collecting. Sharing the real state would
+    /// force the next write to copy it.
     fn clone_for_background_tasks(&self) -> Self {
         if M::IS_BUILT_IN || self.tombstones() > 0 { self.clone() } else { Shared::default() }
     }
 
     forward! {
         fn probe() -> Self::Query = Query::Of(M::probe());
-        fn brings_values(it: &Self::Command) -> bool = M::brings_values(&it.command);
-        fn is_urgent(it: &Self::Command) -> bool = M::is_urgent(&it.command);
-        fn is_allowed(it: &Self::Command) -> bool = M::is_allowed(&it.command);
+        fn brings_values(measured: &Self::Command) -> bool = M::brings_values(&measured.command);
+        fn is_urgent(measured: &Self::Command) -> bool = M::is_urgent(&measured.command);
+        fn is_allowed(measured: &Self::Command) -> bool = M::is_allowed(&measured.command);
         fn is_allowed_at(place: &M::Place, item: Option<&M::Item>) -> bool = M::is_allowed_at(place, item);
-        fn memory(it: &Self::Command) -> usize = Self::sizes(it).1;
+        fn memory(measured: &Self::Command) -> usize = Self::sizes(measured).in_memory;
         fn request_constraints(state: &Executor<Self>) -> RequestConstraints = Self::built_in(state).as_ref().map(M::request_constraints).unwrap_or_default();
         fn is_fit_to_vote(state: &Executor<Self>, learner: Id) -> bool =
             Self::built_in(state).is_none_or(|state| M::is_fit_to_vote(&state, learner));

@@ -1,4 +1,4 @@
-//! What a node that is not in the configuration needs to start.
+//! The ticket, which holds what a node needs to start if it is not an initial member.
 
 use crate::StartError;
 use base64::Engine;
@@ -11,13 +11,13 @@ use std::path::Path;
 use std::str::FromStr;
 use std::{fmt, fs};
 
-/// The file in the node's data directory.
+/// The name of the ticket's file in the node's data directory.
 const FILE: &str = "ticket";
-/// The text begins with its format.
+/// The prefix of a ticket's text, which identifies the format version.
 const PREFIX: &str = "ticket1-";
 
-/// Says which member a new node is. Carry it to [`Node::join`](crate::Node::join) as text: it is
-/// one word, and no secret. It serves for one data directory only.
+/// Identifies a new member. Pass it to [`Node::join`](crate::Node::join), for example as text: it
+/// is a single word, and it is not a secret. A ticket may be used for only one data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ticket {
     pub(crate) cluster: String,
@@ -25,12 +25,13 @@ pub struct Ticket {
     pub(crate) cluster_id: u64,
     pub(crate) number: u64,
     pub(crate) address: String,
-    /// The hosts that the certificates of the members must name, until the node has the log.
+    /// The hosts that the members' certificates must name. They are used until the node has
+    /// received the log.
     pub(crate) hosts: BTreeMap<u64, String>,
 }
 
 impl Ticket {
-    /// The number of the new member.
+    /// Returns the number of the new member.
     pub fn number(&self) -> u64 {
         self.number
     }
@@ -46,7 +47,7 @@ impl Ticket {
     }
 
     pub(crate) fn save(&self, directory: &Path) -> Result<(), String> {
-        // A node must start again on a full disk.
+        // Skip the write if nothing changed, so that a node can restart on a full disk.
         if Ticket::read(directory).is_ok_and(|saved| saved.as_ref() == Some(self)) {
             return Ok(());
         }
@@ -54,7 +55,7 @@ impl Ticket {
     }
 }
 
-/// Replaces a file of a data directory, atomically and durably.
+/// Replaces a file in a data directory with one line of text, atomically and durably.
 pub(crate) fn write_line(path: &Path, line: impl fmt::Display) -> io::Result<()> {
     let written =
         NewFile::in_data_directory(path).and_then(|mut file| writeln!(file, "{line}").and_then(|()| file.finish(true)));
@@ -76,11 +77,13 @@ impl FromStr for Ticket {
 
     fn from_str(text: &str) -> Result<Ticket, StartError> {
         let read = || {
-            // Terminals and editors wrap lines.
-            let word = text.replace(|it: char| it.is_whitespace() || "\u{feff}\"'".contains(it), "");
+            // Ignore whitespace, quotes and byte order marks, which terminals and editors may add.
+            let word =
+                text.replace(|character: char| character.is_whitespace() || "\u{feff}\"'".contains(character), "");
             let bytes = URL_SAFE_NO_PAD.decode(word.strip_prefix(PREFIX)?).ok()?;
-            let (bytes, _) =
-                bytes.split_last_chunk().filter(|(bytes, sum)| crc32fast::hash(bytes).to_le_bytes() == **sum)?;
+            let (bytes, _) = bytes
+                .split_last_chunk()
+                .filter(|(bytes, checksum)| crc32fast::hash(bytes).to_le_bytes() == **checksum)?;
             let (cluster, machine, cluster_id, number, address, hosts) = postcard::from_bytes(bytes).ok()?;
             Some(Ticket { cluster, machine, cluster_id, number, address, hosts })
         };
@@ -93,13 +96,13 @@ impl FromStr for Ticket {
 }
 
 impl Serialize for Ticket {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_str(self)
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
     }
 }
 
 impl<'de> Deserialize<'de> for Ticket {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Ticket, D::Error> {
-        String::deserialize(from)?.parse().map_err(de::Error::custom)
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Ticket, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(de::Error::custom)
     }
 }

@@ -1,9 +1,10 @@
 //! Finds the versions of the crates that a dependency was compiled with.
 //!
-//! `Cargo.lock` cannot tell: `cargo install` ignores it, and a library cannot find that of its
-//! user. But a crate's metadata has the file suffix (`-HASH`) of every crate below it, and
-//! `NAME-HASH.d` lists that crate's sources, which cargo unpacks to `NAME-VERSION/`. Rust promises
-//! none of this, so whatever is not found is reported as unknown.
+//! `Cargo.lock` is not reliable for this: `cargo install` ignores it, and a library cannot find its
+//! user's lock file. But a crate's metadata contains the file suffix (`-HASH`) of each of its
+//! transitive dependencies. The file `NAME-HASH.d` lists that dependency's sources, which cargo
+//! unpacks to `NAME-VERSION/`. Rust guarantees none of this, so anything that is not found is
+//! reported as unknown.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,7 +12,8 @@ use std::fs;
 /// Names of crates with their versions. A crate from a path or from git has no version.
 type Crates = BTreeSet<(String, Option<String>)>;
 
-/// All crates below the direct dependency `name` of a compiler that was started with `flags`.
+/// Returns all transitive dependencies of the direct dependency `name`. `flags` are the compiler's
+/// command-line arguments.
 pub(crate) fn linked(flags: &[String], name: &str) -> Option<Crates> {
     let metadata = fs::read(flags.iter().find_map(|flag| flag.strip_prefix(name)?.strip_prefix('='))?).ok()?;
     let metadata = String::from_utf8_lossy(&metadata);
@@ -24,7 +26,7 @@ pub(crate) fn linked(flags: &[String], name: &str) -> Option<Crates> {
     Some(directories.flatten().flatten().filter_map(identify).collect())
 }
 
-/// The version of the crate `name` in the first source path of a makefile `rule`.
+/// Extracts the version of the crate `name` from the first source path in a makefile `rule`.
 fn version(name: &str, rule: &str) -> Option<String> {
     let (source, _) = rule.split_once(": ")?.1.split_once(".rs")?;
     source.rsplit(['/', '\\']).find_map(|directory| {
@@ -34,8 +36,9 @@ fn version(name: &str, rule: &str) -> Option<String> {
     })
 }
 
-/// How `linked` differs from `recorded`. Only crates that both have are compared, because the set
-/// of crates varies with the platform and with features.
+/// Returns a clause that says how `linked` differs from `recorded`, or an empty string. Only crates
+/// that appear in both are compared, because the set of crates varies with the platform and with
+/// features.
 pub(crate) fn note(linked: &Crates, recorded: &str) -> String {
     let recorded: Vec<_> = recorded.split(',').filter_map(|entry| entry.split_once(' ')).collect();
     let shared: Vec<_> = linked.iter().filter(|(name, _)| recorded.iter().any(|(other, _)| other == name)).collect();

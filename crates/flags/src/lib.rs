@@ -1,4 +1,5 @@
-//! Tells a crate whether its arithmetic panics at an overflow, and which dependencies it has.
+//! Lets a crate find out whether its arithmetic panics on overflow, and which dependency versions
+//! it is compiled with.
 //!
 //! The model checker relies on those panics to detect overflows, but the build profile can turn
 //! them off. `cfg(overflow_checks)` would report the setting, but it needs a nightly compiler. So
@@ -37,28 +38,29 @@ pub fn dependency_note(name: TokenStream) -> TokenStream {
 }
 
 fn flags() -> Vec<String> {
-    // Not `args`, which panics at an argument that is not Unicode: a path can be one.
+    // `std::env::args` would panic on an argument that is not Unicode, such as some paths.
     std::env::args_os().map(|flag| flag.to_string_lossy().into_owned()).collect()
 }
 
-/// The expansion of `overflow_checks!` when the compiler was started with `flags`.
+/// Returns the expansion of `overflow_checks!` for a compiler that was started with `flags`.
 fn expression(flags: &[String]) -> &'static str {
-    // A compiler that reads its flags from a file has `@FILE` here.
+    // An argument `@FILE` means that the compiler reads further flags from a file, which is not
+    // parsed here.
     if flags.len() < 2 || flags.iter().any(|flag| flag.starts_with('@')) {
         return "::core::option::Option::None";
     }
-    match flags.iter().rev().find_map(|flag| value(flag)) {
+    match flags.iter().rev().find_map(|flag| overflow_checks_value(flag)) {
         Some("y" | "yes" | "on" | "true") => "::core::option::Option::Some(true)",
         Some("n" | "no" | "off" | "false") => "::core::option::Option::Some(false)",
         Some(_) => "::core::option::Option::None",
-        // Without the flag the compiler does as it does with debug assertions.
+        // Without the flag, overflow checks are on exactly when debug assertions are.
         None => "::core::option::Option::Some(::core::cfg!(debug_assertions))",
     }
 }
 
-/// The value that `flag` gives to `-C overflow-checks`, if it sets that option. Both
+/// Returns the value that `flag` gives to `-C overflow-checks`, if it sets that option. Both
 /// `-C name=value` and `-Cname=value` are recognised.
-fn value(flag: &str) -> Option<&str> {
+fn overflow_checks_value(flag: &str) -> Option<&str> {
     let flag = flag.strip_prefix("--codegen=").or(flag.strip_prefix("-C")).unwrap_or(flag).trim_start();
     let rest = flag.strip_prefix("overflow-checks").or(flag.strip_prefix("overflow_checks"))?;
     if rest.is_empty() { Some("yes") } else { rest.strip_prefix('=') }
@@ -69,7 +71,7 @@ mod tests {
     use super::expression;
 
     #[test]
-    fn the_last_flag_counts_and_without_one_debug_assertions_do() {
+    fn the_last_flag_wins_and_debug_assertions_are_the_default() {
         for (flags, expected) in [
             ("rustc a.rs -C overflow-checks=on", "Some(true)"),
             ("rustc a.rs -Coverflow-checks=off", "Some(false)"),

@@ -6,11 +6,11 @@ use clap_complete::Shell;
 use std::path::Path;
 use std::{env, fs, io, process};
 
-/// If the process was started with that option alone, writes the files and exits. They are for the
-/// name under which the binary is installed.
+/// If `--write-manual DIRECTORY` is the only argument, writes the files and exits. The files use
+/// the name under which the binary was invoked.
 pub fn write_if_asked<Cli: CommandFactory>() {
-    let words: Vec<_> = env::args_os().collect();
-    let [binary, option, directory] = &words[..] else { return };
+    let arguments: Vec<_> = env::args_os().collect();
+    let [binary, option, directory] = &arguments[..] else { return };
     if option == "--write-manual" {
         let name = Path::new(binary).file_name().unwrap_or_default().to_string_lossy().into_owned().leak();
         if let Err(error) = write(Cli::command(), name, Path::new(directory)) {
@@ -23,32 +23,33 @@ pub fn write_if_asked<Cli: CommandFactory>() {
 
 fn write(command: Command, name: &'static str, directory: &Path) -> io::Result<()> {
     let command = command.name(name).bin_name(name).version(env!("CARGO_PKG_VERSION"));
-    let below = |path| fs::create_dir_all(directory.join(path)).map(|()| directory.join(path));
+    let create_subdirectory = |path| fs::create_dir_all(directory.join(path)).map(|()| directory.join(path));
     for (shell, path, file) in [
         (Shell::Bash, "bash-completion/completions", name.to_owned()),
         (Shell::Fish, "fish/vendor_completions.d", format!("{name}.fish")),
         (Shell::Zsh, "zsh/vendor-completions", format!("_{name}")),
     ] {
-        // The generator for bash takes a hyphen in the name for the start of a subcommand.
-        let plain: &str = if shell == Shell::Bash { name.replace('-', "_").leak() } else { name };
+        // The bash generator mistakes a hyphen in the name for the start of a subcommand, so
+        // replace hyphens temporarily.
+        let generator_name: &str = if shell == Shell::Bash { name.replace('-', "_").leak() } else { name };
         let mut script = Vec::new();
-        clap_complete::generate(shell, &mut command.clone().name(plain), plain, &mut script);
-        let script = String::from_utf8_lossy(&script).replace(plain, name);
+        clap_complete::generate(shell, &mut command.clone().name(generator_name), generator_name, &mut script);
+        let script = String::from_utf8_lossy(&script).replace(generator_name, name);
         let script = if shell == Shell::Zsh { with_subcommand_first(&command, script) } else { script };
-        fs::write(below(path)?.join(file), script)?;
+        fs::write(create_subdirectory(path)?.join(file), script)?;
     }
-    clap_mangen::generate_to(command, below("man/man1")?)
+    clap_mangen::generate_to(command, create_subdirectory("man/man1")?)
 }
 
-/// The generator for zsh expects a subcommand after the positional arguments. Ours stand in their
-/// place, so the first word is a subcommand or a file.
+/// Patches a zsh script so that it completes the first word as either a subcommand or a file. The
+/// generator expects subcommands after the positional arguments, but ours replace them.
 fn with_subcommand_first(command: &Command, script: String) -> String {
     let name = command.get_name();
     let count = command.get_positionals().count();
     let Some((head, tail)) = script.split_once(&format!("\n\":: :_{name}_commands\"")).filter(|_| count > 0) else {
         return script;
     };
-    // Each positional argument has one line, and they are the last ones.
+    // Drop the positional arguments: each takes one line, at the end of `head`.
     let options = head.rsplitn(count + 1, '\n').last().unwrap_or(head);
     let tail = tail.replace(&format!("$line[{}]", count + 1), "$line[1]");
     format!("{options}\n\":: :{{_{name}_commands; _files}}\"{tail}")

@@ -6,14 +6,14 @@ use std::path::{Component, Path, PathBuf};
 /// The part of a diff that changes one file.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct FileDiff {
-    /// The file before; `None` if the diff adds it.
+    /// The path before the change; `None` if the diff adds the file.
     pub(super) old: Option<PathBuf>,
-    /// The file after; `None` if the diff removes it.
+    /// The path after the change; `None` if the diff removes the file.
     pub(super) new: Option<PathBuf>,
     pub(super) hunks: Vec<Hunk>,
 }
 
-/// Lines of a file that follow each other, and what becomes of them.
+/// A block of consecutive lines in a diff: context lines, removed lines and added lines.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Hunk {
     /// The number of the first line in the changed file.
@@ -30,13 +30,13 @@ pub(super) enum Kind {
 }
 
 impl Hunk {
-    /// The same hunk with the present names of `file` in place of the old ones.
+    /// Returns the hunk with outdated identifiers replaced by their current names in `file`.
     pub(super) fn with_present_names(&self, file: &Path) -> Hunk {
         let lines = self.lines.iter().map(|(kind, line)| (*kind, names::present_line(line, file)));
         Hunk { line: self.line, lines: lines.collect() }
     }
 
-    /// Whether the hunk makes a file that was not there.
+    /// Returns whether the hunk creates a new file.
     pub(super) fn is_whole_file(&self) -> bool {
         self.lines.iter().all(|(kind, _)| *kind == Kind::Added)
     }
@@ -51,36 +51,36 @@ impl Hunk {
     }
 }
 
-/// The files that `text` changes. Whatever stands before the first of them is passed over.
+/// Parses a diff into its changes to each file. Ignores any text before the first file.
 pub(super) fn parse(text: &str) -> Result<Vec<FileDiff>, String> {
     let mut files: Vec<FileDiff> = Vec::new();
-    // How many lines the current hunk still has of the file before and after.
-    let mut left = (0, 0);
+    // The numbers of old and new lines that the current hunk's header still promises.
+    let mut old_remaining: usize = 0;
+    let mut new_remaining: usize = 0;
     for (index, line) in text.lines().enumerate() {
         let failed = |why: &str| format!("line {} of the patch {why}", index + 1);
-        if left != (0, 0) {
+        if old_remaining > 0 || new_remaining > 0 {
             let (kind, rest) = match line.split_at_checked(1) {
                 Some(("-", rest)) => (Kind::Removed, rest),
                 Some(("+", rest)) => (Kind::Added, rest),
                 Some((" ", rest)) => (Kind::Kept, rest),
                 Some(("\\", _)) => continue,
-                // Editors and mail strip the space of an empty line.
+                // Editors and mail programs strip the leading space from an empty context line.
                 None => (Kind::Kept, ""),
-                Some(_) => return Err(failed("begins with none of ` `, `-`, `+`, though its hunk goes on")),
+                Some(_) => return Err(failed("is inside a hunk, but does not begin with ` `, `-` or `+`")),
             };
-            let taken = (usize::from(kind != Kind::Added), usize::from(kind != Kind::Removed));
-            left = match (usize::checked_sub(left.0, taken.0), usize::checked_sub(left.1, taken.1)) {
-                (Some(old), Some(new)) => (old, new),
-                _ => return Err(failed("is more than its hunk announces")),
-            };
+            let too_long = || failed("exceeds the line count in its hunk's header");
+            old_remaining = old_remaining.checked_sub(usize::from(kind != Kind::Added)).ok_or_else(too_long)?;
+            new_remaining = new_remaining.checked_sub(usize::from(kind != Kind::Removed)).ok_or_else(too_long)?;
             if let Some(hunk) = files.last_mut().and_then(|file| file.hunks.last_mut()) {
                 hunk.lines.push((kind, rest.to_string()));
             }
         } else if let Some(header) = line.strip_prefix("@@ ") {
-            let file = files.last_mut().ok_or_else(|| failed("is a hunk of no file"))?;
-            let (old, new) = ranges(header).ok_or_else(|| failed("gives no range of lines"))?;
-            left = (old.1, new.1);
-            file.hunks.push(Hunk { line: new.0, lines: vec![] });
+            let file = files.last_mut().ok_or_else(|| failed("begins a hunk before any file header"))?;
+            let (old, new) = ranges(header).ok_or_else(|| failed("has no valid line ranges"))?;
+            old_remaining = old.count;
+            new_remaining = new.count;
+            file.hunks.push(Hunk { line: new.first, lines: vec![] });
         } else if let Some(name) = line.strip_prefix("rename from ") {
             files.push(FileDiff { old: named(name, "").map_err(|why| failed(&why))?, ..FileDiff::default() });
         } else if let Some(name) = line.strip_prefix("rename to ") {
@@ -88,7 +88,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<FileDiff>, String> {
             files.last_mut().ok_or_else(|| failed("has no `rename from` before it"))?.new = new;
         } else if let Some(name) = line.strip_prefix("--- ") {
             let old = named(name, "a/").map_err(|why| failed(&why))?;
-            // A renamed file that is changed too has both headers.
+            // A file that is both renamed and changed has both kinds of header.
             let is_renamed =
                 files.last().is_some_and(|file| file.hunks.is_empty() && file.new.is_some() && file.old == old);
             if !is_renamed {
@@ -99,26 +99,36 @@ pub(super) fn parse(text: &str) -> Result<Vec<FileDiff>, String> {
             files.last_mut().ok_or_else(|| failed("has no `---` before it"))?.new = new;
         }
     }
-    if left == (0, 0) { Ok(files) } else { Err("the last hunk of the patch is shorter than it announces".into()) }
+    if old_remaining > 0 || new_remaining > 0 {
+        return Err("the last hunk of the patch is shorter than its header says".into());
+    }
+    Ok(files)
 }
 
-/// The file that a header names; `None` for `/dev/null`, which stands for no file.
+/// Parses the path in a file header. Returns `None` for `/dev/null`, which means that there is no
+/// file.
 fn named(name: &str, prefix: &str) -> Result<Option<PathBuf>, String> {
-    // A time may follow the name after a tab.
+    // A tab and a timestamp may follow the name.
     let name = name.split('\t').next().unwrap_or(name);
     if name == "/dev/null" {
         return Ok(None);
     }
     let file = name.strip_prefix(prefix).map(PathBuf::from);
     let file = file.filter(|file| file.components().all(|part| matches!(part, Component::Normal(_))));
-    file.map(Some).ok_or_else(|| format!("names `{name}`, which is no file below `{prefix}`"))
+    file.map(Some).ok_or_else(|| format!("names `{name}`, which is not a path below `{prefix}`"))
 }
 
-/// The first line and the number of lines, before and after, of `-1,3 +1,4 @@ …`.
-fn ranges(header: &str) -> Option<((usize, usize), (usize, usize))> {
+/// A range of lines in a hunk's header.
+struct LineRange {
+    first: usize,
+    count: usize,
+}
+
+/// Parses the old and the new range of a hunk header such as `-1,3 +1,4 @@ …`.
+fn ranges(header: &str) -> Option<(LineRange, LineRange)> {
     let range = |sign: char, word: Option<&str>| {
         let (first, count) = word?.strip_prefix(sign)?.split_once(',').unwrap_or((word?.strip_prefix(sign)?, "1"));
-        Some((first.parse().ok()?, count.parse().ok()?))
+        Some(LineRange { first: first.parse().ok()?, count: count.parse().ok()? })
     };
     let mut words = header.split(' ');
     Some((range('-', words.next())?, range('+', words.next())?))

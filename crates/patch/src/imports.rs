@@ -11,12 +11,12 @@ impl Hunk {
     /// The new hunk removes no imports, since a spare import does no harm. Returns `None` if this
     /// hunk changes lines other than imports, or if `text` has no `use` line.
     pub(super) fn as_new_imports(&self, text: &str) -> Option<Hunk> {
-        let of = |wanted: Kind| -> Option<Vec<String>> {
+        let imports_of_kind = |wanted: Kind| -> Option<Vec<String>> {
             let lines = self.lines.iter().filter(|(kind, _)| *kind == wanted).map(|(_, line)| imports(line));
             Some(lines.collect::<Option<Vec<_>>>()?.concat())
         };
-        let removed = of(Kind::Removed)?;
-        let mut added = of(Kind::Added)?;
+        let removed = imports_of_kind(Kind::Removed)?;
+        let mut added = imports_of_kind(Kind::Added)?;
         let name = |path: &String| path.rsplit("::").next().unwrap_or(path).to_string();
         let known: Vec<String> = text.lines().filter_map(imports).flatten().map(|path| name(&path)).collect();
         added.retain(|path| !removed.contains(path) && !known.contains(&name(path)));
@@ -27,7 +27,8 @@ impl Hunk {
     }
 }
 
-/// The full paths that a line imports; `None` if it is no import, or only a part of one.
+/// Returns the full paths that a line imports. Returns `None` unless the line is a complete `use`
+/// statement without nested braces.
 fn imports(line: &str) -> Option<Vec<String>> {
     let import = line.trim().strip_prefix("use ")?.strip_suffix(';')?;
     let Some((module, names)) = import.split_once("::{") else {

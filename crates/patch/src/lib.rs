@@ -16,9 +16,9 @@
 //! `git apply` does. A hunk that fits only in another file, or only with changed context, must fit
 //! at exactly one place.
 //!
-//! [`stale`] lists the patches that need this tolerance. The mutants of this workspace need none:
-//! they are edits in tables (`table.rs`). [`Workshop`] builds the changed sources, for
-//! `check mutants` and for `must_fail`.
+//! [`stale`] lists the patches that need this tolerance. The mutants of this workspace need none,
+//! because they are edits in tables (`table.rs`). [`Workshop`] is the build directory in which
+//! `check mutants` and `must_fail` compile the changed sources.
 
 #![forbid(unsafe_code)]
 
@@ -46,14 +46,14 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The text of a file before and after a patch. A file that is not there has no text.
+/// The text of a file before and after a patch. The text of a missing file is empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// The file, as seen from the workspace.
+    /// The file's path, relative to the workspace root.
     pub file: PathBuf,
-    /// Its text before.
+    /// The text before the patch.
     pub before: String,
-    /// Its text after.
+    /// The text after the patch.
     pub after: String,
 }
 
@@ -93,7 +93,7 @@ fn write(changes: &[Change], root: &Path) -> Result<(), String> {
 /// Sources that a patch is being applied to.
 struct Sources<'a> {
     root: &'a Path,
-    /// The texts of files that a hunk changed.
+    /// The new text of each file that a hunk has changed so far.
     changed: BTreeMap<PathBuf, String>,
 }
 
@@ -117,55 +117,60 @@ impl Sources<'_> {
     }
 
     fn apply(&mut self, diff: &FileDiff) -> Result<(), String> {
-        let Some(named) = diff.new.as_deref().or(diff.old.as_deref()).map(names::renamed_file) else { return Ok(()) };
-        let file = names::present_file(&named, self.root);
+        let Some(path_in_patch) = diff.new.as_deref().or(diff.old.as_deref()).map(names::renamed_file) else {
+            return Ok(());
+        };
+        let file = names::present_file(&path_in_patch, self.root);
         if let Some(old) = diff.old.as_deref().map(|old| names::present_file(old, self.root))
             && old != file
         {
-            let text = self.text(&old)?.ok_or_else(|| format!("{} is not there", old.display()))?;
+            let text = self.text(&old)?.ok_or_else(|| format!("{} does not exist", old.display()))?;
             self.changed.insert(old, String::new());
             self.changed.insert(file.clone(), text);
         }
         let mut shift = 0;
         for (index, hunk) in diff.hunks.iter().enumerate() {
-            let mut hunk = hunk.with_present_names(&named);
+            let mut hunk = hunk.with_present_names(&path_in_patch);
             let mut found = self.find(&hunk, &file, shift);
             if let (Err(_), Some(imports)) = (&found, self.text(&file)?.and_then(|text| hunk.as_new_imports(&text))) {
                 found = self.find(&imports, &file, 0);
                 hunk = imports;
             }
-            let (at, text, place) = found.map_err(|why| format!("hunk {} of {} {why}", index + 1, file.display()))?;
-            if at == file {
+            let Found { file: matched_file, text, place } =
+                found.map_err(|why| format!("hunk {} of {} {why}", index + 1, file.display()))?;
+            if matched_file == file {
                 shift = place.shift;
             }
-            self.changed.insert(at, hunk.applied(&text, &place));
+            self.changed.insert(matched_file, hunk.applied(&text, &place));
         }
         Ok(())
     }
 
-    /// The file in which `hunk` has its place, the text of the file, and the place.
+    /// Finds where `hunk` applies: in `file` if possible, otherwise in another file of the same
+    /// crate.
     fn find(&self, hunk: &Hunk, file: &Path, shift: isize) -> Result<Found, String> {
         let text = self.text(file)?;
         if text.is_none() && hunk.is_whole_file() {
-            return Ok((file.to_path_buf(), String::new(), HunkMatch::default()));
+            return Ok(Found { file: file.to_path_buf(), text: String::new(), place: HunkMatch::default() });
         }
         if let Some(text) = &text
             && let Some(place) = hunk.nearest_place(text, is_rust(file), shift)?
         {
-            return Ok((file.to_path_buf(), text.clone(), place));
+            return Ok(Found { file: file.to_path_buf(), text: text.clone(), place });
         }
         if is_rust(file) {
             let own = BTreeMap::from_iter(text.map(|text| (file.to_path_buf(), text)));
-            let others = self.others(file)?;
+            let others = self.sibling_sources(file)?;
             if let Ok(Some(found)) = only_place(hunk, &others, 0) {
                 return Ok(found);
             }
-            // Ignore more and more of the lines around the change. Nothing but these lines tells
-            // the place of a hunk that only adds, and two of them fit in many a file by chance.
+            // Ignore more and more context lines. A hunk that only adds lines is not tried in other
+            // files in this way: only its context shows where it belongs, and two context lines
+            // often match by chance.
             let removes = hunk.lines.iter().any(|(kind, _)| *kind == diff::Kind::Removed);
             for files in [&own].into_iter().chain(removes.then_some(&others)) {
-                for dropped in 1..=CONTEXT {
-                    if let Some(found) = only_place(hunk, files, dropped)? {
+                for fuzz in 1..=CONTEXT {
+                    if let Some(found) = only_place(hunk, files, fuzz)? {
                         return Ok(found);
                     }
                 }
@@ -174,8 +179,8 @@ impl Sources<'_> {
         Err(format!("fits nowhere: {}", hunk.shown()))
     }
 
-    /// The other sources of the crate that has `file`, with their texts.
-    fn others(&self, file: &Path) -> Result<BTreeMap<PathBuf, String>, String> {
+    /// Returns the other Rust files of the crate that contains `file`, with their texts.
+    fn sibling_sources(&self, file: &Path) -> Result<BTreeMap<PathBuf, String>, String> {
         let mut others = BTreeMap::new();
         let sources = file.ancestors().skip(1).find(|directory| directory.ends_with("src"));
         for other in sources.map_or(Ok(vec![]), |sources| files(self.root, sources))? {
@@ -187,23 +192,30 @@ impl Sources<'_> {
     }
 }
 
-/// A file, its text, and the place of a hunk there.
-type Found = (PathBuf, String, HunkMatch);
+/// The place at which a hunk matches, with the file and the file's current text.
+struct Found {
+    file: PathBuf,
+    text: String,
+    place: HunkMatch,
+}
 
-/// Finds the only place in the Rust sources `files` where `hunk` fits, ignoring up to `dropped`
+/// Finds the only place in the Rust sources `files` where `hunk` fits, ignoring up to `fuzz`
 /// context lines at each end of the hunk. Returns an error if it fits in several places.
-fn only_place(hunk: &Hunk, files: &BTreeMap<PathBuf, String>, dropped: usize) -> Result<Option<Found>, String> {
+fn only_place(hunk: &Hunk, files: &BTreeMap<PathBuf, String>, fuzz: usize) -> Result<Option<Found>, String> {
     let places = |(file, text): (&PathBuf, &String)| {
-        hunk.places(text, dropped).into_iter().map(|place| (file.clone(), text.clone(), place)).collect::<Vec<_>>()
+        hunk.places(text, fuzz)
+            .into_iter()
+            .map(|place| Found { file: file.clone(), text: text.clone(), place })
+            .collect::<Vec<_>>()
     };
     let mut found: Vec<Found> = files.iter().flat_map(places).collect();
     match &found[..] {
-        [(file, _, place), (other, _, another), ..] => Err(format!(
+        [first, second, ..] => Err(format!(
             "fits at line {} of {} and at line {} of {}",
-            place.line(),
-            file.display(),
-            another.line(),
-            other.display()
+            first.place.line(),
+            first.file.display(),
+            second.place.line(),
+            second.file.display()
         )),
         _ => Ok(found.pop()),
     }
@@ -220,7 +232,7 @@ fn read(root: &Path, file: &Path) -> Result<Option<String>, String> {
     }
 }
 
-/// The files below `directory`, as seen from `root`, in the order of their names.
+/// Lists the files below `directory` recursively, sorted, with paths relative to `root`.
 fn files(root: &Path, directory: &Path) -> Result<Vec<PathBuf>, String> {
     let failed = |error| format!("cannot read {}: {error}", directory.display());
     if !root.join(directory).is_dir() {

@@ -7,40 +7,41 @@ fn is_source(name: &str) -> bool {
     !matches!(name, "target" | "data") && (!name.starts_with('.') || name == ".cargo")
 }
 
-fn entries(directory: &Path, top: bool) -> io::Result<BTreeSet<OsString>> {
+fn entries(directory: &Path, is_root: bool) -> io::Result<BTreeSet<OsString>> {
     let mut names = BTreeSet::new();
     for entry in fs::read_dir(directory)? {
         let name = entry?.file_name();
-        if !top || is_source(&name.to_string_lossy()) {
+        if !is_root || is_source(&name.to_string_lossy()) {
             names.insert(name);
         }
     }
     Ok(names)
 }
 
-/// Makes the directory `to` a copy of `from`, writing only files whose content differs. If `top` is
-/// set, `from` is the root of a workspace, and its entries that are not sources are skipped.
-pub(super) fn mirror(from: &Path, to: &Path, top: bool) -> io::Result<()> {
+/// Makes the directory `to` a copy of `from`, writing only files whose content differs. If
+/// `is_root` is set, `from` is the root of a workspace, and its entries that are not sources are
+/// skipped.
+pub(super) fn mirror(from: &Path, to: &Path, is_root: bool) -> io::Result<()> {
     fs::create_dir_all(to)?;
-    let wanted = entries(from, top)?;
-    for name in entries(to, top)?.difference(&wanted) {
+    let wanted = entries(from, is_root)?;
+    for name in entries(to, is_root)?.difference(&wanted) {
         remove(&to.join(name))?;
     }
     for name in &wanted {
         let source = from.join(name);
-        let place = to.join(name);
+        let target = to.join(name);
         if source.is_dir() {
-            if place.is_file() {
-                remove(&place)?;
+            if target.is_file() {
+                remove(&target)?;
             }
-            mirror(&source, &place, false)?;
+            mirror(&source, &target, false)?;
         } else if source.is_file() {
-            if place.is_dir() {
-                remove(&place)?;
+            if target.is_dir() {
+                remove(&target)?;
             }
             let content = fs::read(&source)?;
-            if fs::read(&place).ok().as_ref() != Some(&content) {
-                fs::write(&place, content)?;
+            if fs::read(&target).ok().as_ref() != Some(&content) {
+                fs::write(&target, content)?;
             }
         }
     }
@@ -57,7 +58,7 @@ mod tests {
     use std::fs;
 
     #[test]
-    fn the_copy_is_restored_and_what_is_equal_is_not_touched() {
+    fn the_copy_is_restored_and_unchanged_files_are_not_rewritten() {
         let from = tempfile::tempdir().unwrap();
         let to = tempfile::tempdir().unwrap();
         for file in ["Cargo.toml", "model/src/lib.rs", "target/x", ".git/x", "data/x", "model/target/kept"] {
@@ -81,6 +82,6 @@ mod tests {
         mirror(from.path(), to.path(), true).unwrap();
         assert!(is_equal() && copied("model/src/added.rs").is_none());
         assert_eq!(time("Cargo.toml"), before);
-        assert!(to.path().join("target").exists(), "what the copy built stays");
+        assert!(to.path().join("target").exists(), "the copy's build output is kept");
     }
 }

@@ -7,25 +7,28 @@ use std::{
     time::Duration,
 };
 
-/// How a process ended.
+/// The result of a process that has exited.
 #[derive(Debug)]
 pub struct Ended {
-    /// Its exit status.
+    /// The exit status.
     pub status: ExitStatus,
     stderr: String,
 }
 
 impl Ended {
-    /// Its error message in one line: the first that contains `word`, or else the last.
+    /// Returns the process's error message as one line: the first line of stderr that contains
+    /// `word`, or else the last line.
     pub fn said(&self, word: &str) -> String {
-        said(&self.stderr, word)
+        error_line(&self.stderr, word)
     }
 }
 
-/// A command that starts cargo, for a process that `cargo run` or `cargo test` may have started.
+/// Returns a command that starts cargo. It is safe to use in a process that `cargo run` or
+/// `cargo test` started.
 ///
-/// These describe the running package in variables which the build script of `ring` watches. With
-/// them, cargo would compile `ring` and all that depends on it again.
+/// Those commands set environment variables that describe the running package, and the build script
+/// of `ring` watches them. They are removed here, or cargo would recompile `ring` and everything
+/// that depends on it.
 pub fn cargo() -> Command {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     let describes_package =
@@ -36,7 +39,7 @@ pub fn cargo() -> Command {
     cargo
 }
 
-/// Runs `command`, and kills it when its time is up. Errors call it `name`.
+/// Runs `command`, and kills it after `limit_seconds`. Error messages refer to it as `name`.
 pub fn run(command: &mut Command, name: &str, limit_seconds: u64) -> Result<Ended, String> {
     let command = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(|error| format!("cannot run {name}: {error}"))?;
@@ -62,23 +65,23 @@ pub fn run(command: &mut Command, name: &str, limit_seconds: u64) -> Result<Ende
 
 /// Extracts an error message from `stderr`. Takes the first line that contains `word`, or else the
 /// last line, and appends the causes that cargo lists under `Caused by:`.
-fn said(stderr: &str, word: &str) -> String {
+fn error_line(stderr: &str, word: &str) -> String {
     let line = stderr.lines().find(|line| line.contains(word)).or_else(|| stderr.lines().last());
     let causes =
         stderr.lines().zip(stderr.lines().skip(1)).filter(|(line, _)| *line == "Caused by:").map(|pair| pair.1);
-    let parts = std::iter::once(line.unwrap_or("it does not say why")).chain(causes);
+    let parts = std::iter::once(line.unwrap_or("no error message was printed")).chain(causes);
     parts.map(str::trim).collect::<Vec<_>>().join(": ")
 }
 
 #[cfg(test)]
 mod tests {
-    use super::said;
+    use super::error_line;
 
     #[test]
-    fn the_line_that_says_why_is_found() {
-        assert_eq!(said("warning: a\nerror: b\n  c\n", "error"), "error: b");
-        assert_eq!(said("a\nb\n", "error"), "b");
-        assert_eq!(said("", "error"), "it does not say why");
-        assert_eq!(said("error: a\n\nCaused by:\n  b\n\nCaused by:\n  c\n", "error"), "error: a: b: c");
+    fn the_error_line_and_its_causes_are_extracted() {
+        assert_eq!(error_line("warning: a\nerror: b\n  c\n", "error"), "error: b");
+        assert_eq!(error_line("a\nb\n", "error"), "b");
+        assert_eq!(error_line("", "error"), "no error message was printed");
+        assert_eq!(error_line("error: a\n\nCaused by:\n  b\n\nCaused by:\n  c\n", "error"), "error: a: b: c");
     }
 }

@@ -1,7 +1,8 @@
-//! Rewrites stale patches so that `git apply` takes them.
+//! Rewrites stale patches so that `git apply` accepts them.
 //!
-//! A patch is *fresh* if `git apply` makes the same mutant of it as [`changes`] does. Line numbers
-//! may be off, so that a change in a source file rewrites only the patches that quote its lines.
+//! A patch is *fresh* if `git apply` produces the same mutant from it as [`changes`] does. Its line
+//! numbers may be inexact, so that a change in a source file only makes the patches stale that
+//! quote the changed lines.
 
 use super::{
     CONTEXT, Change, Sources, changes,
@@ -22,9 +23,10 @@ const DIRECTORIES: [&str; 2] = ["spec/mutants", "tests/faults/mutants"];
 #[derive(Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stale {
-    /// The patch, as seen from the workspace.
+    /// The patch's path, relative to the workspace root.
     pub file: PathBuf,
-    /// A fresh patch with the same header that makes the same mutant, or why there is none.
+    /// A fresh patch with the same header that produces the same mutant, or the reason why there is
+    /// none.
     pub refreshed: Result<String, String>,
 }
 
@@ -57,11 +59,12 @@ pub(super) fn refreshed(patch: &str, root: &Path) -> Result<Option<String>, Stri
     }
     let header = patch.split_inclusive('\n').take_while(|line| !line.starts_with("diff ") && !line.starts_with("--- "));
     let new: String = header.map(String::from).chain(mutant.iter().map(unified_diff)).collect();
-    // `changes` replaces old names, and could do so a second time.
+    // Verify the new patch: `changes` replaces old identifiers, and might replace some of the new
+    // ones again.
     if is_fresh(&new) && changes(&new, root).as_ref() == Ok(&mutant) {
         Ok(Some(new))
     } else {
-        Err("its refreshed form would make another mutant".into())
+        Err("the refreshed patch would produce a different mutant".into())
     }
 }
 
@@ -77,7 +80,8 @@ fn unified_diff(Change { file, before, after }: &Change) -> String {
     format!("diff --git {old} {new}\n{mode}{}", diff.unified_diff().context_radius(CONTEXT).header(from, to))
 }
 
-/// What `git apply` makes of `patch`. `None` if it refuses, or has to choose between places.
+/// Returns the changes that `git apply` would make for `patch`. Returns `None` if git would refuse
+/// the patch, or would have to choose between several places.
 fn exact_changes(patch: &str, root: &Path) -> Option<Vec<Change>> {
     let mut sources = Sources { root, changed: BTreeMap::new() };
     for diff in diff::parse(patch).ok()? {
@@ -95,7 +99,7 @@ fn exact_changes(patch: &str, root: &Path) -> Option<Vec<Change>> {
 fn apply_exactly<'a>(hunk: &'a Hunk, lines: &mut Vec<&'a str>) -> Option<()> {
     let without = |other| hunk.lines.iter().filter(move |(kind, _)| *kind != other).map(|(_, line)| line.as_str());
     let old: Vec<&str> = without(Kind::Added).collect();
-    // Git binds a hunk at line 1 to the start of the file, and one without context below to
+    // Git anchors a hunk at line 1 to the start of the file, and a hunk without trailing context to
     // the end.
     let at_start = hunk.line <= 1;
     let at_end = hunk.lines.last()?.0 != Kind::Kept;

@@ -1,5 +1,5 @@
-//! Reads tables of mutants, and applies their edits. Our own tools share this module: it is no part
-//! of the API.
+//! Reads tables of mutants, and applies their edits. This module is shared by the project's own
+//! tools, and is not part of the public API.
 //!
 //! A table is a TOML file with the mutants of one source file; `docs/internals/mutants.md` shows
 //! one. An edit replaces the code `find` by `replace`. `find` must match exactly one place of the
@@ -28,12 +28,12 @@ struct Table {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Entry {
-    /// The table, as seen from the workspace.
+    /// The table's path, relative to the workspace root.
     #[serde(skip)]
     pub table: PathBuf,
-    /// The name, which no other mutant of the directory has.
+    /// The mutant's name, which is unique within its directory.
     pub name: String,
-    /// What is wrong, in one line.
+    /// A one-line description of the bug.
     pub bug: String,
     /// Where such a bug was seen. Empty if the mutant was invented.
     #[serde(default)]
@@ -45,7 +45,7 @@ pub struct Entry {
     /// For `check`: whether to search for this property only.
     #[serde(default)]
     pub alone: bool,
-    /// For `must_fail`: a part of the failure that must be reported.
+    /// For `must_fail`: a substring that the reported failure must contain.
     pub verdict: Option<String>,
     /// For `must_fail`: the test to run instead of the usual fault injection.
     pub run: Option<Run>,
@@ -56,7 +56,7 @@ pub struct Entry {
     replace: Option<String>,
 }
 
-/// A test of `must_fail` that changes the members of a cluster.
+/// A `must_fail` test that changes the members of a cluster.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "lowercase")]
 pub enum Run {
@@ -70,7 +70,7 @@ pub enum Run {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Edit {
-    /// The source file, as seen from the workspace. By default it is the table's.
+    /// The source file, relative to the workspace root. Defaults to the table's `file`.
     #[serde(default)]
     pub file: PathBuf,
     find: String,
@@ -90,7 +90,7 @@ pub fn read_all(root: &Path, directory: &str) -> Result<Vec<Entry>, String> {
     }
 }
 
-/// Whether `file` is a table, by its name.
+/// Returns whether `file` has the extension of a mutant table.
 pub fn is_table(file: &Path) -> bool {
     file.extension().is_some_and(|extension| extension == "toml")
 }
@@ -121,7 +121,7 @@ pub fn read_one(root: &Path, table: &Path) -> Result<Vec<Entry>, String> {
 }
 
 impl Entry {
-    /// A one-line error that names the table and this mutant before `why`.
+    /// Formats a one-line error that names the table and this mutant, followed by `why`.
     pub fn error(&self, why: &str) -> String {
         format!("{}: mutant `{}`: {why}", self.table.display(), self.name)
     }
@@ -138,13 +138,14 @@ impl Entry {
 }
 
 impl Edit {
-    /// The line, counted from 1, at which the edit changes its file below `root`.
+    /// Returns the line, counted from 1, at which the edit changes its file below `root`.
     pub fn line(&self, root: &Path) -> Result<usize, String> {
         let text = source(root, &self.file)?;
         Ok(line_at(&text, self.splice(&text, &tokens(&text))?.0.start))
     }
 
-    /// The bytes to remove from `text`, whose tokens are `source`, and the text to put there.
+    /// Returns the byte range to remove from `text`, and its replacement. `source` holds the tokens
+    /// of `text`.
     fn splice(&self, text: &str, source: &[Token<'_>]) -> Result<(Range<usize>, &str), String> {
         let failed = |why: &str| {
             let find: Vec<&str> = self.find.split_whitespace().collect();
@@ -158,8 +159,9 @@ impl Edit {
                 return Err(failed(&format!("`find` matches lines {}", lines.collect::<Vec<_>>().join(", "))));
             }
         };
-        // The tokens that both sides have at their ends keep the layout of the source. Otherwise a
-        // quoted signature would count as changed, and the mutant could share no build with others.
+        // Leave the common leading and trailing tokens of `find` and `replace` untouched, with
+        // their layout. Otherwise a quoted function signature would count as changed, and the
+        // mutant could not share a build with other mutants.
         let new = tokens(&self.replace);
         let is_same = |(old, new): &(&Token<'_>, &Token<'_>)| old.text == new.text;
         let head = old.iter().zip(&new).take_while(is_same).count();
@@ -177,19 +179,19 @@ fn change(root: &Path, file: &Path, edits: &[&Edit]) -> Result<Change, String> {
     let mut splices = edits.iter().map(|edit| edit.splice(&before, &source)).collect::<Result<Vec<_>, _>>()?;
     splices.sort_by_key(|(bytes, _)| bytes.start);
     let mut after = String::new();
-    let mut done = 0;
+    let mut copied_up_to = 0;
     for (bytes, new) in splices {
-        if bytes.start < done {
+        if bytes.start < copied_up_to {
             return Err(format!("two edits change line {} of {}", line_at(&before, bytes.start), file.display()));
         }
-        after.extend([&before[done..bytes.start], new]);
-        done = bytes.end;
+        after.extend([&before[copied_up_to..bytes.start], new]);
+        copied_up_to = bytes.end;
     }
-    after += &before[done..];
+    after += &before[copied_up_to..];
     Ok(Change { file: file.into(), before, after })
 }
 
-/// The bytes between the first `head` and the last `tail` of `tokens`.
+/// Returns the byte range between the first `head` tokens and the last `tail` tokens.
 fn between(tokens: &[Token<'_>], head: usize, tail: usize) -> Range<usize> {
     let (Some(first), Some(last)) = (tokens.first(), tokens.last()) else { return 0..0 };
     let start = tokens[..head].last().map_or(first.start, Token::end);

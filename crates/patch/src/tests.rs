@@ -22,7 +22,7 @@ fn refuse(ballot: Ballot) {
 }
 ";
 
-/// A crate `model` with the files of `texts` below `src`.
+/// Creates a crate `model` with the files in `texts` below `src`.
 fn sources(texts: &[(&str, &str)]) -> tempfile::TempDir {
     let root = tempfile::tempdir().unwrap();
     for (file, text) in texts {
@@ -33,7 +33,7 @@ fn sources(texts: &[(&str, &str)]) -> tempfile::TempDir {
     root
 }
 
-/// The header and one hunk, which begins at `line`, of a patch of a file below `model/src`.
+/// Builds a patch of a file below `model/src`, with one hunk that begins at `line`.
 fn hunk(file: &str, line: usize, lines: &str) -> String {
     let count = |sign: char| lines.lines().filter(|line| !line.starts_with(sign)).count();
     let old = count('+');
@@ -41,7 +41,7 @@ fn hunk(file: &str, line: usize, lines: &str) -> String {
     format!("--- a/model/src/{file}\n+++ b/model/src/{file}\n@@ -{line},{old} +{line},{new} @@ fn\n{lines}")
 }
 
-/// The one file that `patch` changes, as it is after, or why the patch does not apply.
+/// Applies `patch`, which must change exactly one file. Returns that file's name and new text.
 fn applied(texts: &[(&str, &str)], patch: &str) -> Result<(String, String), String> {
     let mut changes = changes(patch, sources(texts).path())?;
     assert_eq!(changes.len(), 1, "{changes:?}");
@@ -50,7 +50,7 @@ fn applied(texts: &[(&str, &str)], patch: &str) -> Result<(String, String), Stri
 }
 
 #[test]
-fn a_hunk_fits_where_its_code_is_whatever_the_comments_say() {
+fn a_hunk_is_placed_by_its_code_regardless_of_comments() {
     let leader = |patch: &str| applied(&[("leader.rs", LEADER)], patch).map(|(_, after)| after);
     let patch = hunk(
         "leader.rs",
@@ -65,14 +65,14 @@ fn a_hunk_fits_where_its_code_is_whatever_the_comments_say() {
         "     self.vote();\n }\n \n+fn new() {}\n+\n /// An old one.\n fn refuse(ballot: Ballot) {\n",
     );
     assert_eq!(leader(&patch), Ok(LEADER.replace("/// Another", "fn new() {}\n\n/// Another")));
-    // The comment of what is removed goes too.
+    // The comment above a removed line is removed too.
     let removed = " }\n \n-/// An old one.\n-fn refuse(ballot: Ballot) {\n+fn refused(ballot: Ballot) {\n";
     let expected = LEADER.replace("/// Another corrected comment.\nfn refuse(", "fn refused(");
     assert_eq!(leader(&hunk("leader.rs", 8, removed)), Ok(expected));
 }
 
 #[test]
-fn of_several_places_the_nearest_is_taken_and_no_place_is_an_error() {
+fn the_nearest_match_wins_and_a_tie_or_no_match_is_an_error() {
     let leader = |patch: &str| applied(&[("leader.rs", LEADER)], patch).map(|(_, after)| after);
     let lines = "-    if ballot < self.promised {\n+    if false {\n         return;\n";
     let (first, second) = LEADER.split_at(LEADER.find("/// Another").unwrap());
@@ -90,7 +90,7 @@ fn of_several_places_the_nearest_is_taken_and_no_place_is_an_error() {
 }
 
 #[test]
-fn changed_code_nearby_and_broken_lines_do_not_matter() {
+fn changed_context_and_rewrapped_lines_are_tolerated() {
     let text = "fn f() {\n    a();\n    Some(served) => {\n        OutgoingTransfer { again: 1 }\n    }\n    b();\n}\n";
     let patch = hunk(
         "a.rs",
@@ -142,7 +142,7 @@ fn a_hunk_that_only_adds_goes_to_another_file_only_with_all_its_context() {
 }
 
 #[test]
-fn names_of_the_first_release_stand_for_the_present_ones() {
+fn names_of_the_first_release_are_mapped_to_current_names() {
     let present = "use super::coverage::CoveragePoint;\nfn f() {\n    self.gateway.place();\n}\n";
     let patch = hunk("replica/gateway.rs", 2, " fn f() {\n-    self.gateway.place();\n+    Mark::NotAMember.hit();\n");
     let expected = present.replace("self.gateway.place()", "CoveragePoint::NotAMember.hit()");
@@ -161,7 +161,7 @@ fn names_of_the_first_release_stand_for_the_present_ones() {
 }
 
 #[test]
-fn a_patch_for_the_one_crate_of_the_model_applies_to_its_two_crates() {
+fn a_patch_from_before_the_model_was_split_applies_to_the_new_crates() {
     for (old, new, added, expected) in [
         ("lib.rs", "src/lib.rs", "b();", "b();"),
         ("replica/gateway.rs", "consensus/src/replica/client_requests.rs", "ask();", "send_fetch();"),
@@ -195,17 +195,17 @@ fn a_patch_changes_adds_removes_and_renames_files() {
 }
 
 #[test]
-fn a_malformed_diff_is_said_in_one_line() {
+fn a_malformed_diff_gets_a_one_line_error() {
     let root = sources(&[]);
     for (patch, expected) in [
-        ("--- a/../outside\n", "line 1 of the patch names `a/../outside`, which is no file below `a/`"),
-        ("@@ -1 +1 @@\n", "line 1 of the patch is a hunk of no file"),
-        ("--- a/x\n+++ b/x\n@@ 1 @@\n", "line 3 of the patch gives no range of lines"),
-        ("--- a/x\n+++ b/x\n@@ -1 +1 @@\n-1\n", "the last hunk of the patch is shorter than it announces"),
-        ("--- a/x\n+++ b/x\n@@ -1 +1 @@\n-1\n-2\n", "line 5 of the patch is more than its hunk announces"),
+        ("--- a/../outside\n", "line 1 of the patch names `a/../outside`, which is not a path below `a/`"),
+        ("@@ -1 +1 @@\n", "line 1 of the patch begins a hunk before any file header"),
+        ("--- a/x\n+++ b/x\n@@ 1 @@\n", "line 3 of the patch has no valid line ranges"),
+        ("--- a/x\n+++ b/x\n@@ -1 +1 @@\n-1\n", "the last hunk of the patch is shorter than its header says"),
+        ("--- a/x\n+++ b/x\n@@ -1 +1 @@\n-1\n-2\n", "line 5 of the patch exceeds the line count in its hunk's header"),
         (
             "--- a/x\n+++ b/x\n@@ -1 +1 @@\n*\n",
-            "line 4 of the patch begins with none of ` `, `-`, `+`, though its hunk goes on",
+            "line 4 of the patch is inside a hunk, but does not begin with ` `, `-` or `+`",
         ),
     ] {
         assert_eq!(changes(patch, root.path()).unwrap_err(), expected);
@@ -273,7 +273,7 @@ fn old_names_are_no_longer_in_use() {
         assert!(root.join(names::present_file(Path::new(old), root)).exists(), "{old} is {new}");
     }
     for file in files(root, Path::new("model/consensus/src")).unwrap() {
-        // The old paths of public items.
+        // This file keeps the old paths of public items on purpose.
         if file.ends_with("released_names.rs") {
             continue;
         }

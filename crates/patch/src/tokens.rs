@@ -1,11 +1,11 @@
-//! Splits Rust into tokens, so that code can be found whatever its layout and comments are.
+//! Splits Rust source into tokens, so that code can be matched regardless of layout and comments.
 //!
 //! The text may be any fragment of a file: its brackets need not be balanced. A token is a word, a
 //! string, a character literal, or one character of punctuation.
 
 use std::ops::Range;
 
-/// A token, and the byte at which it starts in its text.
+/// A token, and its byte offset in the text.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Token<'a> {
     pub(super) text: &'a str,
@@ -18,7 +18,7 @@ impl Token<'_> {
     }
 }
 
-/// The tokens of `text`, without whitespace and comments.
+/// Returns the tokens of `text`, without whitespace and comments.
 pub(super) fn tokens(text: &str) -> Vec<Token<'_>> {
     let mut found = Vec::new();
     let mut start = 0;
@@ -40,8 +40,8 @@ pub(super) fn tokens(text: &str) -> Vec<Token<'_>> {
     found
 }
 
-/// The ranges of `source` that have the tokens of `wanted`. A comma before a closing bracket may be
-/// missing on either side, since `rustfmt` adds and removes such commas.
+/// Returns the ranges of `source` that match the tokens of `wanted`. A comma before a closing
+/// bracket may be missing on either side, since `rustfmt` adds and removes such commas.
 pub(super) fn matches(source: &[Token<'_>], wanted: &[Token<'_>]) -> Vec<Range<usize>> {
     let is_closing = |index: usize| source.get(index).is_some_and(|token| matches!(token.text, ")" | "]" | "}"));
     let starting_at = |start: usize| {
@@ -62,13 +62,14 @@ pub(super) fn matches(source: &[Token<'_>], wanted: &[Token<'_>]) -> Vec<Range<u
     (0..source.len()).filter(|start| source[*start].text == first.text).filter_map(starting_at).collect()
 }
 
-/// The length of the word at the start of `text`. Every character beyond ASCII counts as a letter.
+/// Returns the length of the word at the start of `text`. Every non-ASCII character counts as a
+/// letter.
 fn word(text: &str) -> usize {
     let is_letter = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_' || !byte.is_ascii();
     text.bytes().position(|byte| !is_letter(byte)).unwrap_or(text.len())
 }
 
-/// The length of the literal at the start of `text`, up to the quote that closes it.
+/// Returns the length of the quoted literal at the start of `text`, including its closing quote.
 fn quoted(text: &str) -> usize {
     let bytes = text.as_bytes();
     let mut end = 1;
@@ -78,7 +79,7 @@ fn quoted(text: &str) -> usize {
     bytes.len().min(end + 1)
 }
 
-/// The length of the raw string at the start of `text`, if there is one.
+/// Returns the length of the raw string at the start of `text`, if there is one.
 fn raw_string(text: &str) -> Option<usize> {
     let ([b'r', rest @ ..] | [b'b' | b'c', b'r', rest @ ..]) = text.as_bytes() else { return None };
     let hashes = rest.iter().take_while(|byte| **byte == b'#').count();
@@ -87,7 +88,7 @@ fn raw_string(text: &str) -> Option<usize> {
     Some(text.len() - after.len())
 }
 
-/// The length of the comment at the start of `text`. Block comments nest.
+/// Returns the length of the block comment at the start of `text`. Block comments nest.
 fn block_comment(text: &str) -> usize {
     let mut depth = 1;
     let mut end = 2;
@@ -106,7 +107,7 @@ mod tests {
     use super::tokens;
 
     #[test]
-    fn literals_are_whole_tokens_and_comments_are_none() {
+    fn literals_are_single_tokens_and_comments_are_skipped() {
         let texts = |text| tokens(text).iter().map(|token| token.text).collect::<Vec<_>>();
         assert_eq!(texts("größe<=1 // a \"\n/* b /* É */ */}"), ["größe", "<", "=", "1", "}"]);
         assert_eq!(texts(r#""a // \" b" '"' '\'' &'a 'é'"#), [r#""a // \" b""#, "'\"'", r"'\''", "&", "'", "a", "'é'"]);

@@ -1,8 +1,8 @@
 //! Builds mutants in a copy of the workspace below `target/mutants/`.
 //!
 //! A file of the copy is written only if its content differs. Its modification time stays the same
-//! otherwise, so cargo compiles only what a mutant changed. Other people's crates are not compiled
-//! again: the copy shares them with the workspace.
+//! otherwise, so cargo compiles only what a mutant changed. Third-party crates are not recompiled,
+//! because the copy shares their build output with the workspace.
 
 use super::{
     Change,
@@ -16,10 +16,11 @@ use std::{
 };
 
 const DIRECTORY: &str = "target/mutants";
-/// Enough for a cold build on a busy machine.
+/// The timeout of a build, which is enough for a cold build on a busy machine.
 const BUILD_SECONDS: u64 = 1800;
 
-/// The copy of a workspace. A workspace has one, which one process uses at a time.
+/// The build directory for mutants, with a copy of the workspace. Each workspace has one, which
+/// only one process can use at a time.
 #[derive(Debug)]
 pub struct Workshop {
     root: PathBuf,
@@ -29,7 +30,8 @@ pub struct Workshop {
 }
 
 impl Workshop {
-    /// Creates or updates the copy of the workspace at `root`. Waits while another process has it.
+    /// Creates or updates the copy of the workspace at `root`. Waits while another process is using
+    /// it.
     pub fn open(root: &Path) -> Result<Workshop, String> {
         let failed = |error| format!("cannot open {DIRECTORY}: {error}");
         let root = fs::canonicalize(root).map_err(failed)?;
@@ -45,7 +47,7 @@ impl Workshop {
         Ok(workshop)
     }
 
-    /// The root of the copy, where a mutant's changes go.
+    /// Returns the root of the copy, to which a mutant's changes are applied.
     pub fn copy(&self) -> &Path {
         &self.copy
     }
@@ -63,22 +65,22 @@ impl Workshop {
         write(changes, &self.copy)
     }
 
-    /// Builds `binaries` from the copy as it is, and returns their directory. `options` go to
-    /// cargo. The error is the compiler's first, in one line.
+    /// Builds `binaries` from the copy in its current state, and returns their directory. `options`
+    /// are passed to cargo. An error is the compiler's first error, on one line.
     pub fn build(&self, binaries: &[&str], options: &[&str]) -> Result<PathBuf, String> {
         let target = self.root.join(DIRECTORY).join("build");
         let mut cargo = cargo();
         // With all packages selected, dependencies get the same features as in the workspace.
         cargo.args(["build", "--quiet", "--locked", "--workspace", "--message-format", "short"]).args(options);
         cargo.args(binaries.iter().flat_map(|binary| ["--bin", binary])).arg("--target-dir").arg(&target);
-        // Incremental compilation pays, because consecutive builds differ little.
+        // Incremental compilation pays off, because consecutive builds differ little.
         cargo.env("CARGO_INCREMENTAL", "1").env("CARGO_TERM_COLOR", "never").current_dir(&self.copy);
         if cfg!(unix) {
-            // Cargo would give the packages of the copy and of the workspace the same file names,
-            // and take a mutant for the original. A workspace wrapper goes into these names, and
-            // `env` is one that does nothing.
+            // Cargo would give the build output of the copy and of the workspace the same file
+            // names, and mistake a mutant for the original. The workspace wrapper is hashed into
+            // these names, so set it to `env`, which just runs the compiler.
             cargo.env("RUSTC_WORKSPACE_WRAPPER", "env");
-            // One build at a time can use a build directory, so a caller may name another.
+            // Only one build at a time can use a build directory, so let the caller choose another.
             if std::env::var_os("CARGO_BUILD_BUILD_DIR").is_none() {
                 cargo.env("CARGO_BUILD_BUILD_DIR", self.root.join("target"));
             }

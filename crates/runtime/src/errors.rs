@@ -1,19 +1,19 @@
-//! Why a node cannot start or go on, by what must be done about it.
+//! The fatal errors of a node, classified by their remedy.
 
 use std::fmt::Display;
 use std::io;
 
-/// Why a damaged store is not simply replaced by an empty one, or by a copy.
+/// Explains why a damaged store must not be replaced with an empty one or with an older copy.
 pub(crate) const LOST_VOTES: &str = "a node that lost votes must not take part under its old number, and a copy of \
                                      its data from before those votes lacks them too";
 
-/// Each variant has a message that names the cause.
+/// Why a node cannot start or must stop. Each variant holds a message that names the cause.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
-    /// The store cannot be trusted. Its peers may repair it.
+    /// The data directory is damaged. The node's peers may be able to repair it.
     #[error("{0}. It is left as it is. Replace the node (`node replace`): {LOST_VOTES}")]
     Damaged(String),
-    /// The same for the file with the disk IDs of the peers.
+    /// The file that holds the peers' disk IDs is damaged.
     #[error("{0}")]
     DamagedDiskIds(String),
     /// The operator must replace the node.
@@ -28,20 +28,24 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// The message, without the remedy that only [`Failure::Damaged`] adds.
+    /// Returns the message, without the remedy that [`Failure::Damaged`] appends when displayed.
     pub fn cause(&mut self) -> &mut String {
-        let (Self::Damaged(it) | Self::DamagedDiskIds(it) | Self::Lost(it) | Self::OutOfMemory(it) | Self::Other(it)) =
-            self;
-        it
+        let (Self::Damaged(message)
+        | Self::DamagedDiskIds(message)
+        | Self::Lost(message)
+        | Self::OutOfMemory(message)
+        | Self::Other(message)) = self;
+        message
     }
 
-    /// Puts `context` before the message.
+    /// Prefixes the message with `context`.
     pub fn context(mut self, context: impl Display) -> Failure {
         self.cause().insert_str(0, &format!("{context}: "));
         self
     }
 
-    /// For a `file` of the data directory. A bad sector makes it a failure of this `kind`.
+    /// Converts an error from reading `file` in the data directory. `EIO`, as from a bad sector,
+    /// becomes a failure of the given `kind`. Any other error becomes [`Failure::Other`].
     pub(crate) fn unreadable(file: impl Display, error: &io::Error, kind: fn(String) -> Failure) -> Failure {
         let why = format!("{file} cannot be read: {error}");
         if error.raw_os_error() == Some(libc::EIO) { kind(why) } else { Failure::Other(why) }

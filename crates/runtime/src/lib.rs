@@ -1,8 +1,8 @@
 //! Runs the replica of `paxos-model` for any state machine, with a clock, a disk and a network.
 //!
-//! This crate holds no rule of the protocol, and serves no client API. [`running::Running`] starts
-//! and stops all its parts. No output of a step leaves before the save of that step is synced:
-//! [`node`] sees to that.
+//! This crate contains no protocol rules and serves no client API. [`running::Running`] starts and
+//! stops all parts of a node. [`node`] ensures that no output of a replica step is sent before the
+//! state saved by that step is synced to disk.
 //!
 //! Programs use this crate through `paxos`, which re-exports what stays stable between releases.
 
@@ -40,7 +40,7 @@ use paxos_model::machine::StateMachine;
 pub use paxos_model::replica::message::{MessageOf, OutcomeOf};
 use std::sync::Arc;
 
-/// Whether arithmetic in this crate panics at an overflow; `None` if that is unknown.
+/// Whether arithmetic in this crate panics on overflow; `None` if that is unknown.
 pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();
 
 /// The longest key, in bytes.
@@ -51,13 +51,14 @@ pub const VALUE_MAX: usize = 1 << 20;
 /// request's result, which the session caches and which includes the current value of every
 /// conflicting key.
 pub const RESTORE_MAX: usize = 32;
-/// The longest time that a request may take, in milliseconds.
+/// The maximum timeout of a request, in milliseconds.
 pub const TIMEOUT_MS_MAX: u32 = 600_000;
 
 /// [`Kv`], the key-value store of feature levels 0 and 1, and the default of this crate's type
 /// parameters. The binaries replicate [`Mvcc`](paxos_model::mvcc::Mvcc), which must be named.
 /// [`machine`] says how a node runs a machine of your own.
-// Released functions for this type are `#[inline]`, so only their callers compile a node for it.
+// The released functions for this type are `#[inline]`, so only programs that call them compile a
+// node for it.
 pub type Machine = Kv;
 /// A command of [`Kv`].
 pub type Command = paxos_model::kv::Command;
@@ -72,5 +73,5 @@ pub type Request = RequestOf<Kv>;
 /// An operation that a client of machine `M` asks for.
 pub type RequestOf<M> =
     paxos_model::replica::message::Request<<M as StateMachine>::Command, <M as StateMachine>::Query>;
-/// How a request to [`Kv`] ended.
+/// The outcome of a request to [`Kv`].
 pub type Outcome = OutcomeOf<Kv>;

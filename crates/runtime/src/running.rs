@@ -1,7 +1,7 @@
 //! Starts and stops the parts of a node that are independent of its state machine: the store, the
 //! node loop, peer connections and background tasks.
 //!
-//! What serves clients is left to the caller.
+//! Serving clients is left to the caller.
 
 use crate::addresses::Listeners;
 use crate::advice::EMBEDDED_WITHOUT_DISK;
@@ -42,25 +42,25 @@ use tokio::task::JoinHandle as Task;
 use tokio::time::timeout;
 use tracing::Instrument;
 
-/// How long a leader that stops waits for another node to take over, at least.
+/// The minimum time that a stopping leader waits for another node to take over.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long the node loop may take to finish its last commit and to close the store.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The most messages of peers that wait for the node loop, and the most requests of clients.
+/// The capacity of each input queue of the node loop: peer messages and client requests.
 const INPUTS_MAX: usize = 16 * 1024;
 
-/// Who a node is, and in which cluster.
+/// Identifies a node and its cluster.
 pub struct NodeIdentity {
     /// The node's number.
     pub number: u64,
-    /// The members of the configuration file; none if the node joins a cluster.
+    /// The members listed in the configuration file. Empty if the node joins an existing cluster.
     pub file: Vec<Member>,
-    /// The number of the cluster that it joins, or 0 if that is not known.
+    /// The ID of the cluster that the node joins, or 0 if that is not known.
     pub cluster_id: u64,
 }
 
-/// Opens the store of node `number`, and the files with the disk IDs of its peers. The membership
-/// of a node that `joins` comes from the log.
+/// Opens the store of node `number`, and the files that hold its peers' disk IDs. If the node
+/// `joins` an existing cluster, its membership comes from the log instead of the configuration.
 #[doc(hidden)]
 pub fn open_directory<M: Hosted>(
     config: &Options,
@@ -76,60 +76,63 @@ pub fn open_directory<M: Hosted>(
         repair::finish::<M>(config, index, (number, joins))?;
         let store = DiskStore::with_memory(data, &config.cluster_of::<M>(), number, bytes_max, config.of_storage());
         let mut store = store?;
-        let used = store.is_used()?;
+        let is_store_used = store.is_used()?;
         let is_first_start = !joins && level::prepare_store(&mut store, data, config.initial_level())?;
         let nodes = config.nodes.len();
         let (pins, is_edited) = match joins {
-            true => (Pins::read(Some(data), 0, used, true)?, false),
-            false => match Pins::read(Some(data), nodes as u64, used && !is_first_start, false) {
-                // The file may have been changed since the log names the members.
-                Err(_) if store.names_members()? => (Pins::read(Some(data), 0, used, true)?, true),
+            true => (Pins::read(Some(data), 0, is_store_used, true)?, false),
+            false => match Pins::read(Some(data), nodes as u64, is_store_used && !is_first_start, false) {
+                // Once the log holds the membership, the configuration file may have been edited.
+                Err(_) if store.names_members()? => (Pins::read(Some(data), 0, is_store_used, true)?, true),
                 pins => (pins?, false),
             },
         };
         let stored = store.load_outline()?;
-        pins.adopt((number, store.identity().store), Opened::of(&stored, joins))?;
+        pins.bind_to_store((number, store.identity().store), Opened::of(&stored, joins))?;
         if is_edited && !pins.has_met_majority_of(nodes) {
             return Err(format!(
-                "the configuration has {nodes} nodes, and this node has never met most of them: the members of a cluster cannot be \
-                 changed by editing its configuration. Configure the nodes as they were, and add others with `{}`",
+                "the configuration has {nodes} nodes, and this node has never met most of them: the members of a \
+                cluster cannot be changed by editing its configuration. Restore the original list of nodes, and add \
+                new members with `{}`",
                 if M::IS_EMBEDDED { "Handle::add" } else { "kv member add" }
-            ).into());
+            )
+            .into());
         }
         Ok((store, pins))
     };
-    let place = if M::IS_EMBEDDED { format!("node {number}") } else { config.field(index, "data") };
-    open().map_err(|failure| of_load(failure, config).context(place))
+    let context = if M::IS_EMBEDDED { format!("node {number}") } else { config.field(index, "data") };
+    open().map_err(|failure| of_load(failure, config).context(context))
 }
 
-/// The released errors of a store have no variant for a lack of memory, so the gauge is asked.
+/// Turns a failure to load the store into [`Failure::OutOfMemory`] if the memory gauge refused the
+/// load. The store's released error type has no variant for that.
 fn of_load(failure: Failure, config: &Options) -> Failure {
     if config.memory.has_refused_load() { Failure::OutOfMemory(failure.into()) } else { failure }
 }
 
 /// A running node.
 pub struct Running<M: Hosted> {
-    /// The way to its loop.
+    /// The handle to the node loop.
     pub node: NodeHandle<M>,
     /// The members with their addresses.
     pub members: Members,
-    /// How it names itself to its peers, and where they are.
+    /// The node's handshake message, and the addresses of its peers.
     pub book: Arc<AddressBook>,
-    /// What it knows of the stores and versions of its peers.
+    /// What the node knows about the disk IDs and versions of its peers.
     pub pins: Arc<Pins>,
-    /// Its certificates, if it uses TLS.
+    /// The node's certificates, if it uses TLS.
     pub tls: Option<Arc<Tls>>,
-    /// Those for peers, if they are others.
+    /// The certificates for peer connections, if they are configured separately.
     #[doc(hidden)]
     pub peer_tls: Option<Arc<Tls>>,
     /// The settings in the configuration file.
     pub settings: Arc<CommonSettings>,
     /// Receives the result of the node loop when its thread ends.
     ended: oneshot::Receiver<Result<(), Failure>>,
-    /// The result, once it was received.
+    /// The result from `ended`, once it has been received.
     result: Option<Result<(), Failure>>,
 
-    /// The tasks that receive messages of other nodes, and maintenance.
+    /// The tasks that receive peer messages, and the maintenance tasks.
     background: Vec<Task<()>>,
     scrubbing: Option<Scrubbing>,
     peer_thread: PeerThread,
@@ -167,11 +170,12 @@ impl<M: Hosted> Running<M> {
             to: number,
             store: store_id,
         };
-        let others = (0..).zip(&file).filter(|(node, _)| *node != number && !serving.outdated_peers.contains(node));
-        let told = others.map(|(node, member)| (node, member.rpc.clone()));
-        // Its store is an empty stand-in, which no peer must meet.
+        let other_members =
+            (0..).zip(&file).filter(|(node, _)| *node != number && !serving.outdated_peers.contains(node));
+        let member_addresses = other_members.map(|(node, member)| (node, member.rpc.clone()));
+        // A node that stays out runs on an empty placeholder store, which no peer must see.
         let stays_out = config.stays_out;
-        let addresses = told.chain(config.details(index).peers).filter(|_| !stays_out).collect();
+        let addresses = member_addresses.chain(config.details(index).peers).filter(|_| !stays_out).collect();
         pins.roster = Roster::new(Own {
             joins: file.is_empty(),
             follows_log: true,
@@ -185,26 +189,27 @@ impl<M: Hosted> Running<M> {
         pins.versions.note(number, |it| it.snapshot_every_max = Some(config.snapshot_every_max()));
         pins.versions.note(number, |it| it.digests = digests_of::<M>());
         pins.versions.set_supported(M::highest_level(), M::draft());
-        // A damaged store must begin no run: its peers judge it by the runs that they know.
+        // Load the store before recording a new incarnation. A damaged store must not record one,
+        // because peers verify a store against the incarnations that they know.
         let stored = store.load().map_err(|error| of_load(error.into(), config))?;
         pins.begin_run(number, store_id, cluster_id);
         let book = Arc::new(AddressBook { me: hello, addresses });
         let pins = Arc::new(pins);
-        let kind = own.transport.unwrap_or(config.transport);
+        let transport_kind = own.transport.unwrap_or(config.transport);
         let peer_thread = PeerThread::start()?;
         let datagrams = datagrams.into_iter().map(|socket| peer_thread.adopt(&socket)).collect::<Result<Vec<_>, _>>();
         let datagrams = datagrams.map_err(|error| format!("cannot listen for datagrams: {error}"))?;
-        let of_peers = peer_thread.runtime.clone();
-        let entered = of_peers.enter();
+        let peer_runtime = peer_thread.runtime.clone();
+        let entered = peer_runtime.enter();
         let queues = [tcp::queues(&book, &pins, config.memory), udp::queues(&book, (&datagrams).into(), config.memory)];
         drop(entered);
-        let [by_tcp, by_udp] = queues.clone();
-        let network = Network::of_machine(kind, by_tcp, by_udp).with_pins(&pins);
+        let [tcp_queues, udp_queues] = queues.clone();
+        let network = Network::of_machine(transport_kind, tcp_queues, udp_queues).with_pins(&pins);
         let peers: Arc<dyn Peers<M>> = Arc::new(network);
         let configuration = Configuration::of_voters(file.len());
         let configured = config.of_replica();
         let options = config.memory.within_shares(&configured);
-        let in_file = Arc::new(CommonSettings::of_file(&configuration, &options));
+        let file_settings = Arc::new(CommonSettings::of_file(&configuration, &options));
         let id = Id::from(number as usize);
         let settings = Settings { id, configuration, options, inputs_max: INPUTS_MAX };
         let admission = if stays_out { watch::channel(Admission::too_small()).1 } else { pins.admission.subscribe() };
@@ -215,7 +220,7 @@ impl<M: Hosted> Running<M> {
         let remedy = if M::IS_EMBEDDED { EMBEDDED_WITHOUT_DISK } else { "`kv doctor` says what to do" };
         let scrubbing = scrub.map(|scrub| Scrubbing::start(scrub, node.vitals(), number, remedy)).transpose()?;
         let members = Members::new(&file, &node);
-        // A machine that no client reaches over HTTP has no address for them.
+        // A state machine without an HTTP API registers no client address.
         let http = file.get(index).map_or(&own.store, |member| &member.store);
         let registration = Registration {
             rpc: own.rpc.as_str().into(),
@@ -224,9 +229,9 @@ impl<M: Hosted> Running<M> {
             promotion: Promotion::default(),
         };
         let refused = pins.refused.clone();
-        let counted = node.clone();
+        let node_for_counting = node.clone();
         let mut background = vec![
-            spawn(async move { refused.other_clusters.count_keys(counted).await }),
+            spawn(async move { refused.other_clusters.count_keys(node_for_counting).await }),
             spawn(transport::follow_store(pins.clone())),
             spawn(register::run(node.clone(), id, registration, pins.clone())),
             spawn(promote::run(node.clone(), book.clone(), pins.clone())),
@@ -238,18 +243,25 @@ impl<M: Hosted> Running<M> {
             spawn(maintenance::run(node.clone(), config.limits())),
         ];
         if !stays_out {
-            let follows = transport::follow_log(book.clone(), pins.clone(), queues, node.clone(), serving.named_peers);
-            background.push(of_peers.spawn(follows));
-            background.push(of_peers.spawn(tcp::listen(listeners, book.clone(), pins.clone(), node.clone())));
+            let follow_log =
+                transport::follow_log(book.clone(), pins.clone(), queues, node.clone(), serving.named_peers);
+            background.push(peer_runtime.spawn(follow_log));
+            background.push(peer_runtime.spawn(tcp::listen(listeners, book.clone(), pins.clone(), node.clone())));
         }
         background.extend(tls.iter().chain(&peer_tls).map(|tls| spawn(tls::reload_on_change(tls.clone()))));
         if config.raise_level_after_ms > 0 {
-            let time = Duration::from_millis(config.raise_level_after_ms);
-            background.push(spawn(level::run(node.clone(), pins.versions.clone(), number, in_file.clone(), time)));
+            let delay = Duration::from_millis(config.raise_level_after_ms);
+            background.push(spawn(level::run(
+                node.clone(),
+                pins.versions.clone(),
+                number,
+                file_settings.clone(),
+                delay,
+            )));
         }
-        let takes_datagrams = pins.tls.as_ref().is_none_or(|tls| tls.peers() != TlsMode::Required);
-        for socket in datagrams.into_iter().filter(|_| takes_datagrams && !stays_out) {
-            background.push(of_peers.spawn(udp::listen(socket, book.clone(), pins.clone(), node.clone())));
+        let accepts_datagrams = pins.tls.as_ref().is_none_or(|tls| tls.peers() != TlsMode::Required);
+        for socket in datagrams.into_iter().filter(|_| accepts_datagrams && !stays_out) {
+            background.push(peer_runtime.spawn(udp::listen(socket, book.clone(), pins.clone(), node.clone())));
         }
         let ended = end_of(thread, node.status(), own.data.clone());
         Ok(Running {
@@ -259,7 +271,7 @@ impl<M: Hosted> Running<M> {
             pins,
             tls,
             peer_tls,
-            settings: in_file,
+            settings: file_settings,
             ended,
             result: None,
             background,
@@ -273,11 +285,12 @@ impl<M: Hosted> Running<M> {
         self.background.push(spawn(task));
     }
 
-    /// Waits for the end of the node loop.
+    /// Waits for the node loop to end, and returns its result.
     async fn result(&mut self) -> Result<(), Failure> {
         if self.result.is_none() {
             let ended = (&mut self.ended).await;
-            self.result = Some(ended.unwrap_or_else(|_| Err("the node's thread was lost".to_owned().into())));
+            self.result =
+                Some(ended.unwrap_or_else(|_| Err("the node's thread ended without a result".to_owned().into())));
             self.scrubbing.iter().for_each(Scrubbing::after_close);
         }
         self.result.clone().unwrap_or(Ok(()))
@@ -288,7 +301,7 @@ impl<M: Hosted> Running<M> {
     pub async fn failure(&mut self) -> Failure {
         let mut failure = self.result().await.err().unwrap_or_else(|| Failure::Other("the node ended".into()));
         if let Failure::Other(why) = &mut failure {
-            why.push_str(". No answered write is lost: fix the cause, and start the node again");
+            why.push_str(". No acknowledged write is lost: fix the cause, and start the node again");
         }
         failure
     }
@@ -297,28 +310,28 @@ impl<M: Hosted> Running<M> {
     /// not wait for an election timeout.
     async fn hand_over(&self) {
         let mut status = self.node.status();
-        let leads = |status: &Status| status.role == "leader";
+        let is_leader = |status: &Status| status.role == "leader";
         let can_hand_over = self.members.all().len() > 1 && status.borrow().level > 0;
-        if can_hand_over && leads(&status.borrow()) {
+        if can_hand_over && is_leader(&status.borrow()) {
             self.node.hand_over(None);
             // The successor may still need entries that only this node knows to be decided.
-            let follows = |status: &Status| status.leader.is_some() && !leads(status);
+            let has_successor = |status: &Status| status.leader.is_some() && !is_leader(status);
             let timeouts = self.node.timeouts();
             // If the nearest voter hangs, a farther one is asked on a later tick.
             let vitals = self.node.vitals();
             let Reading { peers, resend_ms, .. } = vitals.read();
-            let trips = peers.iter().filter(|peer| !peer.silent).filter_map(|peer| match peer.link {
+            let round_trips = peers.iter().filter(|peer| !peer.silent).filter_map(|peer| match peer.link {
                 Some(link) => Some(Duration::from_millis(link.round_trip_ms as u64)),
                 None => vitals.last_round_trip((peer.node as usize).into()),
             });
-            let retry = 2 * Duration::from_millis(resend_ms as u64) + 3 * trips.max().unwrap_or_default();
+            let retry_time = 2 * Duration::from_millis(resend_ms as u64) + 3 * round_trips.max().unwrap_or_default();
             // A longer wait would cost more than the election that it saves.
-            let time = HAND_OVER_TIMEOUT + timeouts.extend(retry).min(2 * timeouts.election);
-            let _ = timeout(time, status.wait_for(follows)).await;
+            let wait_max = HAND_OVER_TIMEOUT + timeouts.extend(retry_time).min(2 * timeouts.election);
+            let _ = timeout(wait_max, status.wait_for(has_successor)).await;
         }
     }
 
-    /// Ends the node without waiting for anything.
+    /// Aborts the background tasks and tells the node loop to stop, without waiting for either.
     pub fn end(&self) {
         for task in &self.background {
             task.abort();
@@ -326,7 +339,7 @@ impl<M: Hosted> Running<M> {
         self.node.stop();
     }
 
-    /// After [`Running::stop`]: waits until no task uses the ports or the directory.
+    /// Waits until no task uses the ports or the data directory. Call this after [`Running::stop`].
     #[doc(hidden)]
     pub async fn close(self) {
         self.peer_thread.close().await;
@@ -340,22 +353,24 @@ impl<M: Hosted> Running<M> {
         Ok(self.shut_down().await?)
     }
 
-    /// The same, with a typed error.
+    /// Like [`Running::stop`], but returns a typed error.
     #[doc(hidden)]
     pub async fn shut_down(&mut self) -> Result<(), Failure> {
         self.hand_over().await;
         self.end();
-        let time = self.node.timeouts().extend(CLOSE_TIMEOUT);
-        match timeout(time, self.result()).await {
+        let close_timeout = self.node.timeouts().extend(CLOSE_TIMEOUT);
+        match timeout(close_timeout, self.result()).await {
             Ok(ended) => ended,
             Err(_) => {
-                Err(format!("the store was not closed within {time:.0?}; it has every write that was answered").into())
+                Err(format!("the store was not closed within {close_timeout:.0?}; no acknowledged write is lost")
+                    .into())
             }
         }
     }
 }
 
-/// Waits for the end of a thread, without blocking the caller.
+/// Returns a channel that receives the result of `thread` when it ends. If the node's state was
+/// found to differ from the majority's, that is first recorded in the data directory `data`.
 fn end_of(
     thread: JoinHandle<Result<(), Failure>>,
     status: watch::Receiver<Status>,
@@ -367,7 +382,7 @@ fn end_of(
             let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
             Err(format!("the node's thread panicked: {}", text.unwrap_or("see its log")).into())
         });
-        // Nobody may ever ask for the result.
+        // Record the difference here, because the caller may never ask for the result.
         let differs = status.borrow().differs;
         differs.into_iter().for_each(|slot| differing_state::remember(&data, slot));
         let _ = sender.send(ended);

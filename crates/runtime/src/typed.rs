@@ -1,6 +1,7 @@
-//! Reads values as people type and paste them: durations, IDs of leases, and paths below `~`.
+//! Parses values that users type or paste: durations, lease IDs, and paths that begin with `~`.
 //!
-//! The binaries, the configuration and the HTTP API share them, so a text has one meaning.
+//! The binaries, the configuration file and the HTTP API share these parsers, so the same text
+//! means the same everywhere.
 
 use crate::image_paths;
 use serde::de::{self, Deserializer};
@@ -10,7 +11,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The name of a unit of time, and its seconds.
+/// A unit of time: its name, and its length in seconds.
 pub type Unit = (&'static str, f64);
 
 /// Milliseconds.
@@ -22,27 +23,29 @@ pub const DAYS: Unit = ("days", 86400.0);
 
 const UNITS_OF_GO: [Unit; 7] =
     [("ns", 1e-9), ("us", 1e-6), ("µs", 1e-6), ("ms", 1e-3), ("s", 1.0), ("m", 60.0), ("h", 3600.0)];
+/// The units that [`duration`] accepts in addition to Go's.
 const OTHER_UNITS: [Unit; 3] = [("sec", 1.0), ("min", 60.0), ("d", DAYS.1)];
 
-/// The seconds in numbers that each have one of Go's units, or one of `more`.
-fn seconds(mut text: &str, more: &[Unit]) -> Option<f64> {
+/// Parses a sequence of numbers with units, such as `1h30m`, into seconds. Accepts Go's units and
+/// those in `extra_units`.
+fn seconds(mut text: &str, extra_units: &[Unit]) -> Option<f64> {
     let mut seconds = (!text.is_empty()).then_some(0.0)?;
     while !text.is_empty() && text != "0" {
         let is_number = |it: char| it.is_ascii_digit() || it == '.';
         let (number, rest) = text.split_at(text.find(|it| !is_number(it))?);
         let unit;
         (unit, text) = rest.split_at(rest.find(is_number).unwrap_or(rest.len()));
-        seconds += number.parse::<f64>().ok()? * UNITS_OF_GO.iter().chain(more).find(|it| it.0 == unit)?.1;
+        seconds += number.parse::<f64>().ok()? * UNITS_OF_GO.iter().chain(extra_units).find(|it| it.0 == unit)?.1;
     }
     Some(seconds)
 }
 
-/// Go's `time.ParseDuration`, such as `1h30m`.
+/// Parses a duration such as `1h30m`, as Go's `time.ParseDuration` does.
 pub fn go_duration(text: &str) -> Option<Duration> {
     Duration::try_from_secs_f64(seconds(text, &[])?).ok()
 }
 
-/// Says how to write a count of `unit`, with examples that are in `range`.
+/// Returns the error message for a malformed duration, with examples that are within `range`.
 fn form((name, unit): Unit, range: &RangeInclusive<u64>) -> String {
     let fits = |seconds: f64| seconds >= unit && range.contains(&((seconds / unit).round() as u64));
     let mut examples = vec!["500ms", "90s", "5m", "1h30m", "7d"];
@@ -51,8 +54,8 @@ fn form((name, unit): Unit, range: &RangeInclusive<u64>) -> String {
     format!("it must be a whole number of {name}, or have units{colon}{}", examples.join(", "))
 }
 
-/// A parser of a duration, which returns it as a count of `unit` in `range`. A bare number is
-/// such a count. Nothing is rounded.
+/// Returns a parser that reads a duration as a count of `unit` within `range`. A number without a
+/// unit is taken as that count. A duration that would need rounding is an error.
 pub fn duration<T: TryFrom<u64>>(
     (name, unit): Unit,
     range: RangeInclusive<u64>,
@@ -69,7 +72,7 @@ pub fn duration<T: TryFrom<u64>>(
     }
 }
 
-/// Reads a count of `unit` from JSON: a whole number, or a text that [`duration`] takes.
+/// Reads a count of `unit` from JSON: either a whole number, or a string that [`duration`] accepts.
 pub fn duration_in_json<'de, D: Deserializer<'de>, T: TryFrom<u64>>(unit: Unit, json: D) -> Result<T, D::Error> {
     struct Count(Unit);
 
@@ -77,7 +80,7 @@ pub fn duration_in_json<'de, D: Deserializer<'de>, T: TryFrom<u64>>(unit: Unit, 
         type Value = u64;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            write!(f, "a whole number of {}, or a text such as \"90s\"", self.0.0)
+            write!(f, "a whole number of {}, or a string such as \"90s\"", self.0.0)
         }
 
         fn visit_u64<E: de::Error>(self, count: u64) -> Result<u64, E> {
@@ -90,11 +93,11 @@ pub fn duration_in_json<'de, D: Deserializer<'de>, T: TryFrom<u64>>(unit: Unit, 
     }
 
     let count = json.deserialize_any(Count(unit))?;
-    T::try_from(count).map_err(|_| de::Error::custom(format!("{count} {} are too many", unit.0)))
+    T::try_from(count).map_err(|_| de::Error::custom(format!("a duration of {count} {} is too long", unit.0)))
 }
 
-/// The ID of a lease. It is hexadecimal if it begins with `0x`, has a letter, or is padded with
-/// zeros to the 16 characters that etcdctl prints. Other digits are decimal.
+/// Parses a lease ID. It is read as hexadecimal if it begins with `0x`, contains a letter, or is
+/// padded with zeros to the 16 characters that etcdctl prints. Otherwise it is read as decimal.
 pub fn lease_id(text: &str) -> Result<i64, String> {
     let text = text.trim();
     let (sign, digits) = text.strip_prefix('-').map_or(("", text), |digits| ("-", digits));
@@ -107,22 +110,23 @@ pub fn lease_id(text: &str) -> Result<i64, String> {
     } else {
         text.parse().ok()
     };
-    id.ok_or_else(|| "it must be a whole number of 64 bits with a sign: decimal, or hexadecimal as in 0x1f".into())
+    id.ok_or_else(|| "it must be a signed 64-bit integer, in decimal or in hexadecimal such as 0x1f".into())
 }
 
-/// The lease that etcdctl prints as `text`. For 16 digits [`lease_id`] may read another.
+/// Parses `text` as the 16 hexadecimal digits that etcdctl prints for a lease ID. [`lease_id`] may
+/// read the same digits as a decimal number.
 pub fn lease_id_of_etcdctl(text: &str) -> Option<i64> {
     // A sign takes the place of a leading zero, or comes before all 16 digits.
     let text = text.trim();
     i64::from_str_radix(text, 16).ok().filter(|_| text.len() == 16 || text.trim_start_matches('-').len() == 16)
 }
 
-/// `path` with the home directory in place of a leading `~`, which no shell replaces in a file or
-/// after `--option=`.
+/// Replaces a leading `~` in `path` with the home directory. Shells do not expand it in a
+/// configuration file or after `--option=`.
 ///
-/// A path that exists as it is written stays as it is, and so does one that may exist. Earlier
-/// releases stored data in a folder named `~`, and a node must not start without its data. For the
-/// same reason, see [`image_paths`].
+/// A path that exists as written, or that may exist, is returned unchanged. Earlier releases stored
+/// data in a folder named `~`, and a node must not start without its data. [`image_paths`] exists
+/// for the same reason.
 pub fn path(path: impl AsRef<Path>) -> PathBuf {
     let path = path.as_ref();
     if let Some(legacy) = image_paths::below_root(path) {
@@ -151,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_suggests_only_durations_that_are_accepted() {
+    fn an_error_suggests_only_valid_durations() {
         for (unit, range) in [(MILLISECONDS, 1000..=600_000), (SECONDS, 0..=600), (DAYS, 0..=u64::MAX)] {
             let parse = duration::<u64>(unit, range);
             let refusal = parse("5x").unwrap_err();
@@ -161,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn every_lease_is_read_as_etcdctl_and_as_kv_print_it() {
+    fn lease_ids_are_parsed_as_etcdctl_and_kv_print_them() {
         for (text, id) in [
             ("10", 10),
             ("010", 10),

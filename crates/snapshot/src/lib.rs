@@ -1,10 +1,11 @@
 //! Passes the sources that a crate is compiled from to the build scripts of its dependents.
 //!
-//! The working tree cannot tell what was compiled: files change during and after a build. So each
-//! crate of the model and of its check copies its sources in its own build script. Cargo compiles
-//! a crate after every run of that script, so a snapshot is never newer than the compiled code.
+//! The working tree does not show what was compiled, because files change during and after a build.
+//! So each crate of the model and of its checker copies its sources in its own build script. Cargo
+//! compiles a crate after every run of that script, so a snapshot is never newer than the compiled
+//! code.
 //!
-//! This crate has no dependencies, because cargo would compile them twice. It is internal.
+//! This crate is internal. It has no dependencies, because cargo would compile them twice.
 
 #![forbid(unsafe_code)]
 
@@ -16,8 +17,9 @@ use std::{env, fs, io};
 #[doc(hidden)]
 pub type Files = BTreeMap<String, Vec<u8>>;
 
-/// Exports a snapshot of the calling package's sources and those of its dependencies, laid out like
-/// the workspace, in which the package is at `directory`. Its manifest needs a `links` key.
+/// Exports a snapshot of the sources of the calling package and of its dependencies, in the layout
+/// of the workspace. `directory` is the package's path in the workspace. The package's manifest
+/// needs a `links` key.
 #[doc(hidden)]
 pub fn export(directory: &str) -> io::Result<()> {
     println!("cargo::rerun-if-changed=src");
@@ -36,7 +38,7 @@ pub fn export(directory: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// The files that the dependencies of the calling build script's package export.
+/// Returns the files that the dependencies of the calling build script's package have exported.
 #[doc(hidden)]
 pub fn of_dependencies() -> io::Result<Files> {
     let mut files = Files::new();
@@ -48,8 +50,8 @@ pub fn of_dependencies() -> io::Result<Files> {
     Ok(files)
 }
 
-/// Adds the files below `directory`, with `prefix` before their paths. Skips hidden files and
-/// editors' backups.
+/// Adds the files below `directory` to `files`, and prepends `prefix` to their paths. Skips hidden
+/// files and editor backups.
 #[doc(hidden)]
 pub fn read(directory: &Path, prefix: &str, files: &mut Files) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {

@@ -1,7 +1,7 @@
 //! One step of any stateright [`Actor`], as data: its input, the state after it, and its outputs.
 //!
 //! The checker caches steps, counterexamples print them, and a node records them in trace files.
-//! This crate knows no protocol, so the checker's engine can use it without knowing one.
+//! This crate does not depend on any protocol, so that the checker's engine can stay generic.
 
 #![forbid(unsafe_code)]
 
@@ -12,7 +12,7 @@ use std::borrow::Cow;
 /// An input, which makes an actor take a step.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Input<M, T> {
-    /// The node starts, from the state that it has saved or from nothing.
+    /// The node starts, from its saved state if it has any.
     Start,
     /// A message arrives.
     Deliver {
@@ -65,6 +65,7 @@ pub fn step<A: Actor>(
     Step { state: after, outputs: out.into_iter().collect() }
 }
 
+/// Returns the state if the handler changed it.
 fn owned<S: Clone>(state: Cow<'_, S>) -> Option<S> {
     match state {
         Cow::Owned(state) => Some(state),

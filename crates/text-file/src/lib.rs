@@ -32,12 +32,12 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
     })
 }
 
-/// How the bytes of a file stand for text.
+/// The text encoding of a file.
 #[derive(Clone, Copy, Debug)]
 enum Encoding {
-    /// UTF-8, or anything else that is no UTF-16: the bytes are passed on as they are.
+    /// UTF-8, or anything else that is not UTF-16. The bytes are passed on unchanged.
     Utf8,
-    /// UTF-16, with the function that reads one unit of it.
+    /// UTF-16, with the function that decodes one code unit in the file's byte order.
     Utf16(fn([u8; 2]) -> u16),
 }
 
@@ -49,9 +49,9 @@ enum Encoding {
 #[derive(Debug)]
 pub struct Utf8Reader<R> {
     input: BufReader<R>,
-    /// Known after the first bytes.
+    /// `None` until the first bytes have been read.
     encoding: Option<Encoding>,
-    /// Converted text, which is read before more of the input.
+    /// Converted text that has not been returned yet. It is consumed before more input is read.
     converted: Cursor<Vec<u8>>,
 }
 
@@ -61,11 +61,11 @@ impl<R: Read> Utf8Reader<R> {
         Utf8Reader { input: BufReader::new(input), encoding: None, converted: Cursor::default() }
     }
 
-    /// Recognises the encoding by the first bytes, and skips the byte order mark.
+    /// Detects the encoding from the first bytes, and skips the byte order mark.
     fn recognise(&mut self) -> io::Result<Encoding> {
         let mut first = Vec::new();
         self.input.by_ref().take(3).read_to_end(&mut first)?;
-        let (encoding, mark) = match *first {
+        let (encoding, mark_length) = match *first {
             [0xef, 0xbb, 0xbf] => (Encoding::Utf8, 3),
             [0xff, 0xfe, ..] => (Encoding::Utf16(u16::from_le_bytes), 2),
             [0xfe, 0xff, ..] => (Encoding::Utf16(u16::from_be_bytes), 2),
@@ -74,24 +74,30 @@ impl<R: Read> Utf8Reader<R> {
             _ => (Encoding::Utf8, 0),
         };
         // The bytes after the mark belong to the text.
-        let mut rest = first.split_off(mark);
-        if let Encoding::Utf16(unit) = encoding {
+        let mut rest = first.split_off(mark_length);
+        if let Encoding::Utf16(decode_unit) = encoding {
             if rest.len() % 2 == 1 {
                 self.input.by_ref().take(1).read_to_end(&mut rest)?;
             }
-            rest = self.convert(rest, unit)?;
+            rest = self.convert(rest, decode_unit)?;
         }
         self.converted = Cursor::new(rest);
         Ok(encoding)
     }
 
-    /// Converts UTF-16 to UTF-8. Reads one more unit if the last one is the first half of a pair.
-    fn convert(&mut self, mut bytes: Vec<u8>, unit: fn([u8; 2]) -> u16) -> io::Result<Vec<u8>> {
-        let units = |bytes: &[u8]| bytes.as_chunks::<2>().0.iter().map(|pair| unit(*pair)).collect::<Vec<u16>>();
+    /// Converts UTF-16 to UTF-8. Reads one more code unit if the last one is the first half of a
+    /// surrogate pair.
+    fn convert(&mut self, mut bytes: Vec<u8>, decode_unit: fn([u8; 2]) -> u16) -> io::Result<Vec<u8>> {
+        let units = |bytes: &[u8]| bytes.as_chunks::<2>().0.iter().map(|pair| decode_unit(*pair)).collect::<Vec<u16>>();
         if units(&bytes).last().is_some_and(|last| (0xd800..0xdc00).contains(last)) {
             self.input.by_ref().take(2).read_to_end(&mut bytes)?;
         }
-        let broken = || io::Error::new(io::ErrorKind::InvalidData, "it begins as UTF-16 and goes on as something else");
+        let broken = || {
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                "it begins as UTF-16, but contains bytes that are not valid UTF-16",
+            )
+        };
         if bytes.len() % 2 == 1 {
             return Err(broken());
         }
@@ -114,11 +120,11 @@ impl<R: Read> Read for Utf8Reader<R> {
         }
         match encoding {
             Encoding::Utf8 => self.input.read(buffer),
-            Encoding::Utf16(unit) => {
+            Encoding::Utf16(decode_unit) => {
                 let mut bytes = Vec::new();
-                // An even number of bytes: whole units.
+                // Read an even number of bytes, so that no code unit is split.
                 self.input.by_ref().take(8192).read_to_end(&mut bytes)?;
-                self.converted = Cursor::new(self.convert(bytes, unit)?);
+                self.converted = Cursor::new(self.convert(bytes, decode_unit)?);
                 self.converted.read(buffer)
             }
         }
@@ -140,8 +146,9 @@ mod tests {
     }
 
     #[test]
-    fn a_text_is_the_same_in_each_encoding_that_a_file_names() {
-        // The pairs of units of the last character are cut at each place of a buffer.
+    fn utf8_and_utf16_files_yield_the_same_text() {
+        // The two long texts have surrogate pairs at both alignments, so one is split at a buffer
+        // boundary.
         for text in ["", "[", "{\"a\":\r\n \"Zürich\"}", &format!("x{}", "𝄞".repeat(9000)), &"𝄞".repeat(9000)] {
             assert_eq!(saved(text.as_bytes()).unwrap(), text);
             let marked = format!("\u{feff}{text}");
@@ -158,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_byte_of_another_encoding_is_shown_with_its_place() {
+    fn an_invalid_byte_is_reported_with_its_position() {
         let why = saved(b"{\n  \"name\": \"Z\xfcrich\"\n}").unwrap_err();
         assert!(why.contains("line 2, column 13: the byte 0xfc is not UTF-8"), "{why}");
         let half = [utf16("\u{feff}ab", u16::to_le_bytes), vec![0x61]].concat();

@@ -1,4 +1,5 @@
-//! What the model check tries, and what it demands of the queue.
+//! Configures the model check of the queue: the commands to try, the properties that must hold, and
+//! a scope with two clients.
 
 use crate::{Command, WorkQueue};
 use paxos_spec::cli::{Ballots, Bounds};
@@ -39,7 +40,7 @@ impl Checkable for WorkQueue {
             lose: Some("heartbeats".into()),
             ..Bounds::default()
         };
-        let scope = ScopeOf::own(&bounds).expect("these bounds fit together");
+        let scope = ScopeOf::own(&bounds).expect("the bounds are consistent");
         let description = "One client adds a job while another one, at another node, asks for one.";
         vec![ScopeOf { name: "add-and-take", description, ..scope }]
     }
@@ -55,7 +56,7 @@ mod tests {
     use paxos_spec::Checkable;
 
     #[test]
-    fn the_queue_keeps_the_laws_of_a_state_machine() {
+    fn the_queue_obeys_the_laws_of_a_state_machine() {
         assert_eq!(paxos_spec::broken_law::<WorkQueue>(), None);
         assert_eq!(paxos_embed::broken_law::<WorkQueue>(&WorkQueue::commands()), None);
     }

@@ -1,4 +1,5 @@
-//! Starts this program three times, adds jobs, kills a node, and takes a job at another.
+//! The demo: starts three nodes as child processes, adds jobs, kills one node, and then takes a job
+//! through another node.
 
 use crate::Result;
 use crate::service::ask;
@@ -6,6 +7,7 @@ use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 
+/// A child process that is killed when this value is dropped.
 struct Process(Child);
 
 impl Drop for Process {
@@ -17,7 +19,8 @@ impl Drop for Process {
 pub(crate) fn run() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let data = |number: usize| directory.path().join(number.to_string());
-    // Three free ports. They are free again once the listeners are dropped.
+    // Let the system pick three free ports. Dropping the listeners releases the ports for the
+    // nodes.
     let ports = [0; 3].map(|_| TcpListener::bind("127.0.0.1:0"));
     let addresses = ports.into_iter().map(|port| Ok(port?.local_addr()?.to_string())).collect::<Result<Vec<_>>>()?;
     let mut nodes = Vec::new();
@@ -26,7 +29,7 @@ pub(crate) fn run() -> Result<()> {
         command.arg(data(number)).args(["start", &number.to_string()]).env("QUEUE_NODES", addresses.join(","));
         let mut node = Process(command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?);
         let line = node.0.stdout.take().and_then(|output| BufReader::new(output).lines().next());
-        println!("{}", line.ok_or("a node has not started; start one by hand to see why")??);
+        println!("{}", line.ok_or("a node failed to start; start one by hand to see its error")??);
         nodes.push(node);
     }
 

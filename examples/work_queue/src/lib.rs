@@ -1,9 +1,9 @@
 //! An example of a custom replicated state machine: a queue from which workers take jobs.
 //!
 //! ```bash
-//! cargo run -p work-queue                          # three processes that run it
-//! cargo test -p work-queue                         # does it keep the laws of a state machine?
-//! cargo run -p work-queue --bin check_work_queue   # every state of its replicas, in some scopes
+//! cargo run -p work-queue                          # runs the queue on three nodes
+//! cargo test -p work-queue                         # tests that it is a valid state machine
+//! cargo run -p work-queue --bin check_work_queue   # model-checks small clusters of it
 //! ```
 //!
 //! `main.rs` starts a node, and `service.rs` serves its clients. `docs/library.md` is the guide.
@@ -15,30 +15,32 @@ use paxos_embed::{Hosted, Json, StateMachine};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The jobs that are not finished, by their numbers.
+/// The replicated state: a queue of unfinished jobs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct WorkQueue {
+    /// The unfinished jobs, by job number.
     jobs: BTreeMap<u64, Json<Job>>,
+    /// The number of jobs that were ever added, which is also the number of the newest job.
     added: u64,
 }
 
 /// A job. It is stored as [`Json`], so a later version can add fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Job {
-    /// What is to be done.
+    /// A description of the work.
     pub text: String,
-    /// The worker that does it.
+    /// The worker that has taken the job, or `None` while the job waits.
     pub worker: Option<String>,
 }
 
-/// What a client asks of the queue.
+/// A request that changes the queue.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Command {
     /// Adds a job with this text.
     Add(String),
-    /// Gives a worker the first job that nobody has.
+    /// Assigns the oldest waiting job to a worker.
     Take {
-        /// The worker.
+        /// The worker's name.
         worker: String,
     },
     /// Removes the job with this number.
@@ -54,7 +56,7 @@ pub enum ItemKey {
     Job(u64),
 }
 
-/// A part of a snapshot.
+/// One item of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Item {
     /// The number of jobs that were ever added.
@@ -65,9 +67,9 @@ pub enum Item {
 
 impl StateMachine for WorkQueue {
     type Command = Command;
-    /// The job that was added, taken or finished.
+    /// The number and the contents of the job that was added, taken or finished.
     type Reply = Option<(u64, Json<Job>)>;
-    /// Asks how many jobs wait.
+    /// The only query asks how many jobs are waiting.
     type Query = ();
     type Answer = u64;
     type Place = ItemKey;

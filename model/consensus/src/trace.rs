@@ -2,8 +2,7 @@
 //! verify them later. [`mod@line`] defines the lines of a trace file, and [`mod@file`] the file
 //! names.
 //!
-//! A trace consists of steps. The types that describe a step come from the crate `actor-step`,
-//! which is independent of Paxos.
+//! The types that describe a step come from the crate `actor-step`, which is independent of Paxos.
 
 pub mod file;
 pub mod line;

@@ -1,9 +1,10 @@
-//! A *checkpoint* writes what the journal already holds to the database, in the background.
+//! Helpers for checkpoints. A *checkpoint* copies the journal's contents to the database, in the
+//! background.
 //!
-//! Commits go on meanwhile, and none depends on its outcome: the journal keeps the records that a
-//! checkpoint covers until that is synced, and the same transaction says where the journal goes on.
-//! After a crash the store therefore has the old snapshot with the whole log since, or the new one.
-//! A replica reaches the same state from both.
+//! Commits continue meanwhile, and none depends on the checkpoint's outcome. The journal keeps the
+//! covered records until the checkpoint is synced, and the checkpoint's transaction also stores the
+//! journal's new start. After a crash, the disk therefore has either the old snapshot with the
+//! whole log since, or the new snapshot. A replica reaches the same state from both.
 
 use crate::Stored;
 use crate::compaction::drop_before;
@@ -13,7 +14,8 @@ use paxos_consensus::replica::executor::Executor;
 use paxos_consensus::replica::operation::entry_bytes;
 use std::sync::Arc;
 
-/// `value` with at most `bytes_max` bytes of the entries that its snapshot covers.
+/// Returns `value` with a shortened log: of the entries that its snapshot covers, at most
+/// `bytes_max` bytes remain.
 pub(crate) fn with_short_tail<S: StateMachine>(value: &Stored<S>, bytes_max: usize) -> Stored<S> {
     let mut bytes = 0;
     let last_left_out = value.log.range(..value.snapshot.applied).rev().find(|(_, entry)| {
@@ -26,19 +28,22 @@ pub(crate) fn with_short_tail<S: StateMachine>(value: &Stored<S>, bytes_max: usi
     Arc::new(shorter)
 }
 
-/// Takes snapshots between those of the replica, which counts slots and not bytes. So checkpoints
-/// stay short, and large values go from the journal to the snapshot without a stay in the
-/// database's log.
+/// Takes extra snapshots based on the bytes written, whereas the replica's own snapshots are based
+/// on the number of slots. This keeps checkpoints short, and lets large values go from the journal
+/// directly to the snapshot without being written to the database's log.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct EarlySnapshots<S: StateMachine> {
-    /// The bytes of the journal's records since the last snapshot, up to the limit for them.
+    /// The bytes of journal records since the last snapshot, capped at
+    /// [`crate::Limits::early_snapshot`].
     pub(crate) bytes: usize,
-    /// An applied state of the replica. It may be ahead of what is committed as decided.
+    /// An applied state that the replica has offered as a snapshot. It may be ahead of the decided
+    /// slot on disk.
     pub(crate) offered: Option<Box<Executor<S>>>,
 }
 
 impl<S: StateMachine> EarlySnapshots<S> {
-    /// `value`, with the offered state as its snapshot if it can have that.
+    /// Returns `value` with the offered state as its snapshot, if that state is newer, can be
+    /// stored, and covers only decided slots. Otherwise returns `value` unchanged.
     pub(crate) fn with_offered_snapshot(&mut self, value: Stored<S>) -> Stored<S> {
         match self.offered.take_if(|offered| offered.applied <= value.decided) {
             Some(snapshot) if S::check_snapshot(&snapshot, &value.snapshot).is_err() => value,

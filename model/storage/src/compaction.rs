@@ -7,8 +7,8 @@
 //!
 //! - *The snapshot has many changes, and no checkpoint can write it.* One transaction would take
 //!   long, and no message would leave the node meanwhile.
-//! - *The disk has little room.* The new data might not fit twice, in the log and in the snapshot.
-//!   Here the store also drops the entries that it has applied.
+//! - *The disk has little free space.* The new data might not fit twice, in the log and in the
+//!   snapshot. Here the store also drops the entries that it has applied.
 //!
 //! The stored snapshot may therefore be of a different slot than the one that the replica saved.
 //! This is safe because a starting replica applies all decided entries after its snapshot, and so
@@ -26,23 +26,25 @@ use std::sync::Arc;
 /// How a store writes the snapshots of its replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SnapshotPace {
-    /// Each one at once, because it makes room for values, or because no commit waits for it.
+    /// Each snapshot is written in one transaction, either because it frees space for values or
+    /// because no commit waits for it.
     AtOnce,
-    /// Those with many changes in parts.
+    /// A snapshot with many changes is written over several transactions.
     InParts,
     /// The replica's snapshots are skipped because disk space is low. Instead, each transaction
     /// applies about this many bytes of log to the stored snapshot and truncates the log.
     Compacting(u64),
 }
 
+/// Tracks how the stored snapshot and log differ from those that the replica saved.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Compaction<S: StateMachine> {
-    /// The rules by which entries are applied.
+    /// The cluster configurations, which are needed to apply entries.
     configurations: Configurations,
     /// The last committed durable state, as the replica saved it: without the store's own changes
     /// to the snapshot and the log. `None` until the replica has loaded or committed a state.
     saved: Option<Stored<S>>,
-    /// The snapshot of the replica that is being written in parts.
+    /// The replica's snapshot that is being written over several transactions, if any.
     gradual: Option<Gradual>,
 }
 
@@ -68,9 +70,9 @@ impl<S: StateMachine> Compaction<S> {
     /// `stored`.
     ///
     /// Usually this is `value` itself. But the result keeps the stored snapshot in two cases.
-    /// Either that snapshot is newer than the one in `value`, or it is older and [`Self::with_advanced_snapshot`]
-    /// will bring it up to date in steps. The result also omits log entries that the store has
-    /// already dropped.
+    /// Either that snapshot is newer than the one in `value`, or it is older and
+    /// [`Self::with_advanced_snapshot`] will bring it up to date in steps. The result also omits
+    /// log entries that the store has already dropped.
     pub(crate) fn state_to_store(
         &mut self,
         disk: &dyn Disk<S>,
@@ -85,20 +87,22 @@ impl<S: StateMachine> Compaction<S> {
         if value.first() > saved.decided {
             return value.clone();
         }
-        let own = stored.snapshot.applied;
-        let new = value.snapshot.applied;
-        let keeps_own = new < own
-            || new > own
-                && match pace {
-                    SnapshotPace::AtOnce => false,
-                    SnapshotPace::InParts => self.is_gradual(disk, stored, value),
-                    SnapshotPace::Compacting(_) => true,
-                };
-        if !keeps_own && value.first() >= stored.first() {
+        let stored_slot = stored.snapshot.applied;
+        let new_slot = value.snapshot.applied;
+        let keeps_stored_snapshot = if new_slot > stored_slot {
+            match pace {
+                SnapshotPace::AtOnce => false,
+                SnapshotPace::InParts => self.is_gradual(disk, stored, value),
+                SnapshotPace::Compacting(_) => true,
+            }
+        } else {
+            new_slot < stored_slot
+        };
+        if !keeps_stored_snapshot && value.first() >= stored.first() {
             return value.clone();
         }
         let mut next = Durable::clone(value);
-        if keeps_own {
+        if keeps_stored_snapshot {
             next.snapshot = stored.snapshot.clone();
         }
         // Cloning lets the two logs share structure, which keeps later diffs fast.
@@ -130,7 +134,8 @@ impl<S: StateMachine> Compaction<S> {
             (SnapshotPace::Compacting(bytes), _) => self.compacted(value, bytes),
             (SnapshotPace::InParts, Some(Gradual { to, step })) if value.snapshot.applied < *to => {
                 let next = self.apply(value, *to, *step);
-                // The replica has checked only the state of its own snapshot.
+                // The replica has checked that its own snapshot can be stored, but not this
+                // intermediate state. If that fails the check, apply everything at once.
                 let is_storable = S::check_snapshot(&next.snapshot, &value.snapshot).is_ok();
                 Some(Arc::new(if is_storable { next } else { self.apply(value, *to, u64::MAX) }))
             }
@@ -167,7 +172,7 @@ impl<S: StateMachine> Compaction<S> {
     }
 }
 
-/// Drops the log before slot `first`, except for what the snapshot needs.
+/// Drops the log entries before slot `first`, but only those that the snapshot covers.
 pub(crate) fn drop_before<S: StateMachine>(value: &mut Durable<S>, first: Slot) {
     let first = first.min(value.snapshot.applied);
     for slot in Vec::from_iter(value.log.range(..first).map(|(slot, _)| *slot)) {

@@ -12,7 +12,7 @@ use paxos_consensus::replica::durable::Durable;
 use paxos_consensus::replica::message::Entry;
 use serde::{Deserialize, Serialize};
 
-/// The difference between two durable values, but for their snapshots.
+/// The difference between two durable states, apart from their snapshots.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(bound = "")]
 pub struct Delta<S: StateMachine> {
@@ -25,13 +25,14 @@ pub struct Delta<S: StateMachine> {
 }
 
 impl<S: StateMachine> Delta<S> {
-    /// The change from `before` to `after`; none if their snapshots differ.
+    /// Returns the change from `before` to `after`, or `None` if their snapshots differ.
     pub fn of(before: &Durable<S>, after: &Durable<S>) -> Option<Delta<S>> {
         (!changes_snapshots(before, after)).then(|| Delta::without_snapshots(before, after))
     }
 
-    /// The same for a store that keeps its snapshot and its log until a checkpoint. None if the log
-    /// does not lead to the snapshot of `after`, which then is a peer's.
+    /// Like [`Delta::of`], but ignores a new snapshot and the log truncation that goes with it,
+    /// which a later checkpoint writes. Returns `None` if the snapshot comes from a peer, so that
+    /// the stored log does not lead to it.
     pub(crate) fn before_checkpoint(before: &Durable<S>, after: &Durable<S>) -> Option<Delta<S>> {
         let first = after.first();
         if first > before.decided || changes_arriving(before, after) {
@@ -49,27 +50,29 @@ impl<S: StateMachine> Delta<S> {
         Delta { promised, promised_at, decided, incarnation, log, votes }
     }
 
-    /// Changes `value` accordingly.
+    /// Applies the change to `value`.
     pub(crate) fn apply(self, value: &mut Durable<S>) {
         let Delta { promised, promised_at, decided, incarnation, log, votes } = self;
-        (value.promised, value.promised_at, value.decided, value.incarnation) =
-            (promised, promised_at, decided, incarnation);
-        change(&mut value.log, log);
-        change(&mut value.accepted, votes);
+        value.promised = promised;
+        value.promised_at = promised_at;
+        value.decided = decided;
+        value.incarnation = incarnation;
+        apply_changes(&mut value.log, log);
+        apply_changes(&mut value.accepted, votes);
     }
 
-    /// The entries that the change adds to the log, or replaces there.
+    /// Returns the log entries that the change adds or replaces.
     pub fn entries(&self) -> impl Iterator<Item = &Entry<S::Command>> {
         self.log.iter().filter_map(|(_, entry)| entry.as_ref())
     }
 }
 
-/// Whether two values have different snapshots, or different parts of an arriving one.
+/// Whether two durable states differ in their snapshot, or in a partly received snapshot.
 pub fn changes_snapshots<S: StateMachine>(before: &Durable<S>, after: &Durable<S>) -> bool {
     before.snapshot.applied != after.snapshot.applied || changes_arriving(before, after)
 }
 
-/// Whether two values have different parts of an arriving snapshot.
+/// Whether two durable states differ in their partly received snapshot.
 pub fn changes_arriving<S: StateMachine>(before: &Durable<S>, after: &Durable<S>) -> bool {
     let arriving = |value: &Durable<S>| {
         value.arriving.as_ref().map(|arriving| (arriving.executor.applied, arriving.after.clone()))
@@ -77,16 +80,17 @@ pub fn changes_arriving<S: StateMachine>(before: &Durable<S>, after: &Durable<S>
     arriving(before) != arriving(after)
 }
 
-/// Each slot whose value differs, with the new value, or with none if the slot was removed.
+/// Returns each slot whose value differs, with the new value, or with `None` if the slot was
+/// removed.
 pub fn changes<V: Clone + PartialEq>(before: &OrdMap<Slot, V>, after: &OrdMap<Slot, V>) -> Vec<(Slot, Option<V>)> {
-    let told = |change| match change {
+    let new_value = |change| match change {
         DiffItem::Add(slot, value) | DiffItem::Update { new: (slot, value), .. } => (*slot, Some(Clone::clone(value))),
         DiffItem::Remove(slot, _) => (*slot, None),
     };
-    before.diff(after).map(told).collect()
+    before.diff(after).map(new_value).collect()
 }
 
-fn change<V: Clone>(values: &mut OrdMap<Slot, V>, changes: Vec<(Slot, Option<V>)>) {
+fn apply_changes<V: Clone>(values: &mut OrdMap<Slot, V>, changes: Vec<(Slot, Option<V>)>) {
     for (slot, value) in changes {
         match value {
             Some(value) => drop(values.insert(slot, value)),

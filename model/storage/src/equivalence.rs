@@ -1,4 +1,5 @@
-//! What storage may change in a value. The simulation and the replay of traces judge by this.
+//! Defines how a stored state may differ from the one that the replica saved. The simulation and
+//! the replay of traces check storage against this rule.
 
 use crate::recovery::check_value;
 use paxos_consensus::machine::StateMachine;
@@ -7,18 +8,24 @@ use paxos_consensus::replica::durable::Durable;
 
 /// Whether a replica starts from `found` with the same promises, votes and applied state as from
 /// `saved`. The two may have snapshots of different slots, and logs of different lengths.
-pub fn is_equivalent_at_start<S: StateMachine>(found: &Durable<S>, saved: &Durable<S>, file: &Configurations) -> bool {
+pub fn is_equivalent_at_start<S: StateMachine>(
+    found: &Durable<S>,
+    saved: &Durable<S>,
+    configurations: &Configurations,
+) -> bool {
     let first = found.first().max(saved.first());
-    let last = found.snapshot.applied.max(saved.snapshot.applied);
-    let rest = |value: &Durable<S>| Durable { log: Default::default(), snapshot: Default::default(), ..value.clone() };
-    let applied = |value: &Durable<S>| {
+    let latest_snapshot_slot = found.snapshot.applied.max(saved.snapshot.applied);
+    let without_log_and_snapshot =
+        |value: &Durable<S>| Durable { log: Default::default(), snapshot: Default::default(), ..value.clone() };
+    let applied_state = |value: &Durable<S>| {
         let mut state = value.snapshot.clone();
-        (state.applied..last).for_each(|slot| drop(state.apply(slot, &value.log[&slot], file.at(slot))));
+        (state.applied..latest_snapshot_slot)
+            .for_each(|slot| drop(state.apply(slot, &value.log[&slot], configurations.at(slot))));
         state
     };
     found == saved
-        || rest(found) == rest(saved)
+        || without_log_and_snapshot(found) == without_log_and_snapshot(saved)
             && found.log.range(first..).eq(saved.log.range(first..))
             && check_value(found).and(check_value(saved)).is_ok()
-            && applied(found) == applied(saved)
+            && applied_state(found) == applied_state(saved)
 }

@@ -1,8 +1,9 @@
-//! The journal takes a commit with one write and one sync.
+//! The journal: a write-ahead log that makes a commit durable with one write and one sync.
 //!
-//! It is a ring of sectors. The database stores its [`Start`], in the same transaction as the value
-//! that the records continue. A commit to the database makes the journal begin again, at a higher
-//! base. A checkpoint keeps the base, and moves the start past the records that it covers.
+//! The journal is a ring of sectors. The database stores the journal's [`Start`] in the same
+//! transaction as the state to which the records apply. A commit to the database restarts the
+//! journal with a higher base. A checkpoint keeps the base, and moves the start past the records
+//! that it covers.
 //!
 //! Invariants:
 //!
@@ -16,10 +17,10 @@ use crate::{Disk, Event, Fault};
 use paxos_consensus::machine::StateMachine;
 use std::ops::Range;
 
-/// Where the records begin that the database lacks.
+/// The position in the journal of the first record that is not yet in the database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Start {
-    /// The transaction after which the journal last began again. Never 0.
+    /// The number of the database transaction that last restarted the journal. Never 0.
     pub base: u64,
     /// The number of the first record.
     pub record: u32,
@@ -30,12 +31,12 @@ pub struct Start {
 }
 
 impl Start {
-    /// The start of a journal that begins again after the transaction `base`.
+    /// Returns the start of an empty journal that the transaction `base` has restarted.
     pub fn after(base: u64, sectors: usize) -> Start {
         Start { base, record: 0, sector: 0, sectors }
     }
 
-    /// The index in the file of the sector that is `offset` sectors further on.
+    /// Returns the index in the file of the sector that is `offset` sectors after the start.
     pub(crate) fn index(self, offset: usize) -> usize {
         (self.sector + offset) % self.sectors
     }
@@ -46,10 +47,11 @@ pub(crate) struct Journal {
     pub(crate) sectors: Sectors,
     start: Start,
     /// The number of the next record.
-    records: u32,
-    /// How many sectors the records from the start on take.
+    next_record: u32,
+    /// The number of sectors in use, counted from the start.
     end: usize,
-    /// Whether appends wait for a new base, because a failed write may have left a partial record.
+    /// Whether appends are refused until the journal restarts, because a failed write may have left
+    /// a partial record.
     pub(crate) is_closed: bool,
     /// Whether every sector is known to be synced with a checksum.
     pub(crate) is_checksummed: bool,
@@ -62,9 +64,9 @@ pub(crate) fn damaged(why: String) -> Fault {
 impl Journal {
     /// Recovers the journal, and returns it with its records.
     ///
-    /// Blanks each later sector that is torn, unreadable or zeros. Then writes the whole ring again
-    /// and syncs it: any sector may be only in the page cache, if its writer died before its sync
-    /// or the sync failed.
+    /// Erases each sector after the last record that is torn, unreadable or all zeros. Then
+    /// rewrites and syncs the whole ring, because any sector may exist only in the page cache if
+    /// its writer died before the sync or the sync failed.
     ///
     /// If there is no space for that, the journal still opens provided that no record is at risk:
     /// there are none, or `is_synced` says that this process has synced them.
@@ -78,7 +80,7 @@ impl Journal {
         let scan = Scan::of(&file, sectors, start, disk.format()).map_err(damaged)?;
         scan.check_rest().map_err(damaged)?;
         let end = scan.end;
-        let records = scan.next_number();
+        let next_record = scan.next_number();
         let rest = &scan.contents[scan.end..];
         if rest.iter().any(|content| matches!(content, Content::Part(..))) {
             disk.note(Event::Torn);
@@ -86,9 +88,9 @@ impl Journal {
         if rest.contains(&Content::Unreadable) {
             disk.note(Event::DeadSector);
         }
-        let erased: Vec<usize> = (end..start.sectors).filter(|at| scan.contents[*at] != Content::Older).collect();
-        let whole = scan.records;
-        for at in erased.into_iter().map(|offset| start.index(offset)) {
+        let to_erase: Vec<usize> = (end..start.sectors).filter(|at| scan.contents[*at] != Content::Older).collect();
+        let whole_records = scan.records;
+        for at in to_erase.into_iter().map(|offset| start.index(offset)) {
             file[at * sectors.bytes..][..sectors.bytes].copy_from_slice(&erased_sectors(sectors, at..at + 1));
         }
         let is_closed = match disk.write(0, &file[..start.sectors * sectors.bytes]) {
@@ -96,17 +98,17 @@ impl Journal {
             written => written.map(|()| false)?,
         };
         disk.sync()?;
-        Ok((Journal { sectors, start, records, end, is_closed, is_checksummed: !is_closed }, whole))
+        Ok((Journal { sectors, start, next_record, end, is_closed, is_checksummed: !is_closed }, whole_records))
     }
 
-    /// The bytes of the file that `record` takes.
+    /// Returns the space that `record` takes in the file, in bytes.
     pub(crate) fn bytes_for(&self, record: &[u8]) -> usize {
         record.len().div_ceil(self.sectors.payload()) * self.sectors.bytes
     }
 
-    /// Appends `record`, which is not empty, and syncs it. Returns false if it does not fit with
-    /// `spare` bytes left over, or if there is no space. After an error, the record may be on the
-    /// disk or not.
+    /// Appends `record`, which must not be empty, and syncs it. Returns false if it does not fit
+    /// with `spare` bytes left over, or if the disk is full. After an error, it is unknown whether
+    /// the record is on the disk.
     pub(crate) fn append<S: StateMachine>(
         &mut self,
         disk: &mut dyn Disk<S>,
@@ -114,14 +116,14 @@ impl Journal {
         spare: usize,
     ) -> Result<bool, Fault> {
         let bytes = self.bytes_for(record);
-        if self.is_closed || self.held().1 + bytes + spare > self.capacity() || self.records == u32::MAX {
+        if self.is_closed || self.used_bytes() + bytes + spare > self.capacity() || self.next_record == u32::MAX {
             return Ok(false);
         }
         let mut buffer = Vec::with_capacity(bytes);
         let count = bytes / self.sectors.bytes;
         for (index, payload) in record.chunks(self.sectors.payload()).enumerate() {
             let header =
-                Header { base: self.start.base, record: self.records, index: index as u32, sectors: count as u32 };
+                Header { base: self.start.base, record: self.next_record, index: index as u32, sectors: count as u32 };
             self.sectors.write(self.start.index(self.end + index), header, payload, &mut buffer);
         }
         let at = self.start.index(self.end) * self.sectors.bytes;
@@ -135,42 +137,49 @@ impl Journal {
         }
         disk.sync()?;
         self.end += count;
-        self.records += 1;
+        self.next_record += 1;
         if at + bytes >= self.capacity() {
             disk.note(Event::Wrapped);
         }
         Ok(true)
     }
 
-    /// Writes and syncs blank `sectors` beyond the ring, for a later base.
+    /// Extends the file with erased `sectors` and syncs it. They become part of the ring when the
+    /// journal next restarts.
     pub(crate) fn extend<S: StateMachine>(&self, disk: &mut dyn Disk<S>, sectors: Range<usize>) -> Result<(), Fault> {
         let at = sectors.start * self.sectors.bytes;
         let synced = disk.write(at, &erased_sectors(self.sectors, sectors)).and_then(|()| disk.sync());
         synced.or_else(|fault| disk.truncate(at).and(Err(fault)))
     }
 
-    /// The number of records that the database lacks, and the bytes that they take.
+    /// Returns the number and the size of the records that are not yet in the database.
     pub(crate) fn held(&self) -> (u64, usize) {
-        ((self.records - self.start.record).into(), self.end * self.sectors.bytes)
+        ((self.next_record - self.start.record).into(), self.used_bytes())
     }
 
-    /// The size of the ring in bytes.
+    /// Returns the space that the records which are not yet in the database take, in bytes.
+    pub(crate) fn used_bytes(&self) -> usize {
+        self.end * self.sectors.bytes
+    }
+
+    /// Returns the size of the ring, in bytes.
     pub(crate) fn capacity(&self) -> usize {
         self.start.sectors * self.sectors.bytes
     }
 
-    /// Where the next record will begin.
+    /// Returns the position at which the next record will begin.
     pub(crate) fn next(&self) -> Start {
-        Start { record: self.records, sector: self.start.index(self.end), ..self.start }
+        Start { record: self.next_record, sector: self.start.index(self.end), ..self.start }
     }
 
     /// Discards the records before `start`. The database must have synced all their changes.
     pub(crate) fn advance(&mut self, start: Start) {
         if start.base != self.start.base {
-            (self.records, self.is_closed) = (start.record, false);
+            self.next_record = start.record;
+            self.is_closed = false;
         }
-        let passed = (start.sector + self.start.sectors - self.start.sector) % self.start.sectors;
-        self.end = if start.record == self.records { 0 } else { self.end - passed };
+        let freed_sectors = (start.sector + self.start.sectors - self.start.sector) % self.start.sectors;
+        self.end = if start.record == self.next_record { 0 } else { self.end - freed_sectors };
         self.start = start;
     }
 }

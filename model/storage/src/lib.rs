@@ -3,10 +3,10 @@
 //! A data directory has two parts. The *database* (LMDB in a node) holds a whole state, and changes
 //! atomically. The *journal* is a write-ahead log with one record for each later commit.
 //!
-//! [`Storage`] is a pure state machine. It has no file, thread or clock: it gives each write, sync
-//! and transaction to a [`Disk`], and its next step depends only on its state and on the result. A
-//! node's disk has real files. The disk of the check returns every possible result, and loses power
-//! after every action.
+//! [`Storage`] is a pure state machine without files, threads or clocks. It passes each write, sync
+//! and transaction to a [`Disk`], and its next step depends only on its state and on the result. In
+//! a node, the disk uses real files. In the model check, the disk returns every possible result,
+//! and simulates a power loss after every action.
 //!
 //! | file | decides |
 //! |---|---|
@@ -18,8 +18,8 @@
 //! | `checkpoint.rs`, `compaction.rs` | which snapshot is stored, and which entries are dropped |
 //! | `planner/` | the steps of a recovery, a swap or a restore, which replace a whole store |
 //!
-//! **Guarantee.** After any crash, recovery gives the last commit that returned or the one in
-//! flight. If a sector is damaged, it gives the same or says "damaged".
+//! **Guarantee.** After any crash, recovery yields the last completed commit or the one that was in
+//! progress. If a sector is damaged, recovery either still does so or reports the damage.
 //!
 //! **Assumptions.** A disk writes a sector whole or not at all. A sync that succeeds has stored the
 //! writes before it. A damaged sector fails its checksum. The database's transactions are atomic.
@@ -44,5 +44,6 @@ pub use storage::Storage;
 /// A replica's whole durable state.
 pub type Stored<S> = std::sync::Arc<paxos_consensus::replica::durable::Durable<S>>;
 
-/// Whether integer overflow panics in this crate. `None` if the compiler's flags do not tell.
+/// Whether integer overflow panics in this crate. `None` if the compiler's flags do not reveal the
+/// setting.
 pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();

@@ -1,16 +1,18 @@
-//! Decides which records count after a restart, and tells a torn write from damage (R. Alagappan
-//! and others, *Protocol-Aware Recovery for Consensus-Based Storage*, FAST 2018).
+//! Decides which journal records are valid after a restart, and distinguishes a torn write from
+//! damage (R. Alagappan and others, *Protocol-Aware Recovery for Consensus-Based Storage*, FAST
+//! 2018).
 //!
 //! A record is written only after the one before is synced. So a crash leaves whole records, and
 //! then at most one *torn* record: each of its sectors has the new content or the old one, and both
 //! are intact. The commit of a torn record had not returned, so the record is dropped.
 //!
-//! An unreadable sector is never the result of a crash. It is ignored only if the record after the
-//! whole ones has a sector with intact older content: then that record was never synced, and no
-//! later one was begun. Directly after the last whole record, an unreadable sector is damage.
+//! A crash never makes a sector unreadable. Recovery ignores such a sector only if the record after
+//! the whole ones has a sector with intact older content. That proves that this record was never
+//! synced, and that no later one was begun. An unreadable sector directly after the last whole
+//! record is damage.
 //!
-//! Not detected: a disk that gives back the intact older content of the last records, and before
-//! [`Format::Checksummed`] one that gives back zeros for them.
+//! Two failures are not detected: a disk that returns intact older content in place of the last
+//! records and, in formats before [`Format::Checksummed`], a disk that returns zeros for them.
 
 use crate::delta::Delta;
 use crate::sector::{Header, Sectors};
@@ -19,37 +21,37 @@ use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::durable::Durable;
 use std::sync::Arc;
 
-/// What a sector holds, seen from the start of the journal.
+/// The content of a sector, classified relative to the journal's start.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Content<'a> {
-    /// A part of a record that the database lacks.
+    /// A part of a record that is not yet in the database.
     Part(Header, &'a [u8]),
-    /// A part of a record that the database has, or nothing.
+    /// A part of a record that is already in the database, or an erased sector.
     Older,
     /// Zeros, in a format in which they mean "never written".
     Zeros,
     Unreadable,
 }
 
-/// A journal as it was read.
+/// The result of reading a journal file.
 pub struct Scan<'a> {
     start: Start,
-    /// The sectors from the start on.
+    /// The content of each sector, in ring order from the start.
     pub(crate) contents: Vec<Content<'a>>,
     /// The whole records, in order.
     pub records: Vec<Vec<u8>>,
-    /// How many sectors they take.
+    /// The number of sectors that the whole records occupy.
     pub(crate) end: usize,
 }
 
 impl<'a> Scan<'a> {
-    /// Finds the whole records in `file`, and judges the sector after them. That is all that can be
-    /// judged while another process appends. An error names the damage.
+    /// Finds the whole records in `file`, and checks the sector after them. Nothing more can be
+    /// checked while another process may be appending. An error describes the damage.
     pub fn of(file: &'a [u8], sectors: Sectors, start: Start, format: Format) -> Result<Scan<'a>, String> {
         let length = start.sectors.saturating_mul(sectors.bytes);
-        // An interrupted growth leaves a ring's file longer.
+        // A ring's file may be longer than the ring, if its growth was interrupted.
         if file.len() < length || file.len() > length && format == Format::Linear {
-            return Err(format!("it has {} bytes, and should have {length}", file.len()));
+            return Err(format!("it has {} bytes, but should have {length}", file.len()));
         }
         if start.sector >= start.sectors {
             return Err(format!("it has no sector {}", start.sector));
@@ -60,7 +62,7 @@ impl<'a> Scan<'a> {
             scan.contents.push(match sectors.read(at, sector) {
                 Some((Header { base, .. }, _)) if base > start.base => {
                     return Err(format!(
-                        "it continues commit {base}, and the last commit of the store is {}",
+                        "it continues commit {base}, but the last commit of the database is {}",
                         start.base
                     ));
                 }
@@ -82,7 +84,8 @@ impl<'a> Scan<'a> {
         Ok(scan)
     }
 
-    /// Fails unless a crash explains the sectors after the whole records, or they are dead.
+    /// Checks the sectors after the whole records. Fails unless a crash explains their content, or
+    /// no record needs them.
     pub fn check_rest(&self) -> Result<(), String> {
         let rest = &self.contents[self.end..];
         for (offset, content) in rest.iter().enumerate() {
@@ -91,14 +94,14 @@ impl<'a> Scan<'a> {
             }
         }
         let Some(Content::Part(first, _)) = rest.first() else { return Ok(()) };
-        let mut own = rest.iter().take(first.sectors as usize);
-        if own.clone().any(|content| matches!(content, Content::Older | Content::Zeros)) {
+        let mut torn_record = rest.iter().take(first.sectors as usize);
+        if torn_record.clone().any(|content| matches!(content, Content::Older | Content::Zeros)) {
             return Ok(());
         }
-        Err(self.unreadable(own.position(|content| *content == Content::Unreadable).unwrap_or_default()))
+        Err(self.unreadable(torn_record.position(|content| *content == Content::Unreadable).unwrap_or_default()))
     }
 
-    /// The number of the record after the whole ones.
+    /// Returns the number of the record that follows the whole ones.
     pub(crate) fn next_number(&self) -> u32 {
         self.start.record.saturating_add(self.records.len() as u32)
     }
@@ -133,7 +136,7 @@ impl<'a> Scan<'a> {
     }
 }
 
-/// Applies the journal's `records` to `stored`, the value in the database. An error names the
+/// Applies the journal's `records` to `stored`, the state in the database. An error describes the
 /// damage.
 pub fn replay<S: StateMachine>(
     stored: Option<Stored<S>>,
@@ -151,29 +154,32 @@ pub fn replay<S: StateMachine>(
     Ok(Some(Arc::new(value)))
 }
 
-/// Fails if no replica can have saved `value`.
+/// Fails if the durable state `value` is inconsistent, so that no replica can have saved it.
 pub fn check_value<S: StateMachine>(value: &Durable<S>) -> Result<(), String> {
     let applied = value.snapshot.applied;
     let decided = value.decided;
     let first = value.first();
     if applied > decided || first > applied {
         return Err(format!(
-            "its snapshot is of slot {applied}, and its log begins at {first} and is decided below {decided}"
+            "its snapshot is of slot {applied}, which is outside the decided log: the log begins at {first}, and \
+             the first undecided slot is {decided}"
         ));
     }
-    // Both sides are in order, so no slot has to be looked up.
+    // The slots and the log's keys are both sorted, so compare them pairwise instead of looking up
+    // each slot.
     let hole = (first..decided).zip(value.log.keys().map(Some).chain(std::iter::repeat(None)));
     let hole = hole.into_iter().find(|(slot, found)| *found != Some(slot)).map(|(slot, _)| slot);
-    let loose = value.accepted.keys().find(|slot| **slot < decided || !value.log.contains_key(*slot));
-    if let Some(slot) = hole.or(loose.copied()) {
+    let invalid_vote = value.accepted.keys().find(|slot| **slot < decided || !value.log.contains_key(*slot));
+    if let Some(slot) = hole.or(invalid_vote.copied()) {
         return Err(format!(
-            "slot {slot} has no entry, or a vote although it is decided; all slots below {decided} are"
+            "slot {slot} lacks its entry, or is decided but still has a vote (the first undecided slot is {decided})"
         ));
     }
     match &value.arriving {
-        Some(arriving) if arriving.executor.applied <= decided => {
-            Err(format!("a snapshot of slot {} arrives, and {decided} slots are decided", arriving.executor.applied))
-        }
+        Some(arriving) if arriving.executor.applied <= decided => Err(format!(
+            "a snapshot of slot {} arrives, although {decided} slots are already decided",
+            arriving.executor.applied
+        )),
         _ => Ok(()),
     }
 }

@@ -1,4 +1,5 @@
-//! The sectors of the journal. A record takes one or more, and shares none with another record.
+//! The format of the journal's sectors. A record occupies one or more sectors, and never shares one
+//! with another record.
 //!
 //! | bytes | content, little-endian |
 //! |---|---|
@@ -9,8 +10,8 @@
 //! | 20 to 24 | number of sectors in the record |
 //! | 24 to 28 | number of bytes of the record in this sector; the sector ends with zeros |
 //!
-//! An unused or erased sector is *blank*: an empty record of base 0. Every release takes that for
-//! an old record, so blank sectors are written in all formats.
+//! An unused sector is *erased*: it holds an empty record of base 0. Every release treats that as
+//! an old record, so erased sectors can be written in all formats.
 
 const HEADER_BYTES: usize = 28;
 
@@ -24,54 +25,55 @@ pub(crate) struct Header {
 
 pub(crate) const ERASED: Header = Header { base: 0, record: 0, index: 0, sectors: 1 };
 
-/// Writes and reads the sectors of one journal.
+/// Encodes and decodes the sectors of one journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Sectors {
     /// The disk ID.
     pub store: u128,
-    /// The size of a sector.
+    /// The size of a sector, in bytes.
     pub bytes: usize,
 }
 
 impl Sectors {
-    /// The most bytes of a record in one sector.
+    /// Returns the number of record bytes that fit in one sector.
     pub(crate) fn payload(self) -> usize {
         self.bytes - HEADER_BYTES
     }
 
-    /// Appends to `to` the bytes of the sector with the index `at`.
-    pub(crate) fn write(self, at: usize, header: Header, payload: &[u8], to: &mut Vec<u8>) {
-        let begin = to.len();
-        to.extend_from_slice(&[0; 4]);
-        to.extend_from_slice(&header.base.to_le_bytes());
+    /// Encodes the sector with the index `sector_index`, and appends it to `buffer`.
+    pub(crate) fn write(self, sector_index: usize, header: Header, payload: &[u8], buffer: &mut Vec<u8>) {
+        let begin = buffer.len();
+        buffer.extend_from_slice(&[0; 4]);
+        buffer.extend_from_slice(&header.base.to_le_bytes());
         for field in [header.record, header.index, header.sectors, payload.len() as u32] {
-            to.extend_from_slice(&field.to_le_bytes());
+            buffer.extend_from_slice(&field.to_le_bytes());
         }
-        to.extend_from_slice(payload);
-        to.resize(begin + self.bytes, 0);
-        let sum = self.checksum(at, &to[begin..]);
-        to[begin..begin + 4].copy_from_slice(&sum);
+        buffer.extend_from_slice(payload);
+        buffer.resize(begin + self.bytes, 0);
+        let sum = self.checksum(sector_index, &buffer[begin..]);
+        buffer[begin..begin + 4].copy_from_slice(&sum);
     }
 
-    /// The header and the payload of the sector with the index `at`. `None` if it is not intact.
-    pub(crate) fn read(self, at: usize, sector: &[u8]) -> Option<(Header, &[u8])> {
-        let number = |at: usize| u32::from_le_bytes(sector[at..at + 4].try_into().expect("four bytes"));
+    /// Decodes a sector into its header and payload. Returns `None` if it is not intact.
+    pub(crate) fn read(self, sector_index: usize, sector: &[u8]) -> Option<(Header, &[u8])> {
+        let number = |offset: usize| u32::from_le_bytes(sector[offset..offset + 4].try_into().expect("four bytes"));
         let base = u64::from_le_bytes(sector[4..12].try_into().expect("eight bytes"));
         let header = Header { base, record: number(12), index: number(16), sectors: number(20) };
         let payload = sector[HEADER_BYTES..].get(..number(24) as usize)?;
-        // The second test refuses zeros, even where their checksum happens to be 0.
-        (sector[..4] == self.checksum(at, sector) && header.index < header.sectors).then_some((header, payload))
+        // The second condition rejects a sector of zeros, even if its checksum happens to be 0.
+        (sector[..4] == self.checksum(sector_index, sector) && header.index < header.sectors)
+            .then_some((header, payload))
     }
 
-    /// Whether the sector with the index `at` is intact.
-    pub fn is_intact(self, at: usize, sector: &[u8]) -> bool {
-        self.read(at, sector).is_some()
+    /// Whether the sector with the index `sector_index` is intact.
+    pub fn is_intact(self, sector_index: usize, sector: &[u8]) -> bool {
+        self.read(sector_index, sector).is_some()
     }
 
-    fn checksum(self, at: usize, sector: &[u8]) -> [u8; 4] {
+    fn checksum(self, sector_index: usize, sector: &[u8]) -> [u8; 4] {
         let mut hasher = crc32fast::Hasher::new();
         hasher.update(&self.store.to_le_bytes());
-        hasher.update(&(at as u64).to_le_bytes());
+        hasher.update(&(sector_index as u64).to_le_bytes());
         hasher.update(&sector[4..]);
         hasher.finalize().to_le_bytes()
     }

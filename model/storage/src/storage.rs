@@ -1,4 +1,4 @@
-//! Decides where each commit goes.
+//! Decides whether each commit goes to the journal or to the database.
 //!
 //! Most commits append a record to the journal. Some go to the database instead, together with the
 //! content of the journal:
@@ -8,14 +8,14 @@
 //! - every commit while the store is nearly full;
 //! - without checkpoints, a commit that changes this node's own snapshot.
 //!
-//! With a ring and ample space, a checkpoint writes the node's own snapshot, and empties a journal
-//! that is half full: see `checkpoint.rs`.
+//! If the journal is a ring and space is ample, checkpoints write the node's own snapshots in the
+//! background, and empty the journal when it is half full: see `checkpoint.rs`.
 //!
 //! A sync can fail for lack of space, for example on a thin-provisioned volume. It is then unknown
 //! whether the commit reached the disk, and storage is *unsettled*. It refuses commits until it has
 //! written and synced both files again. After that, the disk has all of the failed commit or none
-//! of it, and [`Storage::load`] tells which. After any other failure, storage refuses commits for
-//! good.
+//! of it, and [`Storage::load`] shows which. After any other failure, storage refuses commits
+//! permanently.
 
 use crate::checkpoint::{EarlySnapshots, with_short_tail};
 use crate::compaction::{Compaction, SnapshotPace};
@@ -29,28 +29,30 @@ use paxos_consensus::replica::configuration::Configurations;
 use paxos_consensus::replica::durable::Durable;
 use paxos_consensus::replica::executor::Executor;
 
-/// What a process knows of its data directory.
+/// The state machine that manages the journal and the database of one data directory.
 #[derive(Clone, Debug, Hash)]
 pub struct Storage<S: StateMachine> {
     limits: Limits,
     journal: Journal,
-    /// The size of the ring after the next commit to the database. So many sectors are synced.
+    /// The number of sectors in the ring after the next commit to the database. They are already
+    /// written and synced.
     next_sectors: usize,
     /// The records that the journal held when it was opened. `None` after the first load or commit.
     unread_records: Option<Vec<Vec<u8>>>,
-    /// The last committed value. `None` before the first load or commit. Until a checkpoint, the
-    /// disk may have an older snapshot with the log since.
+    /// The last committed state. `None` before the first load or commit. Until the next checkpoint,
+    /// the disk may hold it as an older snapshot plus the log since then.
     committed: Option<Stored<S>>,
     /// `None` if the log is stored as the replica saved it.
     compaction: Option<Compaction<S>>,
     early: EarlySnapshots<S>,
+    /// Whether a checkpoint has begun whose result has not been collected yet.
     has_checkpoint: bool,
-    /// A checkpoint has found no space, and the disk has given up its reserve. The next commit goes
-    /// to the database, to take that space before other programs do.
+    /// Whether a checkpoint has run out of space, and the disk has released its reserve. The next
+    /// commit then goes to the database, to use that space before other programs do.
     is_checkpoint_owed: bool,
-    /// Whether the disk may have the last failed commit or not.
+    /// Whether it is unknown if the last failed commit reached the disk.
     is_unsettled: bool,
-    /// The fault after which nothing is committed.
+    /// The fatal fault, if any, after which all commits are refused.
     stopped: Option<Fault>,
 }
 
@@ -61,7 +63,7 @@ struct JournalRecord {
 }
 
 impl<S: StateMachine> Storage<S> {
-    /// Recovers the journal of the disk with the ID `store`.
+    /// Opens the storage of the disk with the ID `store`, and recovers its journal.
     pub fn open(disk: &mut dyn Disk<S>, store: u128, limits: Limits) -> Result<Self, Fault> {
         let (journal, records) = Journal::open(disk, Sectors { store, bytes: limits.sector }, false)?;
         let ring = if disk.format() == Format::Linear { limits.ring } else { journal.capacity() };
@@ -80,8 +82,8 @@ impl<S: StateMachine> Storage<S> {
         })
     }
 
-    /// The value from which the replica starts: after [`Storage::open`], and after a commit that
-    /// found no space. `None` if nothing was ever committed.
+    /// Returns the state from which the replica starts, or `None` if nothing was ever committed.
+    /// Call it after [`Storage::open`], and after a commit has run out of space.
     pub fn load(&mut self, disk: &mut dyn Disk<S>) -> Result<Option<Stored<S>>, Fault> {
         match self.read(disk) {
             // The replica resumes from the value before the failed commit, and saves nothing until
@@ -100,14 +102,15 @@ impl<S: StateMachine> Storage<S> {
     pub fn commit(&mut self, disk: &mut dyn Disk<S>, value: &Stored<S>) -> Result<(), Fault> {
         match &self.stopped {
             Some(Fault::Failed(why)) => {
-                return Err(Fault::Failed(format!("nothing is committed after a failed commit: {why}")));
+                return Err(Fault::Failed(format!("all commits are refused after a failed commit: {why}")));
             }
             Some(fault) => return Err(fault.clone()),
             None => {}
         }
         let written = if self.is_unsettled {
-            // This commit fails even if that settles the last one: it may build on another value.
-            self.read(disk).and(Err(Fault::Full("it was not certain whether the disk has the last commit".into())))
+            // Try to settle the last commit. This one fails either way, because it may be based on
+            // a different state than the disk has.
+            self.read(disk).and(Err(Fault::Full("the outcome of the previous commit was unknown".into())))
         } else {
             self.write(disk, value)
         };
@@ -118,8 +121,8 @@ impl<S: StateMachine> Storage<S> {
         Ok(())
     }
 
-    /// Goes on with checkpoints while nothing is committed. Until the last snapshot is written, the
-    /// one before takes memory and space.
+    /// Finishes and begins checkpoints while there are no commits. This matters because the
+    /// previous snapshot occupies memory and disk space until the latest one is written.
     pub fn while_idle(&mut self, disk: &mut dyn Disk<S>) -> Result<(), Fault> {
         if self.stopped.is_none() && !self.is_unsettled && !disk.is_writing() {
             self.end_checkpoint(disk)?;
@@ -128,48 +131,49 @@ impl<S: StateMachine> Storage<S> {
         Ok(())
     }
 
-    /// Allows storing another snapshot and a shorter log than the replica saves. A replica reaches
-    /// the same state from both, once it has applied the decided entries.
+    /// Allows storing a different snapshot and a shorter log than the replica saves. A replica
+    /// reaches the same state from both, once it has applied the decided entries.
     pub fn allow_compaction(&mut self, configurations: Configurations) {
         self.compaction = Some(Compaction::new(configurations, self.committed.clone()));
     }
 
-    /// Whether storage asks for [`Storage::offer_applied`].
+    /// Whether an early snapshot is due, so that the caller should call [`Storage::offer_applied`].
     pub fn wants_applied(&self, disk: &dyn Disk<S>) -> bool {
         let is_due = self.early.bytes >= self.limits.early_snapshot && self.early.offered.is_none();
         is_due && self.compaction.is_some() && self.takes_checkpoints(disk)
     }
 
-    /// Takes the replica's applied state, which becomes the snapshot once a commit says that all
-    /// its slots are decided.
+    /// Offers the replica's applied state as a snapshot. It is used once a commit marks all its
+    /// slots as decided.
     pub fn offer_applied(&mut self, applied: Executor<S>) {
         self.early.offered = Some(Box::new(applied));
     }
 
-    /// Whether another commit of the last value would free space that is needed now.
+    /// Whether the store is nearly full, and committing the same state again would free space.
     pub fn may_free(&self, disk: &dyn Disk<S>) -> bool {
         let has_decided_entries = self.committed.as_ref().is_some_and(|stored| stored.first() < stored.decided);
         self.compaction.is_some() && has_decided_entries && disk.space(self.held()) == Space::NearlyFull
     }
 
-    /// What a commit of `value` tries last if it finds no space, and the class of that commit.
+    /// Returns the most compact state that a commit of `value` falls back to when space runs out,
+    /// and the space class of that commit.
     pub fn smallest_commit(&mut self, disk: &dyn Disk<S>, value: &Stored<S>) -> (SpaceClass, Stored<S>) {
         let next = self.state_to_store(disk, value);
         (disk.class(&self.committed.clone().unwrap_or_default(), &next), self.without_decided(&next).unwrap_or(next))
     }
 
-    /// The number of records that the database lacks, and the bytes that they take.
+    /// Returns the number and the size of the journal's records that are not yet in the database.
     pub fn held(&self) -> (u64, usize) {
         self.journal.held()
     }
 
-    /// What is stored for the last commit, which may differ from what the replica saved.
+    /// Returns the state stored by the last commit, which may differ from what the replica saved.
     pub fn committed(&self) -> Option<&Stored<S>> {
         self.committed.as_ref()
     }
 
-    /// Waits for the checkpoint, and returns whether there was one. One that found no space has
-    /// lost nothing, and leaves its work to a later commit.
+    /// Waits for the running checkpoint, and returns whether there was one. A checkpoint that runs
+    /// out of space loses no data; a later commit does its work.
     pub fn end_checkpoint(&mut self, disk: &mut dyn Disk<S>) -> Result<bool, Fault> {
         if !std::mem::take(&mut self.has_checkpoint) {
             return Ok(false);
@@ -185,7 +189,8 @@ impl<S: StateMachine> Storage<S> {
         Ok(true)
     }
 
-    /// Remembers what `fault` means for later commits, and returns it as the caller sees it.
+    /// Records the effect of `fault` on later commits, and returns the fault to report to the
+    /// caller.
     fn record_fault(&mut self, fault: Fault) -> Fault {
         match fault {
             Fault::Full(_) => {}
@@ -198,7 +203,7 @@ impl<S: StateMachine> Storage<S> {
         fault
     }
 
-    /// Reads the committed value from the disk, and settles a failed commit.
+    /// Reads the committed state from the disk, which also settles the outcome of a failed commit.
     fn read(&mut self, disk: &mut dyn Disk<S>) -> Result<(), Fault> {
         if let Err(fault @ (Fault::Damaged(_) | Fault::Failed(_))) = self.end_checkpoint(disk) {
             return Err(fault);
@@ -222,6 +227,8 @@ impl<S: StateMachine> Storage<S> {
         Ok(())
     }
 
+    /// Commits `value` to the journal if possible, and otherwise to the database. If the database
+    /// is full, tries several fallbacks that need less space.
     fn write(&mut self, disk: &mut dyn Disk<S>, value: &Stored<S>) -> Result<(), Fault> {
         self.unread_records = None;
         if !disk.is_writing() {
@@ -243,23 +250,26 @@ impl<S: StateMachine> Storage<S> {
         }
         self.end_checkpoint(disk)?;
         let before = self.committed.clone().unwrap_or_default();
-        if self.held().1 > self.limits.linear || disk.snapshot_slot().is_some_and(|at| at != before.snapshot.applied) {
+        if self.journal.used_bytes() > self.limits.linear
+            || disk.snapshot_slot().is_some_and(|at| at != before.snapshot.applied)
+        {
             disk.note(Event::LongCommit);
         }
         let class = disk.class(&before, &next);
-        let with_advanced_snapshot =
+        let advanced =
             self.compaction.as_ref().and_then(|compaction| compaction.with_advanced_snapshot(&next, self.pace(disk)));
-        let mut written = self.write_to_database(disk, class, with_advanced_snapshot.as_ref().unwrap_or(&next));
+        let mut written = self.write_to_database(disk, class, advanced.as_ref().unwrap_or(&next));
         if is_full(&written) && self.compact(disk)? {
             next = self.state_to_store(disk, value);
             written = self.write_to_database(disk, class, &next);
         }
-        // Decided entries may delete more than they add.
+        // Try again with all decided entries applied, because they may delete more data than they
+        // add.
         if is_full(&written)
             && class > SpaceClass::Entries
-            && let Some(lean) = self.without_decided(&next)
+            && let Some(compacted) = self.without_decided(&next)
         {
-            written = self.write_to_database(disk, class, &lean);
+            written = self.write_to_database(disk, class, &compacted);
         }
         // The journal may still have space for a commit without values. But if the transaction is
         // unsettled, it may have raised the base, and recovery would ignore the record.
@@ -284,7 +294,8 @@ impl<S: StateMachine> Storage<S> {
             || self.end_checkpoint(disk)? && self.append_if_database_has_space(disk, &record)?)
     }
 
-    /// The change from the committed value to `value`. `None` if no record can express it.
+    /// Encodes the change from the committed state to `value`. Returns `None` if no journal record
+    /// can express it.
     fn record_of(&self, disk: &mut dyn Disk<S>, value: &Durable<S>) -> Option<JournalRecord> {
         let committed = self.committed.as_ref()?;
         let may_lag = self.compaction.is_some() && disk.format() >= Format::Ring;
@@ -300,12 +311,12 @@ impl<S: StateMachine> Storage<S> {
     fn append_if_database_has_space(&mut self, disk: &mut dyn Disk<S>, record: &JournalRecord) -> Result<bool, Fault> {
         let (records, bytes) = self.held();
         let bytes = bytes + self.journal.bytes_for(&record.bytes);
-        let may_wait = disk.space((records + 1, bytes)) != Space::NearlyFull
+        let database_has_space = disk.space((records + 1, bytes)) != Space::NearlyFull
             && (bytes <= self.limits.linear || self.may_fill_journal(disk, self.journal.capacity()));
-        Ok(may_wait && self.append(disk, record)?)
+        Ok(database_has_space && self.append(disk, record)?)
     }
 
-    /// Returns false if there is no space for `record`.
+    /// Appends `record` to the journal and syncs it. Returns false if there is no space for it.
     fn append(&mut self, disk: &mut dyn Disk<S>, record: &JournalRecord) -> Result<bool, Fault> {
         let spare = if record.brings_entries { self.limits.for_marks } else { 0 };
         match self.journal.append(disk, &record.bytes, spare) {
@@ -322,8 +333,8 @@ impl<S: StateMachine> Storage<S> {
         }
     }
 
-    /// Extends the journal's file, if it may grow. The next commit to the database puts that to
-    /// use.
+    /// Extends the journal's file if it may grow. Returns true if the commit must now go to the
+    /// database, which restarts the journal with the new size.
     fn grow(&mut self, disk: &mut dyn Disk<S>) -> Result<bool, Fault> {
         let bytes = (self.limits.growth * self.journal.capacity()).min(self.limits.ring_max).min(disk.journal_max());
         let sectors = bytes / self.limits.sector;
@@ -336,14 +347,15 @@ impl<S: StateMachine> Storage<S> {
                 self.next_sectors = sectors;
                 disk.note(Event::Grown);
             }
-            // The commit to the database finds out how full the disk is.
+            // Ignore the failure: the commit to the database will find out how full the disk is.
             Err(Fault::Full(_)) => {}
             Err(fault) => return Err(fault),
         }
         Ok(true)
     }
 
-    /// Whether a journal that has grown to `bytes` may be filled.
+    /// Whether a journal of `bytes` may be filled completely. Reserves the database space that its
+    /// contents will need.
     fn may_fill_journal(&self, disk: &mut dyn Disk<S>, bytes: usize) -> bool {
         self.takes_checkpoints(disk) && disk.reserve(bytes)
     }
@@ -352,8 +364,8 @@ impl<S: StateMachine> Storage<S> {
         disk.format() >= Format::Ring && disk.space(self.held()) == Space::Ample
     }
 
-    fn is_half_full(&self, with_bytes: usize) -> bool {
-        2 * (self.held().1 + with_bytes) >= self.journal.capacity()
+    fn is_half_full(&self, extra_bytes: usize) -> bool {
+        2 * (self.journal.used_bytes() + extra_bytes) >= self.journal.capacity()
     }
 
     fn begin_checkpoint_if_due(&mut self, disk: &mut dyn Disk<S>) {
@@ -367,12 +379,12 @@ impl<S: StateMachine> Storage<S> {
         }
     }
 
-    /// Commits `value` to the database, and begins the journal again.
+    /// Commits `value` to the database, and restarts the journal.
     fn write_to_database(&mut self, disk: &mut dyn Disk<S>, class: SpaceClass, value: &Stored<S>) -> Result<(), Fault> {
         let may_have_zeros = !self.journal.is_checksummed && disk.format() < Format::Checksummed;
         if may_have_zeros && disk.format_with(value) == Format::Checksummed {
             // The next load tries again to give each sector a checksum.
-            return Err(Fault::Full("the journal could not be written in the next format".into()));
+            return Err(Fault::Full("the journal could not be rewritten in the new store format".into()));
         }
         disk.commit(value, class, self.next_sectors)?;
         self.journal.advance(disk.start());
@@ -380,7 +392,7 @@ impl<S: StateMachine> Storage<S> {
         Ok(())
     }
 
-    /// What to store for `value`, which the replica saves.
+    /// Returns the state to store when the replica saves `value`.
     fn state_to_store(&mut self, disk: &dyn Disk<S>, value: &Stored<S>) -> Stored<S> {
         let pace = self.pace(disk);
         match (&mut self.compaction, &self.committed) {
@@ -389,7 +401,8 @@ impl<S: StateMachine> Storage<S> {
         }
     }
 
-    /// `value` with all its decided entries moved into the snapshot, if it has any.
+    /// Returns `value` with all its decided entries moved into the snapshot, or `None` if it has
+    /// none or compaction is not possible.
     fn without_decided(&self, value: &Stored<S>) -> Option<Stored<S>> {
         self.compaction.as_ref()?.compacted(value, u64::MAX)
     }
@@ -420,7 +433,8 @@ impl<S: StateMachine> Storage<S> {
             let mut written = self.write_to_database(disk, SpaceClass::Snapshot, &next);
             if written.is_ok() {
                 has_dropped |= next.first() > stored.first();
-                (bytes, has_failed) = ((2 * bytes).max(self.limits.compaction_step), false);
+                bytes = (2 * bytes).max(self.limits.compaction_step);
+                has_failed = false;
                 continue;
             }
             if is_full(&written) && !has_failed {
@@ -432,13 +446,14 @@ impl<S: StateMachine> Storage<S> {
                 break;
             }
             written?;
-            (bytes, has_failed) = (1, true);
+            bytes = 1;
+            has_failed = true;
         }
         Ok(has_dropped)
     }
 }
 
-/// Whether a transaction has found no space, and has certainly changed nothing.
+/// Whether a transaction has failed for lack of space, and has certainly changed nothing.
 fn is_full(written: &Result<(), Fault>) -> bool {
     matches!(written, Err(Fault::Full(_)))
 }

@@ -1,5 +1,6 @@
-//! Alarms that an administrator raises, from feature level 3 on. As in etcd, one alarm holds for
-//! the whole cluster until it is disarmed. A node that is really full needs none.
+//! etcd's alarms, which an administrator raises (from feature level 3 on). As in etcd, an alarm
+//! applies to the whole cluster until it is disarmed. A node that really runs out of space refuses
+//! writes without any alarm.
 
 use super::Mvcc;
 use super::error::Error;
@@ -7,29 +8,29 @@ use super::request::Request;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The most alarms that are raised at a time.
+/// The maximum number of alarms that can be active at the same time.
 const ALARMS_MAX: usize = 128;
 
-/// What an alarm refuses.
+/// The kind of an alarm, which determines the requests that are refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum AlarmKind {
-    /// Whatever adds data.
+    /// Refuses all requests that add data.
     NoSpace,
-    /// Whatever reads or changes keys, and grants.
+    /// Refuses all requests that read or change keys, and lease grants.
     Corrupt,
 }
 
-/// An alarm.
+/// An active alarm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Alarm {
-    /// The member that it blames, by any number.
+    /// The ID of the member that the alarm is about. Any number is accepted.
     pub member: u64,
-    /// What it refuses.
+    /// The kind of the alarm.
     pub kind: AlarmKind,
 }
 
 impl Mvcc {
-    /// The alarms that are raised, the oldest first.
+    /// Returns the active alarms, oldest first.
     #[doc(hidden)]
     pub fn alarms(&self) -> &[Alarm] {
         &self.alarms

@@ -1,64 +1,70 @@
-//! etcd's `--auto-compaction-retention`: the operator says how much of the history to keep, in
-//! place of the rule by age of [`super::Retention`]. The rule by size still holds.
+//! Implements etcd's `--auto-compaction-retention`, with which the operator sets how much history
+//! to keep. It replaces the age rule of [`super::Retention`]. The size rule still applies.
 
 use super::record::Revision;
+use super::retention::RevisionSample;
 use super::{Maintenance, Mvcc};
 use crate::coverage::StorePoint;
 use std::collections::VecDeque;
 
-/// The time between two compactions by the number of revisions, in milliseconds.
+/// The interval between compactions under [`HistoryRetention::Revisions`], in milliseconds.
 const REVISIONS_PAUSE_MS: u64 = 300_000;
-/// A revision is kept for at most this part of the retention longer than it must be.
+/// How often the revision is sampled in each retention period. A revision may be kept up to one
+/// sampling interval longer than required.
 const SAMPLES_PER_RETENTION: u64 = 10;
 
-/// How much of the history is kept.
+/// How much history the operator wants to keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum HistoryRetention {
-    /// The revisions of so many milliseconds.
+    /// Keep the revisions of the last this many milliseconds.
     Time(u64),
-    /// So many revisions before the present one.
+    /// Keep this many revisions before the current one.
     Revisions(u64),
 }
 
-/// The samples of one node: which revision it had when, in milliseconds since its start.
+/// Decides when one node proposes an automatic compaction.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct AutoCompaction {
-    kept: HistoryRetention,
-    samples: VecDeque<(u64, Revision)>,
+    retention: HistoryRetention,
+    /// The revisions sampled so far, oldest first.
+    samples: VecDeque<RevisionSample>,
 }
 
 impl AutoCompaction {
-    /// For a node that has just started.
-    pub fn new(kept: HistoryRetention) -> AutoCompaction {
-        AutoCompaction { kept, samples: VecDeque::new() }
+    /// Creates the state for a node that has just started.
+    pub fn new(retention: HistoryRetention) -> AutoCompaction {
+        AutoCompaction { retention, samples: VecDeque::new() }
     }
 
-    /// The oldest revision that the operator wants to be readable, as far as the samples tell.
+    /// Returns the oldest revision that must stay readable under the retention, as far as the
+    /// samples show.
     pub fn oldest_wanted(&self, now_ms: u64, store: &Mvcc) -> Revision {
         StorePoint::OldestWanted.hit();
-        match self.kept {
+        match self.retention {
             HistoryRetention::Time(ms) => {
-                self.samples.iter().rfind(|(at, _)| now_ms - at >= ms).map_or(0, |sample| sample.1)
+                self.samples.iter().rfind(|sample| now_ms - sample.at_ms >= ms).map_or(0, |sample| sample.revision)
             }
             HistoryRetention::Revisions(count) => store.revision().saturating_sub_unsigned(count),
         }
     }
 
-    /// Samples `store` if it is time, and then returns the trim that is due. Take the state before
-    /// you read the clock.
+    /// Samples the revision of `store` if the sampling interval has passed, and then returns a
+    /// [`Maintenance::Trim`] if one is due. The caller must obtain `store` before it reads the
+    /// clock.
     pub fn due(&mut self, now_ms: u64, store: &Mvcc) -> Option<Maintenance> {
-        let (pause, age, behind) = match self.kept {
+        let (interval_ms, min_age_ms, revisions_kept) = match self.retention {
             HistoryRetention::Time(ms) => (ms / SAMPLES_PER_RETENTION, ms, 0),
             HistoryRetention::Revisions(count) => (REVISIONS_PAUSE_MS, 0, count),
         };
-        if now_ms - self.samples.back().map_or(0, |(at, _)| *at) < pause {
+        if now_ms - self.samples.back().map_or(0, |sample| sample.at_ms) < interval_ms {
             return None;
         }
-        self.samples.push_back((now_ms, store.revision()));
-        let is_old = |&(at, _): &(u64, Revision)| now_ms - at >= age;
-        // The newest of the old ones stays.
+        self.samples.push_back(RevisionSample { at_ms: now_ms, revision: store.revision() });
+        let is_old = |sample: &RevisionSample| now_ms - sample.at_ms >= min_age_ms;
+        // Of the samples that are older than the retention, keep only the newest.
         self.samples.drain(..self.samples.partition_point(is_old).saturating_sub(1));
-        let oldest = self.samples.front().filter(|sample| is_old(sample))?.1.saturating_sub_unsigned(behind);
+        let oldest =
+            self.samples.front().filter(|sample| is_old(sample))?.revision.saturating_sub_unsigned(revisions_kept);
         (oldest > store.compacted().max(1)).then(|| Maintenance::Trim(oldest - 1))
     }
 }

@@ -1,17 +1,19 @@
 //! Lets the reads of one node share their read barriers.
 //!
-//! A barrier finds a state that has every write which was answered before the barrier began. So it
-//! serves all reads that arrived before then, and no later one: a write may have been answered
-//! between its beginning and that read. A later read waits for the next barrier.
+//! A read barrier yields a state that includes every write acknowledged before the barrier began.
+//! It can therefore serve all reads that arrived before it began. A later read must wait for the
+//! next barrier, because another write may have been acknowledged in between.
 
 use crate::coverage::StorePoint;
 use std::collections::BTreeMap;
 
-/// The reads that wait for a barrier. Several barriers may be under way, and end in any order.
+/// The reads that wait for a barrier. Several barriers may be in progress, and may end in any
+/// order.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Barriers<R> {
-    /// The reads of each barrier that is under way, by its number.
+    /// The reads of each barrier in progress, by barrier number.
     under_way: BTreeMap<u64, Vec<R>>,
+    /// The reads that wait for the next barrier to begin.
     next: Vec<R>,
 }
 
@@ -22,24 +24,26 @@ impl<R> Default for Barriers<R> {
 }
 
 impl<R> Barriers<R> {
-    /// Adds a read that has arrived, and returns how many wait for the next barrier.
+    /// Queues a read for the next barrier, and returns the number of queued reads.
     pub fn join(&mut self, read: R) -> usize {
         self.next.push(read);
         self.next.len()
     }
 
-    /// Forgets the reads whose clients have given up before their barrier began.
-    pub fn retain(&mut self, waits: impl FnMut(&R) -> bool) {
-        self.next.retain(waits);
+    /// Keeps only the queued reads whose clients are still waiting.
+    pub fn retain(&mut self, is_waiting: impl FnMut(&R) -> bool) {
+        self.next.retain(is_waiting);
     }
 
-    /// Returns the number of the next barrier, and its reads. Begin it after this call.
+    /// Assigns the queued reads to a new barrier, and returns its number and its reads. The caller
+    /// must begin the barrier only after this call.
     pub fn begin(&mut self) -> (u64, &[R]) {
         let number = self.under_way.last_key_value().map_or(0, |(last, _)| last + 1);
         (number, self.under_way.entry(number).or_insert(std::mem::take(&mut self.next)))
     }
 
-    /// Call this once when a barrier has passed or failed. Returns the reads that get its result.
+    /// Ends a barrier, and returns the reads that get its result. Call it once, when the barrier
+    /// has passed or failed.
     pub fn end(&mut self, number: u64) -> Vec<R> {
         StorePoint::ThirdBarrier.hit_if(self.under_way.len() >= 3);
         self.under_way.remove(&number).unwrap_or_default()

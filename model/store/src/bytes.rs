@@ -1,4 +1,4 @@
-//! Keys and values: shared strings of bytes.
+//! The byte string type of keys and values, which is cheap to clone.
 
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -13,16 +13,18 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub struct Bytes(BytesRepr);
 
-/// Both forms take the two words of an `Arc`.
+/// Either variant has the size of an `Arc<[u8]>`: two machine words.
 #[derive(Clone)]
 enum BytesRepr {
-    /// The length, and the bytes. They need no allocation, and no count that all threads write.
+    /// A short string, stored in place after its length. It needs no allocation, and no reference
+    /// count for threads to contend on.
     Inline(u8, Inline),
     Shared(Arc<[u8]>),
 }
 
 type Inline = [u8; size_of::<usize>() - 1];
 
+/// Packs an inline string into an integer that sorts in the same order as the string.
 #[inline]
 fn as_number(length: u8, bytes: &Inline) -> usize {
     let mut number = [length; size_of::<usize>()];
@@ -31,7 +33,7 @@ fn as_number(length: u8, bytes: &Inline) -> usize {
 }
 
 impl Bytes {
-    /// The bytes as text, if they are UTF-8.
+    /// Returns the bytes as text, if they are valid UTF-8.
     pub fn as_text(&self) -> Option<&str> {
         str::from_utf8(self).ok()
     }
@@ -81,7 +83,8 @@ impl Ord for Bytes {
     #[inline]
     fn cmp(&self, other: &Bytes) -> Ordering {
         match (&self.0, &other.0) {
-            // The bytes beyond the length are zeros. One comparison of numbers spares a call.
+            // Inline strings are padded with zeros, so one integer comparison can replace a call to
+            // compare the slices.
             (BytesRepr::Inline(length, bytes), BytesRepr::Inline(other_length, others)) => {
                 as_number(*length, bytes).cmp(&as_number(*other_length, others))
             }
@@ -117,7 +120,7 @@ impl From<&str> for Bytes {
     }
 }
 
-/// Copies nothing.
+/// Shares the allocation of `text` instead of copying it.
 impl From<Arc<str>> for Bytes {
     fn from(text: Arc<str>) -> Bytes {
         Bytes(BytesRepr::Shared(text.into()))
@@ -133,8 +136,9 @@ impl fmt::Debug for Bytes {
     }
 }
 
-/// In JSON, a string if the bytes are UTF-8 and a list of numbers otherwise. In a message they are
-/// never a sequence, whose elements a decoder would count.
+/// In JSON, writes a string if the bytes are valid UTF-8, and a list of numbers otherwise. In
+/// binary messages, always writes a byte string, because the decoder would count each element of a
+/// sequence.
 impl Serialize for Bytes {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if serializer.is_human_readable()
@@ -179,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_forms_are_one_value_in_two_words() {
+    fn inline_and_shared_strings_compare_alike_and_take_two_words() {
         assert_eq!(size_of::<Bytes>(), size_of::<Arc<[u8]>>());
         let texts = ["", "\0", "a", "a\0", "abcdefg", "abcdefgh", "b"];
         for (one, other) in texts.iter().flat_map(|one| texts.map(|other| (*one, other))) {

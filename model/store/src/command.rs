@@ -1,7 +1,7 @@
 //! The commands, replies, queries and answers of the store.
 //!
-//! Each enum begins with the variants of [`paxos_consensus::kv`], so that their bytes and their JSON are the
-//! released ones.
+//! Each enum begins with the variants of its counterpart in [`paxos_consensus::kv`], so that these
+//! keep their legacy binary and JSON encodings.
 
 use super::labels::Label;
 use super::lease::Expiry;
@@ -15,56 +15,59 @@ use paxos_consensus::kv;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// A command.
+/// A command, which goes through the log and may change the store.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Command {
-    /// [`kv::Command::Write`]. It names no caller, so at feature level 2 it is [`Reply::Outdated`].
+    /// The legacy [`kv::Command::Write`]. It names no caller, so from feature level 2 on the reply
+    /// is [`Reply::Outdated`].
     Write {
         /// The writes.
         puts: Vec<kv::Put>,
         /// Whether all writes are applied or none.
         atomic: bool,
     },
-    /// [`kv::Command::Collect`].
+    /// Removes tombstones: see [`kv::Command::Collect`].
     Collect {
         /// How many tombstones may stay.
         keep: u64,
     },
-    /// [`kv::Command::RaiseFloor`]. At feature level 2 it is [`Reply::Outdated`].
+    /// The legacy [`kv::Command::RaiseFloor`]. From feature level 2 on the reply is
+    /// [`Reply::Outdated`].
     RaiseFloor {
         /// The new floor.
         to: u64,
     },
     /// A client's request.
     Call(Arc<Call>),
-    /// What a node does unasked. No API lets a client submit it.
+    /// Maintenance that a node proposes on its own. No API lets a client submit it.
     Maintain(Arc<Maintenance>),
 }
 
-/// A command of a node itself. Its reply is [`Response::Done`](super::Response::Done), or an error.
+/// A command that a node proposes on its own. The reply is
+/// [`Response::Done`](super::Response::Done) or an error.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Maintenance {
-    /// Revokes the leases that were not renewed meanwhile.
+    /// Revokes these leases, except those that were renewed after the expiry was proposed.
     Expire(Vec<Expiry>),
-    /// Frees more of what is compacted, as is due while [`super::Mvcc::needs_sweep`].
+    /// Frees more compacted records. It is due while [`super::Mvcc::needs_sweep`] is true.
     Sweep,
-    /// Frees space on a nearly full disk: compacts all revisions up to this one, and that one, too.
-    /// If it is the newest, an empty revision follows it.
+    /// Compacts all revisions up to and including this one, for example to free space on a nearly
+    /// full disk. If this is the current revision, the store advances to a new, empty revision.
     Trim(Revision),
-    /// Forgets the idempotency keys that were remembered when [`super::Mvcc::last_serial`] was
-    /// this.
+    /// Forgets the idempotency keys with serial numbers up to this one, which is an earlier value
+    /// of [`super::Mvcc::last_serial`].
     Forget(u64),
     /// Makes a user an administrator.
     FirstToken(FirstToken),
-    /// Tells the other nodes how old the renewals of leases are. It needs feature level 3.
+    /// Reports to the other nodes how long ago leases were last renewed. Needs feature level 3.
     #[doc(hidden)]
     Ages(Vec<Age>),
-    /// Notes the limits of the node with this number. It needs feature level 3.
+    /// Records the limits that the node with this number declares. Needs feature level 3.
     #[doc(hidden)]
     Declare(u64, Declaration),
-    /// Notes names and URLs of members. It needs feature level 3.
+    /// Records names and URLs of members. Needs feature level 3.
     #[doc(hidden)]
     Label(Vec<Label>),
 }
@@ -77,30 +80,32 @@ pub enum Reply {
     Written(Vec<kv::Written>),
     /// [`kv::Reply::Collected`].
     Collected(u64),
-    /// The command came after the raise of the level, and has changed nothing. Its session does not
-    /// keep this reply, so the same operation can be submitted again as a [`Command::Call`].
+    /// A legacy command arrived after the feature level was raised, and changed nothing. Sessions
+    /// do not cache this reply, so the same operation can be submitted again as a
+    /// [`Command::Call`].
     Outdated,
     /// The reply to a [`Command::Call`] or a [`Command::Maintain`].
     Returned(Arc<Returned>),
 }
 
-/// A query.
+/// A query, which reads the store without going through the log.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Query {
-    /// [`kv::Query::Get`]. It names no caller, so at feature level 2 it is [`Answer::Outdated`].
+    /// The legacy [`kv::Query::Get`]. It names no caller, so from feature level 2 on the answer is
+    /// [`Answer::Outdated`].
     Get(Arc<str>),
-    /// [`kv::Query::Keys`]. At feature level 2 it is [`Answer::Outdated`].
+    /// The legacy [`kv::Query::Keys`]. From feature level 2 on the answer is [`Answer::Outdated`].
     Keys {
         /// The prefix that the keys have.
         prefix: Arc<str>,
         /// The lowest key that may be returned.
         start: Arc<str>,
-        /// The most keys to return.
+        /// The maximum number of keys to return.
         limit: u64,
     },
-    /// A caller's read. The replica evaluates it, so use [`super::Mvcc::read`] on a clone of the
-    /// store for one that may visit many keys.
+    /// A read and its caller. It blocks the replica while it runs, so for a read that may visit
+    /// many keys, call [`super::Mvcc::read`] on a clone of the store instead.
     Read(Arc<(Caller, Read)>),
 }
 
@@ -112,7 +117,7 @@ pub enum Answer {
     Entry(kv::Entry),
     /// [`kv::Answer::Keys`].
     Keys(Vec<Arc<str>>),
-    /// The query came after the raise of the level. Ask again with [`Query::Read`].
+    /// A legacy query arrived after the feature level was raised. Retry it as a [`Query::Read`].
     Outdated,
     /// The answer to a [`Query::Read`].
     Returned(Arc<Returned>),
@@ -141,7 +146,8 @@ impl From<kv::Command> for Command {
 }
 
 impl Command {
-    /// The same command of [`kv::Kv`], if that has it.
+    /// Converts to a command of the legacy store [`kv::Kv`]. Returns `None` if there is no
+    /// equivalent.
     pub fn released(&self) -> Option<kv::Command> {
         match self {
             Command::Write { puts, atomic } => Some(kv::Command::Write { puts: puts.clone(), atomic: *atomic }),
@@ -162,7 +168,8 @@ impl From<kv::Reply> for Reply {
 }
 
 impl Reply {
-    /// The same reply of [`kv::Kv`], if that has it.
+    /// Converts to a reply of the legacy store [`kv::Kv`]. Returns `None` if there is no
+    /// equivalent.
     pub fn released(&self) -> Option<kv::Reply> {
         match self {
             Reply::Written(written) => Some(kv::Reply::Written(written.clone())),
@@ -182,7 +189,8 @@ impl From<kv::Query> for Query {
 }
 
 impl Query {
-    /// The same query of [`kv::Kv`], if that has it.
+    /// Converts to a query of the legacy store [`kv::Kv`]. Returns `None` if there is no
+    /// equivalent.
     pub fn released(&self) -> Option<kv::Query> {
         match self {
             Query::Get(key) => Some(kv::Query::Get(key.clone())),

@@ -1,30 +1,30 @@
 //! The coverage points of the store: see [`paxos_consensus::coverage`].
 
 paxos_consensus::coverage_points! {
-    /// A rule of the store that the check must have reached.
+    /// A branch of the store's code that the check must execute.
     pub enum StorePoint;
 
-    /// One of three barriers that are under way ends.
+    /// A read barrier ends while at least three are in progress.
     ThirdBarrier,
-    /// A node asks which revision the operator's retention keeps.
+    /// A node asks for the oldest revision that the operator's retention keeps.
     OldestWanted,
-    /// The deletion of a long key is counted with more memory.
+    /// The memory estimate for a deletion includes extra bytes for a long key.
     LongKey,
-    /// The limit of the data leaves room to delete all keys.
+    /// The data limit is lowered to leave enough memory for deleting all keys.
     DeletionLimitsData,
-    /// A retention lets the history take what the data leaves.
+    /// With an explicit retention, the history may use memory that the data does not need.
     RetentionTakesUnused,
-    /// The history that the compacted revision has replaced is counted.
+    /// The size of the values replaced in the compacted revision is computed.
     CompactedRevisionCounted,
-    /// The allowance excuses a report that lags.
+    /// A lagging age report needs no answer, because the allowance covers the lag.
     LagExcused,
-    /// The allowance lets more of a long tick count.
+    /// The allowance raises the time that one long tick adds to the lease timers.
     LongTickCounts,
-    /// The allowance lets a long silence count.
+    /// A long gap between signs of a quorum counts as lease time, because of the allowance.
     LongSilenceCounts,
     /// The allowance delays the expiry of a lease.
     ExpiryDelayed,
-    /// A store skips serial numbers by its cluster's ID.
+    /// A store advances its serial number by an offset taken from the cluster ID.
     SerialsSeeded,
     /// Barriers that are older than any valid login are forgotten.
     OldBarriersDropped,
@@ -32,21 +32,22 @@ paxos_consensus::coverage_points! {
     LoginOlderThanClocks,
     /// The log shows that a login is younger than the wall clocks say.
     LoginYoungerThanClocks,
-    /// The voters have different memory quotas, and that of a quorum counts.
+    /// The voters have different memory quotas, so the quota that a quorum has applies.
     QuotaOfQuorum,
     /// The data fills a member's memory quota.
     MemberFilled,
     /// A learner is not promoted before it has declared its memory.
     LearnerUndeclared,
-    /// A leader that is out of memory looks for a voter with more.
+    /// A leader that is out of memory looks for a voter with a larger quota.
     LargerVotersSought,
-    /// A short jump of the revision passes data that is ahead of the clock.
+    /// A short revision jump starts from data whose revision is ahead of the short clock.
     ShortJumpAhead,
-    /// A jump cannot be short, because the revision has too many digits.
+    /// A revision jump cannot use the short clock, because the result would have too many digits.
     ShortJumpTooHigh,
-    /// A jump begins at the operator's floor.
+    /// A revision jump starts from the minimum revision that the operator has given.
     JumpFromFloor,
-    /// A recovery without a usable clock skips serial numbers by the new ID.
+    /// A recovery without a usable clock advances the serial number by an offset taken from the new
+    /// cluster ID.
     RecoverySeeded,
     /// The `db` of an etcd directory lacks writes that its WAL has.
     EtcdLacksWrites,

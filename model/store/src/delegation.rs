@@ -1,9 +1,9 @@
-//! Lets a member that is behind renew leases through its leader.
+//! Lets a lagging member renew leases through its leader.
 //!
-//! A member answers a write once it has applied it, and so only after its whole backlog. A lease
-//! holder gives up long before. So the member may also *delegate* a renewal: the leader puts it in
-//! the log as a request of its own, applies it, and returns the outcome with the member's
-//! [`Ticket`]. No outcome comes from a leader's memory, so a deposed leader renews nothing.
+//! A member answers a write only after applying it, and so only after its whole backlog. A lease
+//! holder would time out long before that. The member may therefore also *delegate* a renewal: the
+//! leader proposes it as its own request, applies it, and returns the outcome with the member's
+//! [`Ticket`]. Every outcome comes from the log, so a deposed leader cannot renew a lease.
 //!
 //! # Invariants
 //!
@@ -15,19 +15,20 @@ use super::{Command, Request};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Whether `command` may be delegated. A second renewal changes no key, and shortens no lease.
+/// Whether `command` may be delegated. Only renewals may, because applying one twice changes no key
+/// and shortens no lease.
 pub fn is_delegable(command: &Command) -> bool {
     matches!(command, Command::Call(call) if matches!(call.request, Request::Renew(_)))
 }
 
-/// Identifies one delegation. It is a layout of messages.
+/// Identifies one delegation. Its fields are part of the wire format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Ticket {
     run: u64,
     number: u64,
 }
 
-/// The delegations of one member that await their outcomes, each with its waiter.
+/// A member's pending delegations. `W` is whatever waits for the outcome of one.
 #[derive(Clone, Debug, Hash)]
 pub struct Delegations<W> {
     last: Ticket,
@@ -35,19 +36,20 @@ pub struct Delegations<W> {
 }
 
 impl<W> Delegations<W> {
-    /// `run` must differ from that of the member's earlier processes, whose outcomes may be late.
+    /// Creates an empty table. `run` must differ from the value that the member's earlier processes
+    /// used, because their outcomes may still arrive.
     pub fn new(run: u64) -> Self {
         Delegations { last: Ticket { run, ..Ticket::default() }, waiting: BTreeMap::new() }
     }
 
-    /// Returns the ticket to send with the renewal of `waiter`.
+    /// Registers `waiter`, and returns the ticket to send with its renewal.
     pub fn begin(&mut self, waiter: W) -> Ticket {
         self.last.number += 1;
         self.waiting.insert(self.last, waiter);
         self.last
     }
 
-    /// Ends a delegation. Returns the waiter that gets an outcome with this `ticket`, if any.
+    /// Ends the delegation with this `ticket`, and returns its waiter if it was still pending.
     pub fn end(&mut self, ticket: Ticket) -> Option<W> {
         self.waiting.remove(&ticket)
     }

@@ -2,11 +2,12 @@
 //! of several watches reports.
 //!
 //! A watch repeats three steps: [`Dispatcher::resume`], [`Poll::run`] and [`Dispatcher::wait`]. The
-//! node may call [`Dispatcher::advance`] between any two. It supplies the lock and the tasks.
+//! node may call [`Dispatcher::advance`] between any two of them. Locking and tasks are left to the
+//! node.
 //!
 //! # Invariants
 //!
-//! - The state that watches poll never goes back, although the node's applied state may.
+//! - The state that watches poll never moves backwards, although the node's applied state may.
 //! - A watch waits only while a poll of the newest state would give it no event and no error.
 
 use super::{Batch, Caller, Cursor, Error, Mvcc, Revision, Waiting};
@@ -14,18 +15,18 @@ use paxos_consensus::replica::executor::Executor;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The most events of a batch.
+/// The maximum number of events in a batch.
 pub const PAGE_EVENTS: usize = 1024;
 
 /// An applied state. Two states with the same slot are equal.
 pub type State = Arc<Executor<Mvcc>>;
 
-/// The watches of a node, by numbers that the caller gives them.
+/// Tracks the watches of a node. The caller identifies each watch by a number of its choice.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Dispatcher {
     newest: Option<State>,
     waiting: Waiting,
-    /// For each watch that was woken and has not resumed yet, the revision at which it goes on.
+    /// The next revision of each watch that was woken and has not resumed yet.
     woken: BTreeMap<u64, Revision>,
 }
 
@@ -38,17 +39,20 @@ pub struct Poll {
 }
 
 impl Dispatcher {
-    /// The state that watches poll. `None` before the first [`Dispatcher::advance`].
+    /// Returns the state that watches poll, or `None` before the first [`Dispatcher::advance`].
     pub fn newest(&self) -> Option<&State> {
         self.newest.as_ref()
     }
 
-    /// Moves on to `state` if it is newer. Returns the watches that must resume.
+    /// Switches to `state` if it is newer than the current one. Returns the watches that must
+    /// resume.
     pub fn advance(&mut self, state: &State) -> Vec<u64> {
         if self.newest.as_ref().is_some_and(|newest| newest.applied >= state.applied) {
             return Vec::new();
         }
         let mut woken = self.waiting.advance(&state.machine);
+        // A change of the users may have revoked a watcher's permission, so every watch must poll
+        // again.
         if self.has_other_users_than(state) {
             woken.extend(self.waiting.remove_all());
         }
@@ -57,20 +61,20 @@ impl Dispatcher {
         woken.into_iter().map(|(number, _)| number).collect()
     }
 
-    /// Ends the wait of a watch, and moves its `cursor` past the revisions that it has waited
-    /// through. Returns what to poll, unless there is no state yet.
+    /// Ends the wait of a watch, and moves its `cursor` past the revisions that had no event for
+    /// it. Returns the next poll, or `None` if there is no state yet.
     pub fn resume(&mut self, number: u64, caller: Caller, cursor: &mut Cursor) -> Option<Poll> {
         cursor.next = self.remove(number).unwrap_or(cursor.next);
         Some(Poll { state: self.newest.clone()?, caller, cursor: cursor.clone() })
     }
 
-    /// Lets a watch wait that `poll` has brought to `cursor`. Returns false if it must resume
-    /// instead.
+    /// Puts a watch to sleep after `poll` has advanced it to `cursor`. Returns false if the watch
+    /// must poll again instead, because the data or the users have changed.
     pub fn wait(&mut self, number: u64, poll: &Poll, cursor: &Cursor) -> bool {
         !self.has_other_users_than(&poll.state) && self.waiting.insert(number, cursor.clone()).is_ok()
     }
 
-    /// Forgets a watch. If it has waited since it last resumed, returns its next revision.
+    /// Removes a watch. If it has waited since it last resumed, returns its next revision.
     pub fn remove(&mut self, number: u64) -> Option<Revision> {
         self.waiting.remove(number).map(|cursor| cursor.next).or(self.woken.remove(&number))
     }
@@ -81,20 +85,20 @@ impl Dispatcher {
 }
 
 impl Poll {
-    /// See [`Mvcc::poll_page`].
+    /// Returns the next batch of events, of about `budget` bytes: see [`Mvcc::poll_page`].
     pub fn run(&self, budget: usize) -> Result<Batch, Error> {
-        self.state.machine.poll_page(&self.caller, &self.cursor, (budget, PAGE_EVENTS))
+        self.state.machine.poll_page(&self.caller, &self.cursor, budget, PAGE_EVENTS)
     }
 
-    /// Whether this poll may take the result of `other` instead of running.
+    /// Whether this poll may reuse the result of `other` instead of running.
     pub fn may_share(&self, other: &Poll) -> bool {
         self.state.applied == other.state.applied && self.cursor == other.cursor && self.caller == other.caller
     }
 }
 
-/// The progress of a stream, from the [`Batch::progress`] of each of its watches. Give `None` for a
-/// watch that has failed or was not polled. A client resumes all watches after the reported
-/// revision, so each must have come exactly that far.
-pub fn stream_progress(of_each: impl IntoIterator<Item = Option<Revision>>) -> Option<Revision> {
-    of_each.into_iter().reduce(|all, one| all.filter(|_| all == one)).flatten()
+/// Returns the progress revision of a stream, given the [`Batch::progress`] of each of its watches.
+/// Pass `None` for a watch that has failed or was not polled. The result is `None` unless all
+/// watches are at the same revision, because a client resumes all of them from the reported one.
+pub fn stream_progress(progress_of_watches: impl IntoIterator<Item = Option<Revision>>) -> Option<Revision> {
+    progress_of_watches.into_iter().reduce(|all, one| all.filter(|_| all == one)).flatten()
 }

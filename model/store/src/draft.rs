@@ -1,7 +1,8 @@
 //! Evaluates a request without changing the store.
 //!
-//! A [`Draft`] reads the store through its own writes, and yields the records to commit. Committing
-//! them cannot fail. So a request is applied whole or not at all, whatever is wrong with it.
+//! A [`Draft`] collects the writes of a request, and its reads see those writes on top of the
+//! store. The result is a list of records whose commit cannot fail. A request is therefore applied
+//! completely or not at all, whichever error it runs into.
 
 use super::error::Error;
 use super::keyspace::overlay;
@@ -16,146 +17,165 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
-/// From feature level 3 on, a write may visit each key of the store this often. So one deletion is
-/// never too large, and thousands in one request cannot stop the replica.
+/// From feature level 3 on, a write request may visit each key of the store this many times. One
+/// range deletion then always fits, but thousands of them in one request cannot stall the replica.
 const VISITS_PER_KEY: usize = 4;
 
-/// What a draft does with the records that it finds.
+/// The kind of request that a draft evaluates, which determines the limits that apply.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
-    /// It counts each key that it visits.
+    /// A write below feature level 3, or a bounded read. It fails if it visits too many keys or if
+    /// its reply is too large.
     Write,
-    /// The same, and leaves them out of a reply that is too large, or whose ranges are.
+    /// A write from feature level 3 on. If the reply is too large or its ranges visit too many
+    /// keys, the write succeeds and the reply omits the records.
     WriteAnySize,
+    /// A read that may visit any number of keys.
     Read,
-    /// It finds none for ranges: see [`super::listing`].
+    /// A read whose ranges return no records yet. [`super::listing`] fetches them later.
     Outline,
 }
 
-/// The writes of one request, above the store.
+/// The uncommitted writes of one request, layered over the store.
 pub(super) struct Draft<'a> {
     store: &'a Mvcc,
-    /// The writes in their order.
+    /// The records written so far, in order.
     pub(super) records: Vec<Record>,
-    /// For each key, its last write among the first `indexed` records. The last operation of a
-    /// request may delete a million keys, and nothing reads after it.
+    /// For each key, the index of its last write among the first `indexed` records. The map is
+    /// updated only before the next operation, because the last one may delete a million keys that
+    /// nothing reads afterwards.
     written: BTreeMap<Bytes, usize>,
     indexed: usize,
-    /// For each lease, how many keys the writes add to it, less those that they take from it.
-    added: BTreeMap<LeaseId, isize>,
+    /// The net change that the writes make to each lease's number of keys.
+    lease_key_changes: BTreeMap<LeaseId, isize>,
     purpose: Purpose,
-    /// How many keys, and old records of keys, may still be visited.
+    /// The number of keys and old records that the request may still visit.
     keys_left: Cell<usize>,
-    /// The same for the ranges of a write of any size. `None` once they have needed more: all nodes
-    /// would wait for what only one of them sends.
+    /// A separate visit budget for the range reads of a [`Purpose::WriteAnySize`]. `None` once it
+    /// is exhausted. Further ranges are then skipped, because every node would spend time on
+    /// records that only one node sends to the client.
     range_keys_left: Option<usize>,
-    /// The size of the records in the responses so far, and its limit.
-    bytes: (usize, usize),
+    /// The size of the records in the responses so far, in bytes.
+    reply_bytes: usize,
+    /// The limit for `reply_bytes`.
+    reply_bytes_max: usize,
 }
 
-/// A transaction with the branches that its compares select.
+/// The branch of a transaction that its compares have selected.
 struct ChosenBranch<'t> {
     succeeded: bool,
     operations: &'t [Operation],
-    /// One for each nested transaction among the operations.
+    /// The selected branch of each nested transaction in `operations`.
     nested: Vec<ChosenBranch<'t>>,
 }
 
 impl ChosenBranch<'_> {
-    /// Calls `check` for each operation that will be done, in order.
-    fn each(&self, check: &impl Fn(&Operation) -> Result<(), Error>) -> Result<(), Error> {
+    /// Calls `check` for each operation that will be executed, in order.
+    fn check_each(&self, check: &impl Fn(&Operation) -> Result<(), Error>) -> Result<(), Error> {
         let mut nested = self.nested.iter();
         self.operations.iter().try_for_each(|operation| match operation {
-            Operation::Txn(_) => nested.next().map_or(Ok(()), |nested| nested.each(check)),
+            Operation::Txn(_) => nested.next().map_or(Ok(()), |nested| nested.check_each(check)),
             Operation::Range(_) | Operation::Put(_) | Operation::Delete(_) => check(operation),
         })
     }
 }
 
-/// The record that a write of `value` with this `ver` makes of `present`.
-pub(super) fn written(present: &Record, value: Bytes, lease: LeaseId, revision: Revision, ver: u64) -> Record {
+/// Returns the record that replaces `present` when `value` is written to its key.
+pub(super) fn put_record(present: &Record, value: Bytes, lease: LeaseId, revision: Revision, ver: u64) -> Record {
     let create_revision = if present.exists() { present.create_revision } else { revision };
     let key = present.key.clone();
     let version = present.version.saturating_add(1);
     Record { key, value, create_revision, mod_revision: revision, version, lease, ver }
 }
 
-/// The record of a deletion.
+/// Returns the record that marks `key` as deleted.
 pub(super) fn deletion(key: Bytes, revision: Revision, ver: u64) -> Record {
     Record { key, mod_revision: revision, ver, ..Record::default() }
 }
 
-/// The `ver` of a write that names none. The highest one stays: etcd's writes cannot fail for it.
+/// Returns the `ver` for a write that specifies none. The result saturates at [`VERSION_MAX`],
+/// because a write through etcd's API must not fail on account of `ver`.
 pub(super) fn next_ver(present: &Record) -> u64 {
     present.ver.saturating_add(1).min(VERSION_MAX)
 }
 
 impl<'a> Draft<'a> {
-    /// For a request in the log.
+    /// Creates a draft for a request in the log.
     pub(super) fn for_write(store: &'a Mvcc) -> Draft<'a> {
-        let (records, written, added) = Default::default();
         let (purpose, more_keys) = match store.ceiling() {
-            Some(_) => (Purpose::WriteAnySize, VISITS_PER_KEY * store.keyspace.keys()),
+            Some(_) => (Purpose::WriteAnySize, VISITS_PER_KEY * store.keyspace.key_count()),
             None => (Purpose::Write, 0),
         };
         let keys_left = (KEYS_MAX + more_keys).into();
-        let bytes = (0, REPLY_BYTES_MAX);
-        Draft { store, records, written, indexed: 0, added, purpose, keys_left, range_keys_left: Some(KEYS_MAX), bytes }
+        Draft {
+            store,
+            records: Vec::new(),
+            written: BTreeMap::new(),
+            indexed: 0,
+            lease_key_changes: BTreeMap::new(),
+            purpose,
+            keys_left,
+            range_keys_left: Some(KEYS_MAX),
+            reply_bytes: 0,
+            reply_bytes_max: REPLY_BYTES_MAX,
+        }
     }
 
-    /// For a read, which runs on a clone of the store and so delays nobody.
+    /// Creates a draft for a read without a limit on visited keys. Such a read runs on a clone of
+    /// the store, so it delays no other request.
     pub(super) fn for_read(store: &'a Mvcc) -> Draft<'a> {
         Draft { purpose: Purpose::Read, ..Draft::for_bounded_read(store, usize::MAX) }
     }
 
-    /// For a read that must end soon.
+    /// Creates a draft for a read that fails after `visits` keys and old records.
     pub(super) fn for_bounded_read(store: &'a Mvcc, visits: usize) -> Draft<'a> {
         let keys_left = visits.into();
-        let bytes = (0, ANSWER_BYTES_MAX);
-        Draft { purpose: Purpose::Write, keys_left, bytes, ..Draft::for_write(store) }
+        Draft { purpose: Purpose::Write, keys_left, reply_bytes_max: ANSWER_BYTES_MAX, ..Draft::for_write(store) }
     }
 
     pub(super) fn for_outline(store: &'a Mvcc) -> Draft<'a> {
         Draft { purpose: Purpose::Outline, ..Draft::for_read(store) }
     }
 
-    /// The reply to the write that has made `response`.
+    /// Wraps the `response` of a write. Drops its records if they have exceeded the limits of a
+    /// reply.
     pub(super) fn reply(&self, mut response: TxnResponse) -> Response {
-        if self.bytes.0 <= self.bytes.1 && self.range_keys_left.is_some() {
+        if self.reply_bytes <= self.reply_bytes_max && self.range_keys_left.is_some() {
             return Response::Txn(response);
         }
         response.abridge();
         Response::Abridged(response)
     }
 
-    /// The revision that the store has with the writes so far.
+    /// Returns the revision that the store would have after the writes so far.
     fn revision(&self) -> Revision {
         self.store.revision() + Revision::from(!self.records.is_empty())
     }
 
     fn push(&mut self, present: &Record, record: Record) {
         if record.lease != present.lease {
-            *self.added.entry(present.lease).or_default() -= 1;
-            *self.added.entry(record.lease).or_default() += 1;
+            *self.lease_key_changes.entry(present.lease).or_default() -= 1;
+            *self.lease_key_changes.entry(record.lease).or_default() += 1;
         }
         self.records.push(record);
     }
 
-    fn until(&self, revision: Option<Revision>) -> Position {
+    fn last_visible_position(&self, revision: Option<Revision>) -> Position {
         Position::last_of(revision.unwrap_or(self.store.revision()))
     }
 
-    /// The existing keys of a range at `revision`, or with `None` after the writes so far.
+    /// Returns the existing keys of a range at `revision`. With `None`, returns the current keys,
+    /// including this draft's writes.
     fn scan<'s>(
         &'s self,
         keys: &'s KeyRange,
         revision: Option<Revision>,
     ) -> impl Iterator<Item = Result<Record, Error>> + 's {
         let visit = || self.keys_left.set(self.keys_left.get().saturating_sub(1));
-        let stored = self.store.keyspace.scan_until(keys, self.until(revision), visit);
-        let own = self.written.range::<Bytes, _>((Included(&keys.key), Unbounded));
-        let own = own.take_while(move |(key, _)| revision.is_none() && keys.contains(key));
-        overlay(stored, own.map(|(_, index)| self.records[*index].clone())).filter_map(|record| {
+        let stored = self.store.keyspace.scan_until(keys, self.last_visible_position(revision), visit);
+        let uncommitted = self.written.range::<Bytes, _>((Included(&keys.key), Unbounded));
+        let uncommitted = uncommitted.take_while(move |(key, _)| revision.is_none() && keys.contains(key));
+        overlay(stored, uncommitted.map(|(_, index)| self.records[*index].clone())).filter_map(|record| {
             let Some(left) = self.keys_left.get().checked_sub(1) else { return Some(Err(Error::TooManyKeys)) };
             self.keys_left.set(left);
             record.exists().then_some(Ok(record))
@@ -164,10 +184,9 @@ impl<'a> Draft<'a> {
 
     /// Counts `records` towards the size of the reply.
     fn count_reply_bytes<'r>(&mut self, records: impl IntoIterator<Item = &'r Record>) -> Result<(), Error> {
-        let (bytes, most) = &mut self.bytes;
-        *bytes += records.into_iter().map(Record::size).sum::<usize>();
-        let is_refused = bytes > most && self.purpose != Purpose::WriteAnySize;
-        if is_refused { Err(Error::ReplyTooLarge(*most as u64)) } else { Ok(()) }
+        self.reply_bytes += records.into_iter().map(Record::size).sum::<usize>();
+        let is_refused = self.reply_bytes > self.reply_bytes_max && self.purpose != Purpose::WriteAnySize;
+        if is_refused { Err(Error::ReplyTooLarge(self.reply_bytes_max as u64)) } else { Ok(()) }
     }
 
     pub(super) fn range(&mut self, range: &Range) -> Result<RangeResponse, Error> {
@@ -177,19 +196,20 @@ impl<'a> Draft<'a> {
         match (self.purpose, self.range_keys_left) {
             (Purpose::Outline, _) | (_, None) => Ok(outline),
             (Purpose::WriteAnySize, Some(left)) => {
-                let others = self.keys_left.replace(left);
-                let found = self.find(range, revision).ok();
-                self.range_keys_left = Some(self.keys_left.replace(others)).filter(|_| found.is_some());
+                let other_keys_left = self.keys_left.replace(left);
+                let found = self.read_range(range, revision).ok();
+                self.range_keys_left = Some(self.keys_left.replace(other_keys_left)).filter(|_| found.is_some());
                 Ok(found.unwrap_or(outline))
             }
-            (Purpose::Write | Purpose::Read, _) => self.find(range, revision),
+            (Purpose::Write | Purpose::Read, _) => self.read_range(range, revision),
         }
     }
 
-    fn find(&mut self, range: &Range, revision: Option<Revision>) -> Result<RangeResponse, Error> {
-        // A write must count the keys that it visits, and may have changed them.
+    fn read_range(&mut self, range: &Range, revision: Option<Revision>) -> Result<RangeResponse, Error> {
+        // Only a read can take the count from the index. A write must charge each key to its visit
+        // budget, and may have changed the keys.
         let count = (self.purpose == Purpose::Read && range.stops_early())
-            .then(|| self.store.keyspace.count(&range.keys, self.until(revision)));
+            .then(|| self.store.keyspace.count(&range.keys, self.last_visible_position(revision)));
         let response = range.select(self.revision(), self.scan(&range.keys, revision), count)?;
         self.count_reply_bytes(&response.records)?;
         Ok(response)
@@ -219,18 +239,18 @@ impl<'a> Draft<'a> {
         Ok(ChosenBranch { succeeded, operations, nested: nested.collect::<Result<_, _>>()? })
     }
 
-    /// Evaluates a valid transaction. Of several mistakes, it reports the one that etcd does.
+    /// Evaluates a validated transaction. If it has several errors, reports the same one as etcd.
     pub(super) fn txn(&mut self, txn: &Txn) -> Result<TxnResponse, Error> {
         let chosen = self.choose(txn)?;
         let store = self.store;
-        chosen.each(&|operation| match operation {
+        chosen.check_each(&|operation| match operation {
             Operation::Put(put) if (put.ignore_value || put.ignore_lease) && !store.get(&put.key).exists() => {
                 Err(Error::KeyNotFound)
             }
             Operation::Put(put) if put.lease != 0 && store.lease(put.lease).is_none() => Err(Error::LeaseNotFound),
             _ => Ok(()),
         })?;
-        chosen.each(&|operation| match operation {
+        chosen.check_each(&|operation| match operation {
             Operation::Range(range) if range.revision != 0 => store.check_revision(range.revision),
             _ => Ok(()),
         })?;
@@ -259,17 +279,18 @@ impl<'a> Draft<'a> {
             Some(index) => self.records[*index].clone(),
             None => self.store.get(&put.key),
         };
-        // The transaction itself may have deleted the key. etcd panics here.
+        // An earlier operation of this transaction may have deleted the key. etcd panics in this
+        // case.
         if (put.ignore_value || put.ignore_lease) && !present.exists() {
             return Err(Error::KeyNotFound);
         }
         let value = if put.ignore_value { &present.value } else { &put.value };
         let lease = if put.ignore_lease { present.lease } else { put.lease };
         if lease != present.lease && lease != 0 {
-            self.store.check_lease_capacity(lease, self.added.get(&lease).copied().unwrap_or(0))?;
+            self.store.check_lease_capacity(lease, self.lease_key_changes.get(&lease).copied().unwrap_or(0))?;
         }
         let revision = self.store.revision() + 1;
-        self.push(&present, written(&present, value.clone(), lease, revision, next_ver(&present)));
+        self.push(&present, put_record(&present, value.clone(), lease, revision, next_ver(&present)));
         let previous = Some(present).filter(|present| put.previous && present.exists());
         self.count_reply_bytes(&previous)?;
         Ok(OperationResponse::Put { revision, previous: previous.map(Box::new) })

@@ -12,15 +12,15 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
 
-/// A refusal. Its text names the cause.
+/// The reason why a request was refused. Its `Display` text is meant for users.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Error {
     /// The cluster is below feature level 2.
     LevelTooLow,
-    /// The caller has shown neither a token nor a certificate.
+    /// The caller has presented neither a token nor a certificate.
     NoCredentials,
-    /// The token or the certificate is that of no user.
+    /// The token or the certificate belongs to no user.
     UnknownCaller,
     /// The user with this name lacks a permission.
     Denied(Arc<str>, Required),
@@ -34,13 +34,13 @@ pub enum Error {
     TooManyOperations,
     /// Transactions nest deeper than [`DEPTH_MAX`].
     TooDeep,
-    /// A transaction may write one key twice.
+    /// A branch of a transaction puts a key that it also puts or deletes elsewhere.
     DuplicateKey,
-    /// A put keeps the value or the lease of a key that does not exist.
+    /// A put sets `ignore_value` or `ignore_lease`, but the key does not exist.
     KeyNotFound,
-    /// A put both keeps the value and has one.
+    /// A put sets `ignore_value`, but also has a value.
     ValueProvided,
-    /// A put both keeps the lease and has one.
+    /// A put sets `ignore_lease`, but also has a lease.
     LeaseProvided,
     /// There is no such lease.
     LeaseNotFound,
@@ -48,35 +48,35 @@ pub enum Error {
     LeaseExists,
     /// The time to live exceeds [`TTL_MAX`].
     TtlTooLarge,
-    /// There are [`LEASES_MAX`] leases.
+    /// The store already has [`LEASES_MAX`] leases.
     TooManyLeases,
     /// The lease would have more than [`KEYS_MAX`] keys.
     LeaseFull,
-    /// The revision is compacted. This one is the oldest that is not.
+    /// The requested revision was compacted. The field is the oldest readable revision.
     Compacted(Revision),
-    /// The revision is above the present one.
+    /// The requested revision is higher than the current one.
     FutureRevision,
-    /// A writing request visits more than [`KEYS_MAX`] keys.
+    /// A write request visits more than [`KEYS_MAX`] keys.
     TooManyKeys,
     /// The records of the reply would take more than this many bytes.
     ReplyTooLarge(u64),
-    /// Another request had the same idempotency key.
+    /// The idempotency key was already used for a different request.
     IdempotencyKeyReused,
-    /// There is no user, so nobody can be allowed to change the users.
+    /// The cluster has no users, so there is no administrator who could change them.
     NoUsers,
     /// There is no user of this name.
     NoSuchUser,
-    /// A user's name, permissions or tokens exceed their limits, or all users together do.
+    /// A user's name, permissions or tokens exceed their limits, or the user table is too large.
     InvalidUser,
     /// No administrator would be left who can authenticate.
     NoAdministrator,
-    /// A part of a backup has what no store can have.
+    /// A part of a backup contains invalid data.
     InvalidBackup,
     /// A transaction that may write was submitted as a read.
     WriteInRead,
-    /// The user with this name would take this lease from the user who was granted it.
+    /// The named user tried to use or revoke this lease in a way that only its owner may.
     LeaseOfAnotherUser(Arc<str>, LeaseId),
-    /// A restore or an import has begun, and has not ended.
+    /// A restore or an import has begun and is not finished.
     RestoreUnfinished,
     /// An alarm of this kind is raised.
     #[doc(hidden)]
@@ -84,7 +84,7 @@ pub enum Error {
     /// A change of roles or passwords is refused.
     #[doc(hidden)]
     Roles(RoleError),
-    /// A founder would restore its snapshot a second time, or over other data.
+    /// An initial member tried to restore its snapshot into a store that already has data.
     #[doc(hidden)]
     Seeded,
 }
@@ -97,33 +97,34 @@ impl fmt::Display for Error {
             Error::UnknownCaller => f.write_str("no user has this token or certificate"),
             Error::Denied(name, required) => write!(f, "{name} has no right to {required}"),
             Error::EmptyKey => f.write_str("a key is empty"),
-            Error::KeyTooLong => write!(f, "a key may have {KEY_BYTES_MAX} bytes"),
+            Error::KeyTooLong => write!(f, "a key may have at most {KEY_BYTES_MAX} bytes"),
             Error::RequestTooLarge => write!(
                 f,
-                "the request is too large: it may have {REQUEST_BYTES_MAX} bytes, unless max_request_bytes is set"
+                "the request is too large: the limit is {REQUEST_BYTES_MAX} bytes, unless max_request_bytes is set"
             ),
             Error::TooManyOperations => write!(
                 f,
-                "a transaction may have {OPERATIONS_MAX} entries in each list, a nested one what its parents leave, \
-                 and all together {OPERATIONS_IN_ALL_MAX}, unless max_txn_ops is set"
+                "the transaction has too many operations: unless max_txn_ops is set, each list may have \
+                 {OPERATIONS_MAX} entries (fewer in a nested transaction), and all lists together \
+                 {OPERATIONS_IN_ALL_MAX}"
             ),
-            Error::TooDeep => write!(f, "transactions may nest {DEPTH_MAX} deep"),
+            Error::TooDeep => write!(f, "transactions may nest {DEPTH_MAX} deep at most"),
             Error::DuplicateKey => f.write_str("a transaction puts a key that it also puts or deletes"),
             Error::KeyNotFound => f.write_str("the key does not exist, so it has no value or lease to keep"),
-            Error::ValueProvided => f.write_str("a put that keeps the value cannot have one"),
-            Error::LeaseProvided => f.write_str("a put that keeps the lease cannot have one"),
+            Error::ValueProvided => f.write_str("a put that keeps the current value must not specify a value"),
+            Error::LeaseProvided => f.write_str("a put that keeps the current lease must not specify a lease"),
             Error::LeaseNotFound => f.write_str("there is no such lease: it may have expired"),
             Error::LeaseExists => f.write_str("a lease with this ID exists"),
             Error::TtlTooLarge => write!(f, "the TTL may be {TTL_MAX} seconds at most"),
-            Error::TooManyLeases => write!(f, "there are {LEASES_MAX} leases, as many as there may be"),
-            Error::LeaseFull => write!(f, "a lease may have {KEYS_MAX} keys"),
+            Error::TooManyLeases => write!(f, "the cluster has reached its limit of {LEASES_MAX} leases"),
+            Error::LeaseFull => write!(f, "a lease may have at most {KEYS_MAX} keys"),
             Error::Compacted(oldest) => write!(f, "the revision is compacted: the oldest one is {oldest}"),
             Error::FutureRevision => f.write_str("the revision is above the present one"),
             Error::TooManyKeys => {
                 write!(
                     f,
-                    "a request that writes may visit {KEYS_MAX} keys, and from feature level 3 on each key of \
-                           the store four times more: split its ranges into several requests"
+                    "a write request may visit at most {KEYS_MAX} keys (from feature level 3 on, plus four times the \
+                     number of keys in the store): split its ranges into several requests"
                 )
             }
             Error::ReplyTooLarge(bytes) => {
@@ -136,14 +137,15 @@ impl fmt::Display for Error {
             Error::NoSuchUser => f.write_str("there is no such user"),
             Error::InvalidUser => write!(
                 f,
-                "a user has a name of 1 to 64 bytes without / and control characters, up to {PERMISSIONS_MAX} \
-                 permissions and two tokens; a cluster has up to {USERS_MAX} users in {USERS_BYTES_MAX} bytes"
+                "invalid user: the name must have 1 to 64 bytes and no / or control characters, a user may have at \
+                 most {PERMISSIONS_MAX} permissions and two tokens, and a cluster at most {USERS_MAX} users in \
+                 {USERS_BYTES_MAX} bytes"
             ),
             Error::NoAdministrator => f.write_str(
                 "then nobody could administer the cluster: an administrator needs a token, unless the node takes \
                  certificates (`tls.client_ca`). `kv user remove-all` lets everybody do everything again",
             ),
-            Error::InvalidBackup => f.write_str("the backup has an entry that no store can have"),
+            Error::InvalidBackup => f.write_str("the backup contains an invalid entry"),
             Error::RestoreUnfinished => f.write_str(
                 "a restore or an import is unfinished, so the cluster has only a part of its data, and serves no \
                  client. Unless it still runs, go on with `kv restore --resume FILE` or `kv import --resume`",
@@ -152,7 +154,7 @@ impl fmt::Display for Error {
                 write!(f, "an administrator has raised the alarm {kind:?}: run `etcdctl alarm disarm`")
             }
             Error::Roles(error) => error.fmt(f),
-            Error::Seeded => f.write_str("the cluster has its data already"),
+            Error::Seeded => f.write_str("the cluster already has data"),
             Error::WriteInRead => f.write_str("a transaction that may write must go through the log"),
             Error::LeaseOfAnotherUser(name, id) => write!(
                 f,

@@ -1,13 +1,15 @@
 //! The records of all revisions, ordered by their positions.
 //!
-//! This is an ordered map, and decides nothing. `imbl` leaves its leaves half empty after writes in
-//! order, which takes 60 B for each record. So the tree holds pages of records, which take 11 B.
+//! [`History`] is only an ordered map, with no rules of its own. After sequential inserts, `imbl`
+//! leaves its tree's leaves half empty, which costs 60 bytes per record. This tree therefore stores
+//! pages of records, which cost 11 bytes per record.
 //!
 //! # Invariants
 //!
-//! - No page is empty. Its key is at most its first position, and above all earlier pages.
-//! - Where the pages begin depends on the order of the changes. So it has no effect on equality,
-//!   the hash or the differences.
+//! - No page is empty. A page's key is at most its first position, and above all positions in
+//!   earlier pages.
+//! - Page boundaries depend on the order of the changes, so they must not affect equality, the hash
+//!   or [`History::changes`].
 
 use super::record::{Position, Record};
 use imbl::OrdMap;
@@ -18,22 +20,23 @@ use std::hash::{Hash, Hasher};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
-/// The most records of a page. The first change of a page that a clone shares copies it.
+/// The maximum number of records in a page. A page that is shared with a clone is copied on its
+/// first change.
 const PAGE_RECORDS: usize = 32;
 
 /// A record in the history.
 #[derive(Clone, Debug, Eq)]
 pub(super) struct Version {
     pub(super) record: Record,
-    /// With the record's revision, this is its position.
+    /// The index of the write within its revision.
     pub(super) index: u32,
-    /// Where the record was that this one replaced. It may have been freed since, so the link is
-    /// not stored, and does not tell two versions apart.
+    /// The position of the record that this one replaced. That record may have been freed since, so
+    /// the link is neither saved to disk nor compared.
     pub(super) previous: Position,
 }
 
-/// A record that the history and the index share. This pointer has no weak count, so that a record
-/// takes 96 B. The allocator would round any more up to 112 B.
+/// A record shared between the history and the key index. `triomphe::Arc` has no weak count, which
+/// keeps the allocation at 96 bytes. The allocator would round anything larger up to 112 bytes.
 pub(super) type Shared = triomphe::Arc<Version>;
 
 impl Version {
@@ -41,9 +44,9 @@ impl Version {
         Position { revision: self.record.mod_revision, index: self.index }
     }
 
-    /// Whether `linked`, which is at [`Version::previous`], is the record that this one replaced. A
-    /// restore may have given a freed position to another key.
-    pub(super) fn replaced(&self, linked: &Version) -> bool {
+    /// Whether `linked`, the record at [`Version::previous`], really is the one that this record
+    /// replaced. A restore may have reused a freed position for another key.
+    pub(super) fn is_successor_of(&self, linked: &Version) -> bool {
         self.previous < self.position() && linked.record.key == self.record.key
     }
 }
@@ -56,7 +59,7 @@ impl PartialEq for Version {
 
 type Page = Arc<Vec<Shared>>;
 
-/// Clones share their memory.
+/// An ordered map from positions to records. Clones share their memory.
 #[derive(Clone, Default, Eq)]
 pub(super) struct History {
     pages: OrdMap<Position, Page>,
@@ -76,7 +79,7 @@ impl History {
         self.len
     }
 
-    /// The page that has `position`, or would get it, with its key.
+    /// Returns the key of the page that contains or would contain `position`, and that page.
     fn page(&self, position: Position) -> Option<(Position, &Page)> {
         let last = self.pages.get_max().filter(|(key, _)| *key <= position).map(|(key, page)| (key, page));
         last.or_else(|| self.pages.get_prev(&position)).map(|(key, page)| (*key, page))
@@ -87,15 +90,15 @@ impl History {
         page.get(search(page, position).ok()?)
     }
 
-    /// The records from `first` on.
+    /// Returns the records at and after position `first`, in order.
     pub(super) fn since(&self, first: Position) -> impl Iterator<Item = &Shared> {
         let in_page = self.page(first).map(|(_, page)| &page[search(page, first).unwrap_or_else(|index| index)..]);
-        // Most callers stop within that page, and then the tree is not searched again.
+        // Search for the later pages lazily, because most callers stop within the first page.
         let later = std::iter::once_with(move || self.pages.range((Excluded(first), Unbounded))).flatten();
         in_page.unwrap_or_default().iter().chain(later.flat_map(|(_, page)| page.iter()))
     }
 
-    /// The last record up to `last`.
+    /// Returns the last record at or before position `last`.
     pub(super) fn last_until(&self, last: Position) -> Option<&Shared> {
         self.pages
             .range(..=last)
@@ -104,7 +107,7 @@ impl History {
             .find(|version| version.position() <= last)
     }
 
-    /// Adds `version`, in the place of any other at its position.
+    /// Inserts `version`, replacing any record at the same position.
     pub(super) fn insert(&mut self, version: Shared) {
         let position = version.position();
         let key = self.page(position).map(|(key, _)| key);
@@ -122,6 +125,8 @@ impl History {
         if page.len() < PAGE_RECORDS {
             return page.insert(index, version);
         }
+        // The page is full. An append starts a new page, so that sequential writes leave full
+        // pages. Any other insert splits the page.
         let next = if is_last && index == PAGE_RECORDS {
             let mut next = Vec::with_capacity(PAGE_RECORDS);
             next.push(version);
@@ -152,8 +157,8 @@ impl History {
         Some(removed)
     }
 
-    /// Joins the page at `key`, which has `len` records, with a small neighbor. Otherwise each key
-    /// that outlives the writes around it would keep a page.
+    /// Merges the page at `key`, which has `len` records, with a small neighbor. Otherwise each
+    /// record that outlives those around it would occupy a whole page.
     fn join_neighbor(&mut self, key: Position, len: usize) {
         let fits = |(other, page): (&Position, &Page)| (page.len() + len <= PAGE_RECORDS / 2).then_some(*other);
         let before = self.pages.range(..key).next_back().and_then(fits);
@@ -163,8 +168,8 @@ impl History {
         }
     }
 
-    /// The positions whose records differ from those of `before`, in order; `None` for a record
-    /// that is gone. It skips the pages that both share.
+    /// Returns the positions whose records differ from `before`, in order, each with its new record
+    /// or `None` if it was removed. Skips the pages that both histories share.
     pub(super) fn changes<'a>(&'a self, before: &'a History) -> impl Iterator<Item = (Position, Option<&'a Shared>)> {
         let pages = || {
             before.pages.diff(&self.pages).map(|change| match change {
@@ -205,7 +210,7 @@ impl PartialEq for History {
     }
 }
 
-/// As with `imbl`, the length is left to the caller.
+/// Like the maps of `imbl`, this does not hash the length. The caller must do that.
 impl Hash for History {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.all().for_each(|version| (version.position(), &version.record).hash(state));
@@ -223,7 +228,7 @@ mod tests {
     use super::*;
     use std::collections::{BTreeMap, BTreeSet};
 
-    fn at(number: u64) -> Position {
+    fn nth_position(number: u64) -> Position {
         Position { revision: (number / 3) as i64, index: (number % 3) as u32 }
     }
 
@@ -232,16 +237,16 @@ mod tests {
         Shared::new(Version { record, index: position.index, previous: Position::LOWEST })
     }
 
-    fn of(versions: impl Iterator<Item = Shared>) -> History {
+    fn history_of(versions: impl Iterator<Item = Shared>) -> History {
         let mut history = History::default();
         versions.for_each(|version| history.insert(version));
         history
     }
 
     #[test]
-    fn it_answers_as_an_ordered_map_does_after_any_changes() {
+    fn the_history_agrees_with_an_ordered_map_after_random_changes() {
         let mut seed = 1u64;
-        let mut below = |end: u64| {
+        let mut random_below = |end: u64| {
             seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             (seed >> 33) % end
         };
@@ -251,20 +256,20 @@ mod tests {
         for round in 0..240 {
             let history_before = history.clone();
             let map_before = map.clone();
-            let start = below(end);
+            let start = random_below(end);
             let removals = [0, 2, 10, 10][round / 10 % 4];
-            for step in 0..below(200) {
+            for step in 0..random_below(200) {
                 end += u64::from(round % 3 == 0 && removals < 10);
-                let position = at([end, below(end), start.saturating_sub(step)][round % 3]);
-                if below(10) < removals {
+                let position = nth_position([end, random_below(end), start.saturating_sub(step)][round % 3]);
+                if random_below(10) < removals {
                     assert_eq!(history.remove_if(position, |_| false), None);
                     assert_eq!(history.remove_if(position, |_| true), map.remove(&position));
                 } else {
-                    let version = version(position, below(2));
+                    let version = version(position, random_below(2));
                     history.insert(version.clone());
                     map.insert(position, version);
                 }
-                let position = at(below(end + 2));
+                let position = nth_position(random_below(end + 2));
                 assert_eq!(history.get(position), map.get(&position));
                 assert_eq!(history.last_until(position), map.range(..=position).next_back().map(|it| it.1));
                 assert!(history.since(position).take(40).eq(map.range(position..).take(40).map(|it| it.1)));
@@ -273,11 +278,11 @@ mod tests {
             let positions = BTreeSet::from_iter(map.keys().chain(map_before.keys()));
             let differing = positions.into_iter().filter(|it| map.get(it) != map_before.get(it));
             let expected = Vec::from_iter(differing.map(|it| (*it, map.get(it))));
-            for before in [&history_before, &of(map_before.values().rev().cloned())] {
+            for before in [&history_before, &history_of(map_before.values().rev().cloned())] {
                 assert_eq!(Vec::from_iter(history.changes(before)), expected);
                 assert_eq!(history == *before, expected.is_empty());
             }
-            assert_eq!(history, of(map.values().cloned()));
+            assert_eq!(history, history_of(map.values().cloned()));
         }
         assert!(history.pages.len() > 16, "the tree has more than one leaf");
     }
@@ -285,12 +290,12 @@ mod tests {
     #[test]
     fn pages_are_full_after_writes_in_order_and_few_after_removals_in_any_order() {
         assert_eq!(size_of::<u64>() + size_of::<Version>(), 96);
-        let full = of((0..3200).map(|number| version(at(number), 0)));
+        let full = history_of((0..3200).map(|number| version(nth_position(number), 0)));
         assert!(full.pages.values().all(|page| (page.len(), page.capacity()) == (PAGE_RECORDS, PAGE_RECORDS)));
         for stride in [1, 3199, 1237] {
             let mut history = full.clone();
-            let doomed = (0..3200).map(|number| number * stride % 3200).filter(|number| number % 32 != 0);
-            doomed.for_each(|number| drop(history.remove_if(at(number), |_| true)));
+            let to_remove = (0..3200).map(|number| number * stride % 3200).filter(|number| number % 32 != 0);
+            to_remove.for_each(|number| drop(history.remove_if(nth_position(number), |_| true)));
             assert!(history.len == 100 && history.pages.len() <= 25, "{} pages", history.pages.len());
         }
     }

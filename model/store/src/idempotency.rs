@@ -1,8 +1,8 @@
-//! Idempotency keys: a request that is sent again with the same key, to any node, gets the first
-//! reply and is not done again.
+//! Idempotency keys. If a request is sent again with the same key, to any node, it gets the first
+//! reply and is not executed again.
 //!
-//! Each user has keys of its own. A request is also recognised if its first attempt was applied
-//! before its caller became a user, or before all users were removed.
+//! Each user has a separate namespace of keys. A retry is also recognised if the first attempt was
+//! applied before its caller became a user, or before all users were removed.
 
 use super::Mvcc;
 use super::error::Error;
@@ -15,25 +15,26 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The owner of the keys of callers who are no user. Serial numbers begin with 1.
+/// The owner ID for callers who are not users. The serial numbers of users begin at 1.
 const NOBODY: u64 = 0;
 
 /// The idempotency key of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct IdempotencyKey {
-    /// A cryptographic hash of the client's text.
+    /// A cryptographic hash of the key that the client sent.
     pub name: (u64, u64),
-    /// A checksum of the request, which a repetition must have, too.
+    /// A checksum of the request. A retry must have the same checksum.
     pub checksum: u32,
 }
 
-/// A request that was done.
+/// The remembered result of a request that was executed with an idempotency key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Remembered {
     owner: u64,
     key: IdempotencyKey,
     revision: Revision,
-    /// That of a [`Request::Write`] lacks the key and the value, which a repetition brings.
+    /// For a [`Request::Write`], the key and the value are omitted, because a retry supplies them
+    /// again.
     response: Response,
 }
 
@@ -43,10 +44,12 @@ impl Remembered {
     }
 }
 
+/// The remembered results of requests with idempotency keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Table {
-    /// By a serial number, so the oldest comes first.
+    /// The results by serial number, and so oldest first.
     pub(super) requests: OrdMap<u64, Arc<Remembered>>,
+    /// An index from the owner and the key's hash to the serial number.
     serials: OrdMap<(u64, (u64, u64)), u64>,
 }
 
@@ -60,7 +63,8 @@ impl Table {
         self.requests.get(self.serials.get(&(owner, key.name))?).map(|request| &**request)
     }
 
-    /// Forgets the requests up to the serial number `until`, and the oldest beyond the limit.
+    /// Forgets the requests with serial numbers up to `until`, and then the oldest ones until at
+    /// most [`REMEMBERED_MAX`] remain.
     pub(super) fn forget(&mut self, until: u64) {
         while let Some((serial, oldest)) = self.requests.get_min().cloned()
             && (serial <= until || self.requests.len() > REMEMBERED_MAX)
@@ -72,16 +76,18 @@ impl Table {
 }
 
 impl Mvcc {
-    /// The serial number of the oldest request whose idempotency key is remembered.
+    /// Returns the serial number of the oldest request whose idempotency key is remembered.
     pub fn oldest_remembered(&self) -> Option<u64> {
         self.remembered.requests.get_min().map(|(serial, _)| *serial)
     }
 
+    /// Returns the ID under which the idempotency keys of `caller` are stored.
     pub(super) fn owner(&self, caller: &Caller) -> u64 {
         self.users.user_of(caller).or(self.users.former_user_of(caller)).map_or(NOBODY, |user| user.serial)
     }
 
-    /// The revision and the response of an earlier attempt of `request`, if one was done.
+    /// Returns the revision and the response of an earlier attempt of `request`, if one was
+    /// executed.
     pub(super) fn recall(
         &self,
         caller: &Caller,
@@ -92,7 +98,8 @@ impl Mvcc {
         if own.is_some_and(|own| own.key != *key) {
             return Err(Error::IdempotencyKeyReused);
         }
-        // Another request with this text may be that of another client.
+        // Anonymous callers share one namespace, so a different checksum there is no error: another
+        // client may have used the same key.
         let earlier = own.or(self.remembered.get(NOBODY, key).filter(|earlier| earlier.key == *key));
         Ok(earlier.map(|Remembered { revision, response, .. }| match (response, request) {
             (Response::Written(record), Request::Write(write)) => {
@@ -103,8 +110,8 @@ impl Mvcc {
         }))
     }
 
-    /// Remembers that a request of this owner was done. A conflict was not: a repetition tries
-    /// again. Of a large transaction, only the branch that it took is remembered.
+    /// Stores the `response` for retries with the same key. A conflict is not stored, so its retry
+    /// is executed again. For a large transaction, only the branch that it took is stored.
     pub(super) fn remember(&mut self, owner: u64, key: IdempotencyKey, response: &Response) {
         let response = match response {
             Response::Conflict(_) | Response::ConditionFailed(_) => return,

@@ -1,7 +1,8 @@
-//! The store as the items of a snapshot.
+//! Converts the store to and from the items of a snapshot.
 //!
-//! The items of the base come first, in the released form. Records are keyed by their position, so
-//! a snapshot appends to what the disk has, and its keys there are short.
+//! The items of the base (the legacy store, see [`super::keyspace`]) come first, in their legacy
+//! format. Records are keyed by their position. A new snapshot therefore appends to the data on
+//! disk, and the keys on disk are short.
 
 use super::alarms::Alarm;
 use super::history::Shared;
@@ -34,7 +35,7 @@ use std::sync::Arc;
 pub enum ItemKey {
     /// [`StoreKey::Floor`].
     Floor,
-    /// [`StoreKey::Key`]: a key of the base.
+    /// A key of the legacy store: see [`StoreKey::Key`].
     Key(Arc<str>),
     /// The level and the counters. It comes before all other items of feature level 2.
     Head,
@@ -57,7 +58,7 @@ pub enum ItemKey {
     /// The limits of the nodes, from feature level 3 on.
     #[doc(hidden)]
     Quotas,
-    /// The last write that was most of the history, from feature level 3 on.
+    /// The last write that is exempt from the history limit, from feature level 3 on.
     #[doc(hidden)]
     Spared,
     /// The labels of the members, from feature level 3 on.
@@ -75,13 +76,14 @@ pub enum ItemKey {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Item {
-    /// An item of the base. Its bytes and its JSON are those of [`Versioned`].
+    /// An item of the legacy store. It has the same binary and JSON encodings as [`Versioned`].
     Released(Versioned),
     /// An item of feature level 2.
     Table(TableItem),
 }
 
-/// An item of feature level 2, for the [`ItemKey`] of the same name.
+/// An item that exists from feature level 2 on. It is stored under the [`ItemKey`] of the same
+/// name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum TableItem {
@@ -95,7 +97,7 @@ pub enum TableItem {
     Deleted(u64),
     /// A lease.
     Lease(Lease),
-    /// A request that was done.
+    /// The remembered result of a request with an idempotency key.
     Remembered(Arc<Remembered>),
     /// The owner of a lease.
     #[doc(hidden)]
@@ -106,7 +108,7 @@ pub enum TableItem {
     /// The limits of the nodes.
     #[doc(hidden)]
     Quotas(Arc<Quotas>),
-    /// The last write that was most of the history.
+    /// The last write that is exempt from the history limit.
     #[doc(hidden)]
     Spared(Spared),
     /// The labels of the members.
@@ -124,8 +126,8 @@ pub enum TableItem {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct HeadItem(Head, Marks);
 
-/// [`Versioned`] is a struct, and so has no tag. No key has this `ver`, which says that a
-/// [`TableItem`] follows.
+/// A reserved `ver` that marks an encoded item as a [`TableItem`]. The legacy encoding,
+/// [`Versioned`], is a struct and has no enum tag for this purpose. No key can have this `ver`.
 const TABLE_FOLLOWS: u64 = u64::MAX;
 
 impl Serialize for Item {
@@ -188,7 +190,8 @@ impl From<StoreKey> for ItemKey {
 }
 
 impl ItemKey {
-    /// The same key of [`Kv`], if that has it.
+    /// Converts to an item key of the legacy store [`Kv`]. Returns `None` if there is no
+    /// equivalent.
     pub fn released(&self) -> Option<StoreKey> {
         match self {
             ItemKey::Floor => Some(StoreKey::Floor),
@@ -215,14 +218,17 @@ pub(super) fn size(place: &ItemKey, item: &Item) -> usize {
     item + 32 + if let ItemKey::Deleted(key) = place { key.len() } else { 0 }
 }
 
-/// How the rows of one table become items.
-type RowToItem<K, V> = (fn(K) -> ItemKey, fn(V) -> TableItem);
+/// The constructors that turn a table row's key and value into a snapshot item.
+struct RowToItem<K, V> {
+    place: fn(K) -> ItemKey,
+    item: fn(V) -> TableItem,
+}
 
-/// The rows of `table` whose places are above `after`. If `after` is in this table, `key` is its
-/// key.
-fn rows<'a, K: Ord + Clone, V: Clone>(
+/// Returns the rows of `table` whose item keys come after `after`. If `after` belongs to this
+/// table, `key` must be its row key.
+fn rows_after<'a, K: Ord + Clone, V: Clone>(
     table: &'a OrdMap<K, V>,
-    (place, item): RowToItem<K, V>,
+    RowToItem { place, item }: RowToItem<K, V>,
     after: Option<&ItemKey>,
     key: Option<&K>,
 ) -> impl Iterator<Item = (ItemKey, Item)> + use<'a, K, V> {
@@ -231,10 +237,10 @@ fn rows<'a, K: Ord + Clone, V: Clone>(
     rows.into_iter().flatten().map(move |(key, row)| (place(key.clone()), Item::Table(item(row.clone()))))
 }
 
-fn changed<'a, K: Ord + Clone, V: Clone + PartialEq>(
+fn changed_rows<'a, K: Ord + Clone, V: Clone + PartialEq>(
     before: &'a OrdMap<K, V>,
     after: &'a OrdMap<K, V>,
-    (place, item): RowToItem<K, V>,
+    RowToItem { place, item }: RowToItem<K, V>,
 ) -> impl Iterator<Item = (ItemKey, Option<Item>)> + 'a {
     before.diff(after).map(move |change| match change {
         DiffItem::Add(key, row) | DiffItem::Update { new: (key, row), .. } => {
@@ -248,13 +254,15 @@ fn item_of(version: &Shared) -> Item {
     Item::Table(TableItem::Record(version.record.clone().into()))
 }
 
-const DELETED: RowToItem<Bytes, u64> = (ItemKey::Deleted, TableItem::Deleted);
-const LEASES: RowToItem<LeaseId, Lease> = (ItemKey::Lease, TableItem::Lease);
-const REMEMBERED: RowToItem<u64, Arc<Remembered>> = (ItemKey::Remembered, TableItem::Remembered);
-const OWNERS: RowToItem<LeaseId, Ownership> = (ItemKey::Ownership, TableItem::Ownership);
+const DELETED: RowToItem<Bytes, u64> = RowToItem { place: ItemKey::Deleted, item: TableItem::Deleted };
+const LEASES: RowToItem<LeaseId, Lease> = RowToItem { place: ItemKey::Lease, item: TableItem::Lease };
+const REMEMBERED: RowToItem<u64, Arc<Remembered>> =
+    RowToItem { place: ItemKey::Remembered, item: TableItem::Remembered };
+const OWNERS: RowToItem<LeaseId, Ownership> = RowToItem { place: ItemKey::Ownership, item: TableItem::Ownership };
 
 impl Mvcc {
-    /// The items that exist once, from feature level 2 on.
+    /// Returns the head and users items, which exist from feature level 2 on and precede the
+    /// records.
     fn single_items(&self) -> [(ItemKey, Option<Item>); 2] {
         let exists = self.check_level().is_ok();
         let head = || TableItem::Head(Arc::new(HeadItem(self.head, self.keyspace.marks)));
@@ -268,7 +276,7 @@ impl Mvcc {
         ]
     }
 
-    /// The items that exist once at most, from feature level 3 on.
+    /// Returns the optional items of feature level 3, which come last in a snapshot.
     fn last_items(&self) -> [(ItemKey, Option<Item>); 6] {
         let quotas = (*self.quotas != Quotas::default()).then(|| self.quotas.clone());
         let roles = (*self.users.roles != Roles::default()).then(|| self.users.roles.clone());
@@ -282,10 +290,11 @@ impl Mvcc {
         ]
     }
 
+    /// Returns the snapshot items whose keys come after `after`, in order.
     pub(super) fn items_after(&self, after: Option<&ItemKey>) -> impl Iterator<Item = (ItemKey, Item)> {
         let in_base = after.map_or(Some(None), |after| after.released().map(Some));
         let base = in_base.map(|after| self.keyspace.base.items_after(after)).into_iter().flatten();
-        let single = self.single_items().into_iter().filter(move |(place, _)| Some(place) > after);
+        let leading = self.single_items().into_iter().filter(move |(place, _)| Some(place) > after);
         let (key, lease, serial) = match after {
             Some(ItemKey::Deleted(key)) => (Some(key), None, None),
             Some(ItemKey::Lease(id)) => (None, Some(id), None),
@@ -294,37 +303,39 @@ impl Mvcc {
         };
         let first = if let Some(ItemKey::Record(position)) = after { *position } else { Position::LOWEST };
         let records = (after <= Some(&ItemKey::Record(first))).then(|| self.keyspace.history.since(first));
-        let records = records.into_iter().flatten().map(|it| (ItemKey::Record(it.position()), item_of(it)));
-        let owned = if let Some(ItemKey::Ownership(id)) = after { Some(id) } else { None };
-        let last = self.last_items().into_iter().filter(move |(place, _)| Some(place) > after);
+        let records =
+            records.into_iter().flatten().map(|version| (ItemKey::Record(version.position()), item_of(version)));
+        let owned_lease = if let Some(ItemKey::Ownership(id)) = after { Some(id) } else { None };
+        let trailing = self.last_items().into_iter().filter(move |(place, _)| Some(place) > after);
         base.map(|(key, item)| (key.into(), Item::Released(item)))
-            .chain(single.filter_map(|(place, item)| Some((place, item?))))
+            .chain(leading.filter_map(|(place, item)| Some((place, item?))))
             .chain(records.skip_while(move |(place, _)| Some(place) == after))
-            .chain(rows(&self.keyspace.deleted, DELETED, after, key))
-            .chain(rows(&self.leases, LEASES, after, lease))
-            .chain(rows(&self.remembered.requests, REMEMBERED, after, serial))
-            .chain(rows(&self.owners.leases, OWNERS, after, owned))
-            .chain(last.filter_map(|(place, item)| Some((place, item?))))
+            .chain(rows_after(&self.keyspace.deleted, DELETED, after, key))
+            .chain(rows_after(&self.leases, LEASES, after, lease))
+            .chain(rows_after(&self.remembered.requests, REMEMBERED, after, serial))
+            .chain(rows_after(&self.owners.leases, OWNERS, after, owned_lease))
+            .chain(trailing.filter_map(|(place, item)| Some((place, item?))))
     }
 
-    /// The items that differ from those of `before`, in order; `None` for one that is gone. It
-    /// takes time for what has changed, and not for what exists.
+    /// Returns the items that differ from `before`, in order, with `None` for a removed item. The
+    /// cost depends on the number of changes, not on the size of the store.
     pub fn changes<'a>(&'a self, before: &'a Mvcc) -> impl Iterator<Item = (ItemKey, Option<Item>)> + 'a {
         let base = self.keyspace.base.changes(&before.keyspace.base);
         let records = self.keyspace.history.changes(&before.keyspace.history);
-        let single = self.single_items().into_iter().zip(before.single_items());
-        let last = self.last_items().into_iter().zip(before.last_items());
+        let leading = self.single_items().into_iter().zip(before.single_items());
+        let trailing = self.last_items().into_iter().zip(before.last_items());
         base.map(|(key, item)| (key.into(), item.map(Item::Released)))
-            .chain(single.filter_map(|(now, before)| (now != before).then_some(now)))
+            .chain(leading.filter_map(|(now, before)| (now != before).then_some(now)))
             .chain(records.map(|(position, version)| (ItemKey::Record(position), version.map(item_of))))
-            .chain(changed(&before.keyspace.deleted, &self.keyspace.deleted, DELETED))
-            .chain(changed(&before.leases, &self.leases, LEASES))
-            .chain(changed(&before.remembered.requests, &self.remembered.requests, REMEMBERED))
-            .chain(changed(&before.owners.leases, &self.owners.leases, OWNERS))
-            .chain(last.filter_map(|(now, before)| (now != before).then_some(now)))
+            .chain(changed_rows(&before.keyspace.deleted, &self.keyspace.deleted, DELETED))
+            .chain(changed_rows(&before.leases, &self.leases, LEASES))
+            .chain(changed_rows(&before.remembered.requests, &self.remembered.requests, REMEMBERED))
+            .chain(changed_rows(&before.owners.leases, &self.owners.leases, OWNERS))
+            .chain(trailing.filter_map(|(now, before)| (now != before).then_some(now)))
     }
 
-    /// Items may come in any order. One that does not fit its place is ignored.
+    /// Loads one snapshot item. Items may arrive in any order. An item whose type does not match
+    /// its key is ignored.
     pub(super) fn put_item(&mut self, place: ItemKey, item: Item) {
         let item = match item {
             Item::Table(item) => item,

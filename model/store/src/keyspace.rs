@@ -1,14 +1,14 @@
-//! All keys with their history.
+//! Stores all keys with their history.
 //!
-//! Each write adds a record to the history. Below the history is the *base*: the store of feature
-//! level 1 as it was at the raise, whose keys have revision 1. A key with a record hides its entry
-//! in the base. So the raise rewrites nothing.
+//! Each write adds a record to the history. Below the history lies the *base*: the legacy store as
+//! it was when the feature level was raised to 2. Its keys have revision 1. A key's records hide
+//! its entry in the base, so raising the level rewrites no data.
 //!
-//! An index has the latest record of each key, and each record links to the one that it replaced.
-//! So a write searches one tree, and a read of an old revision follows the links.
+//! An index holds the latest record of each key, and each record links to the one that it replaced.
+//! A write therefore searches only one tree, and a read of an old revision follows the links.
 //!
-//! A compaction only moves a number. The records that it has made invisible are removed afterwards,
-//! in bounded steps: see [`Keyspace::sweep`].
+//! A compaction only raises the oldest readable revision. The records that became unreadable are
+//! freed afterwards, in bounded steps: see [`Keyspace::sweep`].
 
 use super::footprint::long_key_bytes;
 use super::history::{History, Shared, Version};
@@ -23,13 +23,14 @@ use std::num::NonZero;
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
 use std::sync::Arc;
 
-/// Up to so many records of a key are found by their links, and more by a scan of the history.
+/// The maximum number of a key's records to find by following links. For more, the caller scans the
+/// history instead.
 const FEW_RECORDS: usize = 256;
 
-/// About what a record takes in memory beside [`Record::size`], in bytes.
+/// The approximate memory that a record uses in addition to [`Record::size`], in bytes.
 const OVERHEAD_BYTES: u64 = 128;
 
-/// The numbers that describe the history.
+/// The current revision, the progress of compaction, and the size of the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(super) struct Marks {
     pub(super) revision: Revision,
@@ -39,7 +40,7 @@ pub(super) struct Marks {
     pub(super) compacted_by_client: Revision,
     /// The sweep has passed all records below this position.
     pub(super) swept: Position,
-    /// The size of all records that are not the present value of a key.
+    /// The total size of the records that are not the current value of a key, in bytes.
     pub(super) history_bytes: u64,
     pub(super) history_bytes_max: u64,
 }
@@ -57,8 +58,8 @@ impl Default for Marks {
     }
 }
 
-/// A write whose history does not count towards the limit, until it is compacted. Otherwise the
-/// next write would end every watcher that has not read it yet.
+/// A large write whose history is exempt from the size limit until it is compacted. Otherwise the
+/// next write would compact it, and so cancel every watcher that has not read it yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Spared {
     revision: Revision,
@@ -69,31 +70,51 @@ pub struct Spared {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Latest {
     version: Shared,
-    /// The record's revision, unless it is a deletion. A count then need not read the record.
+    /// The record's revision, or `None` for a deletion. It lets a count skip reading the record.
     exists_since: Option<NonZero<Revision>>,
 }
 
-/// Only the first five fields are stored. The others are indexes of them.
+/// The keys and their history. Only the first five fields are saved; the others are derived from
+/// them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Keyspace {
     pub(super) marks: Marks,
     pub(super) spared: Option<Spared>,
     pub(super) base: Kv,
     pub(super) history: History,
-    /// The `ver` of deleted keys. It is kept until they are collected, whatever is compacted.
+    /// The tombstones: the `ver` of each deleted key. Compaction does not remove them; only
+    /// [`Keyspace::collect`] does.
     pub(super) deleted: OrdMap<Bytes, u64>,
     latest: OrdMap<Bytes, Latest>,
     deleted_by_ver: OrdSet<(u64, Bytes)>,
     leased: OrdMap<LeaseId, OrdSet<Bytes>>,
-    /// Of the records in `latest` that exist: their number, weight and [`long_key_bytes`].
-    pub(super) present: [u64; 3],
+    /// Totals over the existing keys in `latest`.
+    pub(super) totals: KeyTotals,
 }
 
-pub(super) fn weight(record: &Record) -> u64 {
+/// The sums from which the memory of a set of keys is estimated.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct KeyTotals {
+    /// The number of keys.
+    pub(super) keys: u64,
+    /// The sum of their records' [`weight`].
+    pub(super) bytes: u64,
+    /// The sum of their [`long_key_bytes`].
+    pub(super) long_key_bytes: u64,
+}
+
+impl KeyTotals {
+    pub(super) fn of_record(record: &Record) -> KeyTotals {
+        KeyTotals { keys: 1, bytes: weight(record), long_key_bytes: long_key_bytes(&record.key) }
+    }
+}
+
+/// Returns the approximate memory that `record` uses, in bytes.
+fn weight(record: &Record) -> u64 {
     record.size() as u64 + OVERHEAD_BYTES
 }
 
-/// Seeks bytes among keys that are text.
+/// A byte string for lookups in a map whose keys are text.
 #[derive(PartialEq, Eq)]
 struct BytesKey<'a>(&'a [u8]);
 
@@ -109,7 +130,7 @@ impl equivalent::Comparable<Arc<str>> for BytesKey<'_> {
     }
 }
 
-/// An entry of the base as a record.
+/// Converts an entry of the base to a record.
 fn record_of_base((key, entry): (&Arc<str>, &Versioned)) -> Record {
     let key = key.clone().into();
     let ver = entry.ver;
@@ -119,7 +140,7 @@ fn record_of_base((key, entry): (&Arc<str>, &Versioned)) -> Record {
     Record { key, value: entry.val.clone().into(), create_revision: 1, mod_revision: 1, version: 1, lease: 0, ver }
 }
 
-/// Merges two sequences that are ordered by key. A record of `upper` hides that of `lower`.
+/// Merges two sequences that are ordered by key. If both have a key, the record in `upper` wins.
 pub(super) fn overlay(
     lower: impl Iterator<Item = Record>,
     upper: impl Iterator<Item = Record>,
@@ -138,14 +159,16 @@ impl Keyspace {
         self.base.entries().get_key_value(&BytesKey(key)).map(record_of_base)
     }
 
-    /// The present record of `key`. That of an absent key has nothing but the key and its `ver`.
+    /// Returns the current record of `key`. For an absent key, only the fields `key` and `ver` are
+    /// set.
     pub(super) fn get(&self, key: &Bytes) -> Record {
         match self.latest.get(key) {
             Some(Latest { version, .. }) if version.record.exists() => version.record.clone(),
             _ => match self.deleted.get(key) {
                 Some(ver) => Record { key: key.clone(), ver: *ver, ..Record::default() },
                 None => {
-                    // A deletion whose `ver` was collected still hides the base.
+                    // A deletion still hides the key's entry in the base after its tombstone was
+                    // collected.
                     let in_base = self.in_base(key).filter(|_| !self.latest.contains_key(key));
                     in_base.unwrap_or_else(|| Record { key: key.clone(), ver: self.base.floor(), ..Record::default() })
                 }
@@ -153,66 +176,77 @@ impl Keyspace {
         }
     }
 
-    /// The records that the key of the record at `position` had before it, the newest first.
-    fn before(&self, position: Position) -> impl Iterator<Item = &Shared> {
+    /// Follows the links from the record at `position`, and returns the older records of the same
+    /// key, newest first.
+    fn older_records(&self, position: Position) -> impl Iterator<Item = &Shared> {
         let versions = std::iter::successors(self.history.get(position), |version| {
-            self.history.get(version.previous).filter(|older| version.replaced(older))
+            self.history.get(version.previous).filter(|older| version.is_successor_of(older))
         });
         versions.skip(1)
     }
 
-    /// The records of `key` from `first` on, the oldest first. `None` if they are many.
+    /// Returns the records of `key` at and after position `first`, oldest first. Returns `None` if
+    /// there are more than [`FEW_RECORDS`].
     pub(super) fn records_of_key_since(&self, key: &Bytes, first: Position) -> Option<Vec<&Shared>> {
         let latest = self.latest.get(key).map(|latest| &latest.version).into_iter();
-        let all = latest.flat_map(|latest| std::iter::once(latest).chain(self.before(latest.position())));
-        let mut found = Vec::from_iter(all.take_while(|it| it.position() >= first).take(FEW_RECORDS + 1));
+        let all = latest.flat_map(|latest| std::iter::once(latest).chain(self.older_records(latest.position())));
+        let mut found = Vec::from_iter(all.take_while(|version| version.position() >= first).take(FEW_RECORDS + 1));
         found.reverse();
         (found.len() <= FEW_RECORDS).then_some(found)
     }
 
-    /// What `key`, which has a record at `position`, was after the earlier record at `until`. Calls
-    /// `visit` for each record that it looks at.
-    pub(super) fn earlier(&self, key: &Bytes, position: Position, until: Position, visit: impl Fn()) -> Record {
-        let found = self.before(position).inspect(|_| visit()).find(|older| older.position() <= until);
+    /// Returns the record of `key` as of position `until`, searching backwards from the key's later
+    /// record at `position`. Calls `visit` for each record that it examines.
+    pub(super) fn older_record_as_of(
+        &self,
+        key: &Bytes,
+        position: Position,
+        until: Position,
+        visit: impl Fn(),
+    ) -> Record {
+        let found = self.older_records(position).inspect(|_| visit()).find(|older| older.position() <= until);
         let found = found.map(|older| older.record.clone()).or_else(|| self.in_base(key));
         found.unwrap_or_else(|| Record { key: key.clone(), ..Record::default() })
     }
 
-    fn at(&self, latest: &Latest, until: Position, visit: impl Fn()) -> Record {
+    /// Returns the record of a key as of position `until`, given the key's `latest` record.
+    fn record_as_of(&self, latest: &Latest, until: Position, visit: impl Fn()) -> Record {
         let record = &latest.version.record;
         let position = latest.version.position();
         if position <= until {
             return record.clone();
         }
-        self.earlier(&record.key, position, until, visit)
+        self.older_record_as_of(&record.key, position, until, visit)
     }
 
-    /// How many keys the store knows of. Some may count twice.
-    pub(super) fn keys(&self) -> usize {
+    /// Returns an upper bound on the number of keys. Deleted keys count, and a key may count twice.
+    pub(super) fn key_count(&self) -> usize {
         self.latest.len() + self.base.entries().len()
     }
 
-    /// A record for each key of `range` that the store knows of, as it was at `revision`.
+    /// Returns the record as of `revision` for each known key in `range`, including keys that did
+    /// not exist then.
     pub(super) fn scan<'a>(&'a self, range: &'a KeyRange, revision: Revision) -> impl Iterator<Item = Record> + 'a {
         self.scan_until(range, Position::last_of(revision), || ())
     }
 
-    /// [`Keyspace::scan`] after the record at `until`. Keys that did not exist then are among the
-    /// records, and `visit` is called for each further record that it looks at.
+    /// Like [`Keyspace::scan`], but as of position `until`. Calls `visit` for each older record
+    /// that it examines.
     pub(super) fn scan_until<'a>(
         &'a self,
         range: &'a KeyRange,
         until: Position,
         visit: impl Fn() + Copy + 'a,
     ) -> impl Iterator<Item = Record> + 'a {
-        let at = move |latest| self.at(latest, until, visit);
-        let one = range.is_one().then(|| self.latest.get(&range.key).map(at).or_else(|| self.in_base(&range.key)));
-        let many = one.is_none().then(|| {
+        let as_of = move |latest| self.record_as_of(latest, until, visit);
+        let single_key =
+            range.is_one().then(|| self.latest.get(&range.key).map(as_of).or_else(|| self.in_base(&range.key)));
+        let key_range = single_key.is_none().then(|| {
             let written = self.latest.range::<_, Bytes>((Included(&range.key), Unbounded));
-            let written = written.take_while(|(key, _)| range.contains(key)).map(move |(_, latest)| at(latest));
+            let written = written.take_while(|(key, _)| range.contains(key)).map(move |(_, latest)| as_of(latest));
             overlay(self.base_records(range), written)
         });
-        one.flatten().into_iter().chain(many.into_iter().flatten())
+        single_key.flatten().into_iter().chain(key_range.into_iter().flatten())
     }
 
     fn base_records<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = Record> + 'a {
@@ -220,36 +254,38 @@ impl Keyspace {
         base.take_while(|(key, _)| range.contains(key.as_bytes())).map(record_of_base)
     }
 
-    /// How many keys of `range` existed after the record at `until`. Each page of a listing counts
-    /// all that follow it, so this avoids looking at keys and records.
+    /// Counts the keys in `range` that existed as of position `until`. It reads keys and records
+    /// only where it must, because each page of a paginated listing counts all the remaining keys.
     pub(super) fn count(&self, range: &KeyRange, until: Position) -> usize {
-        let is_written = || self.latest.get_next(&range.key).is_some_and(|(key, _)| range.contains(key));
-        if range.is_one() || !is_written() || self.base_records(range).next().is_some() {
+        let has_indexed_keys = || self.latest.get_next(&range.key).is_some_and(|(key, _)| range.contains(key));
+        if range.is_one() || !has_indexed_keys() || self.base_records(range).next().is_some() {
             return self.scan_until(range, until, || ()).filter(Record::exists).count();
         }
         let end = if *range.end == [0] { Unbounded } else { Excluded(&range.end) };
-        let existed = |it: &Latest| {
-            it.exists_since.is_some_and(|since| Position::last_of(since.get()) <= until)
-                || self.at(it, until, || ()).exists()
+        let existed = |entry: &Latest| {
+            entry.exists_since.is_some_and(|since| Position::last_of(since.get()) <= until)
+                || self.record_as_of(entry, until, || ()).exists()
         };
         self.latest.range::<_, Bytes>((Included(&range.key), end)).filter(|(_, latest)| existed(latest)).count()
     }
 
-    /// The present record of each key of `range` that exists, or whose `ver` is remembered.
+    /// Returns the current record of each key in `range` that exists or has a tombstone.
     pub(super) fn with_deleted<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = Record> + 'a {
-        // A deletion in the history stays after its `ver` was collected. One in the base does not.
+        // Skip the deletions in the history, because they outlive their tombstones. A deleted key
+        // in the base (`mod_revision` 0) is itself a tombstone, so keep it.
         let found = self.scan(range, self.marks.revision).filter(|record| record.exists() || record.mod_revision == 0);
         let deleted = self.deleted.range::<_, Bytes>((Included(&range.key), Unbounded));
         let deleted = deleted.take_while(|(key, _)| range.contains(key));
         overlay(found, deleted.map(|(key, ver)| Record { key: key.clone(), ver: *ver, ..Record::default() }))
     }
 
-    /// The keys of a lease.
+    /// Returns the keys that are attached to `lease`.
     pub(super) fn leased(&self, lease: LeaseId) -> OrdSet<Bytes> {
         self.leased.get(&lease).cloned().unwrap_or_default()
     }
 
-    /// Applies `records`, which have the next revision. Without any, the revision stays.
+    /// Applies `records`, which must have the next revision. If there are none, the revision is
+    /// unchanged.
     pub(super) fn commit(&mut self, records: Vec<Record>) {
         for (index, record) in (0..).zip(records) {
             self.marks.revision = record.mod_revision;
@@ -268,30 +304,34 @@ impl Keyspace {
         }
     }
 
-    /// Spares the newest write, if the `bytes` that it has added are most of the history's limit.
+    /// Exempts the newest write from the history limit, if the `bytes` that it added to the history
+    /// exceed half of that limit.
     pub(super) fn exempt_large_write(&mut self, bytes: u64) {
         if bytes > self.marks.history_bytes_max / 2 {
             self.spared = Some(Spared { revision: self.marks.revision, bytes });
         }
     }
 
-    /// Counts `record` among the present ones, or with -1 no longer.
+    /// Adds `record` to the `totals` if `sign` is 1, or subtracts it if `sign` is -1.
     fn count_present(&mut self, record: &Record, sign: i64) {
         if record.exists() {
-            for (sum, own) in self.present.iter_mut().zip([1, weight(record), long_key_bytes(&record.key)]) {
-                *sum = sum.wrapping_add_signed(sign * own as i64);
-            }
+            let change = KeyTotals::of_record(record);
+            let add = |sum: &mut u64, amount: u64| *sum = sum.wrapping_add_signed(sign * amount as i64);
+            add(&mut self.totals.keys, change.keys);
+            add(&mut self.totals.bytes, change.bytes);
+            add(&mut self.totals.long_key_bytes, change.long_key_bytes);
         }
     }
 
-    /// Adds a record to the history and to its indexes, in any order. Its `position` has its
-    /// revision. Returns the record that was the latest of its key and is not any more.
+    /// Adds a record to the history and the indexes. Records may arrive in any order, but
+    /// `position` must have the record's revision. Returns the key's previously latest record, if
+    /// this one supersedes it.
     pub(super) fn insert(&mut self, position: Position, record: Record) -> Option<Shared> {
         let key = record.key.clone();
         let lease = record.lease;
         let exists_since = NonZero::new(position.revision).filter(|_| record.exists());
-        let known = self.latest.get_mut(&key);
-        let previous = known.as_ref().map(|latest| latest.version.position()).unwrap_or_default();
+        let indexed = self.latest.get_mut(&key);
+        let previous = indexed.as_ref().map(|latest| latest.version.position()).unwrap_or_default();
         if previous > position {
             self.insert_before(previous, position, record);
             return None;
@@ -299,8 +339,8 @@ impl Keyspace {
         let latest = Latest { version: Shared::new(Version { record, index: position.index, previous }), exists_since };
         self.history.insert(latest.version.clone());
         let version = latest.version.clone();
-        let replaced = match known {
-            Some(known) => Some(std::mem::replace(known, latest)),
+        let replaced = match indexed {
+            Some(indexed) => Some(std::mem::replace(indexed, latest)),
             None => self.latest.insert(key.clone(), latest),
         };
         self.count_present(&version.record, 1);
@@ -309,10 +349,12 @@ impl Keyspace {
         replaced.map(|replaced| replaced.version)
     }
 
-    /// Links `record` in among the older records of the key whose `latest` one is given. The index
-    /// keeps the old link, so links are read only from the history.
+    /// Links `record` into the chain of older records of its key, whose latest record is at
+    /// `latest`. The index's copy of that record keeps a stale link, so links must be read from the
+    /// history only.
     fn insert_before(&mut self, latest: Position, position: Position, record: Record) {
-        let next = self.before(latest).map(|older| older.position()).take_while(|older| *older > position).last();
+        let next =
+            self.older_records(latest).map(|older| older.position()).take_while(|older| *older > position).last();
         let mut previous = Position::default();
         if let Some(mut next) = self.history.get(next.unwrap_or(latest)).cloned() {
             previous = std::mem::replace(&mut Shared::make_mut(&mut next).previous, position);
@@ -321,6 +363,7 @@ impl Keyspace {
         self.history.insert(Shared::new(Version { record, index: position.index, previous }));
     }
 
+    /// Moves `key` from one lease to another in the index of leased keys.
     fn move_key(&mut self, key: &Bytes, from: LeaseId, to: LeaseId) {
         if from == to {
             return;
@@ -336,12 +379,12 @@ impl Keyspace {
         }
     }
 
-    /// Remembers the `ver` of a deleted key, or with `None` forgets it.
+    /// Sets the tombstone of `key` to `ver`, or removes the tombstone if `ver` is `None`.
     pub(super) fn set_deleted(&mut self, key: &Bytes, ver: Option<u64>) {
         if self.base.tombstones() > 0 && self.in_base(key).is_some_and(|record| !record.exists()) {
             self.remove_from_base(key);
         }
-        // A removal copies the path to the key even if it finds nothing.
+        // Look the key up first, because `remove` copies tree nodes even if the key is absent.
         if let Some(before) = self.deleted.get(key).copied() {
             self.deleted.remove(key);
             self.deleted_by_ver.remove(&(before, key.clone()));
@@ -362,12 +405,13 @@ impl Keyspace {
         }
     }
 
-    /// The number of deleted keys whose `ver` is remembered.
+    /// Returns the number of tombstones: deleted keys whose `ver` is remembered.
     pub(super) fn tombstones(&self) -> usize {
         self.base.tombstones() + self.deleted.len()
     }
 
-    /// Forgets deleted keys as [`paxos_consensus::kv::Command::Collect`] does.
+    /// Removes the tombstones with the lowest `ver` until at most `keep` remain: see
+    /// [`paxos_consensus::kv::Command::Collect`].
     pub(super) fn collect(&mut self, keep: u64) {
         while self.tombstones() as u64 > keep {
             let in_base = self.base.lowest_tombstone().map(|(ver, key)| (ver, key.into()));
@@ -378,15 +422,15 @@ impl Keyspace {
         }
     }
 
-    /// Makes all revisions below `revision` unreadable. The present revision rises to it if need
-    /// be.
+    /// Makes all revisions below `revision` unreadable. Raises the current revision to `revision`
+    /// if it is lower.
     pub(super) fn compact(&mut self, revision: Revision) {
         self.marks.compacted = self.marks.compacted.max(revision);
         self.marks.revision = self.marks.revision.max(revision);
     }
 
-    /// The record that the sweep visits next, if it has work. It stops before the compacted
-    /// revision, unless the history is too large. It never reaches the newest revision.
+    /// Returns the next record for the sweep to visit, if any. The sweep stops before the compacted
+    /// revision, or before the current revision if the history is too large.
     pub(super) fn next_to_sweep(&self) -> Option<Shared> {
         let Marks { revision, compacted, swept, history_bytes, history_bytes_max, .. } = self.marks;
         let spared = self.spared.filter(|spared| spared.revision >= compacted).map_or(0, |spared| spared.bytes);
@@ -397,8 +441,9 @@ impl Keyspace {
         self.history.since(swept).next().filter(|version| version.position().revision < end).cloned()
     }
 
-    /// Visits up to `budget` records. Each one frees the record that it has replaced, and a
-    /// deletion frees itself. So an event that can still be watched keeps its previous value.
+    /// Frees compacted history by visiting up to `budget` records. A visit frees the record that
+    /// the visited one replaced, so an event that can still be watched keeps its previous value. A
+    /// visited deletion is itself freed, too.
     pub(super) fn sweep(&mut self, budget: usize) {
         for _ in 0..budget {
             let Some(version) = self.next_to_sweep() else { return };
@@ -413,7 +458,7 @@ impl Keyspace {
         }
     }
 
-    /// The revision with which the sweep will have freed `bytes`, or else `last`.
+    /// Returns the revision up to which the sweep must run to free `bytes`, but at most `last`.
     pub(super) fn revision_that_frees(&self, bytes: u64, last: Revision) -> Revision {
         let mut freed = 0;
         let mut next = self.history.since(self.marks.swept).take_while(|version| version.position().revision < last);
@@ -424,10 +469,10 @@ impl Keyspace {
         enough.map_or(last, |version| version.position().revision)
     }
 
-    /// The bytes that the sweep frees when it visits `version`.
+    /// Returns the number of bytes that the sweep frees when it visits `version`.
     fn freed_by(&self, version: &Shared) -> u64 {
         let record = &version.record;
-        let older = self.before(version.position()).next().map(|older| older.record.clone());
+        let older = self.older_records(version.position()).next().map(|older| older.record.clone());
         let replaced = older.or_else(|| self.in_base(&record.key)).filter(Record::exists);
         replaced.as_ref().map_or(0, weight) + if record.exists() { 0 } else { weight(record) }
     }
@@ -435,14 +480,15 @@ impl Keyspace {
     pub(super) fn compacted_revision_bytes(&self) -> u64 {
         StorePoint::CompactedRevisionCounted.hit();
         let first = Position { revision: self.marks.compacted, index: 0 };
-        let versions = self.history.since(first).take_while(|it| it.position().revision == first.revision);
+        let versions = self.history.since(first).take_while(|version| version.position().revision == first.revision);
         versions.map(|version| self.freed_by(version)).sum()
     }
 
-    /// Removes all that a key had before `version`, which is taken from the history. Once the
-    /// history is full, this runs for every write, so it searches for each record only once.
+    /// Frees all older records of the key of `version`, which must come from the history and not
+    /// from the index. Once the history is full, this runs for every write, so it looks up each
+    /// record only once.
     fn free_before(&mut self, mut version: Shared) {
-        while let Some(older) = self.free_if(version.previous, |older| version.replaced(older)) {
+        while let Some(older) = self.free_if(version.previous, |older| version.is_successor_of(older)) {
             version = older;
         }
         let key = &version.record.key;
@@ -452,14 +498,16 @@ impl Keyspace {
         }
     }
 
-    /// Removes a record that is not the present value of its key.
+    /// Frees the record at `position` if it satisfies `predicate`. It must not be the current value
+    /// of its key.
     fn free_if(&mut self, position: Position, predicate: impl FnOnce(&Version) -> bool) -> Option<Shared> {
         let freed = self.history.remove_if(position, predicate)?;
         self.marks.history_bytes = self.marks.history_bytes.saturating_sub(weight(&freed.record));
         Some(freed)
     }
 
-    /// Frees a record that may be the latest of `key`.
+    /// Frees the record at `position`, and removes `key` from the index if that was its latest
+    /// record.
     fn free_last(&mut self, key: &Bytes, position: Position) {
         self.free_if(position, |_| true);
         if self.latest.get(key).is_some_and(|latest| latest.version.position() == position) {
@@ -467,11 +515,13 @@ impl Keyspace {
         }
     }
 
-    /// Replaces all that the store has of a key by `record`, which keeps its revisions. They must
-    /// be compacted, so that no reader sees the past change.
+    /// Replaces the whole history of a key with `record`, which keeps its own revisions. Those
+    /// revisions must already be compacted, so that no reader sees the past change.
     pub(super) fn replace(&mut self, record: &Record) {
         let key = &record.key;
-        if let Some(version) = self.latest.get(key).and_then(|it| self.history.get(it.version.position())).cloned() {
+        if let Some(version) =
+            self.latest.get(key).and_then(|entry| self.history.get(entry.version.position())).cloned()
+        {
             let position = version.position();
             let latest = &version.record;
             self.free_before(version.clone());

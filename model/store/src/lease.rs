@@ -1,8 +1,8 @@
-//! Leases: keys that are deleted unless their holder keeps renewing.
+//! Leases. The keys attached to a lease are deleted unless its holder keeps renewing it.
 //!
-//! The store knows no time. Each grant and each renewal gets a serial number that is never used
-//! again. Nodes time the leases ([`super::LeaseTimers`]), and propose to expire one by naming that
-//! number. An expiry that comes after another renewal does nothing.
+//! The store has no clock. Instead, each grant and each renewal gets a unique serial number. The
+//! nodes time the leases ([`super::LeaseTimers`]), and propose an expiry that names this number. If
+//! the lease was renewed in the meantime, the expiry has no effect.
 
 use super::draft::{deletion, next_ver};
 use super::error::Error;
@@ -12,7 +12,7 @@ use super::record::LeaseId;
 use super::{Bytes, Mvcc};
 use serde::{Deserialize, Serialize};
 
-/// The IDs that the store chooses begin here, away from those that people choose.
+/// The start of automatically assigned lease IDs, far above the IDs that people usually choose.
 const FIRST_CHOSEN_ID: LeaseId = 1 << 40;
 
 /// A lease.
@@ -30,7 +30,7 @@ impl Lease {
     }
 }
 
-/// Says that the time to live has passed since a renewal.
+/// A node's claim that a lease's TTL has passed since a given renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Expiry {
     /// The lease.
@@ -40,22 +40,23 @@ pub struct Expiry {
 }
 
 impl Mvcc {
-    /// The lease with this ID.
+    /// Returns the lease with this ID, if it exists.
     pub fn lease(&self, id: LeaseId) -> Option<Lease> {
         self.leases.get(&id).copied()
     }
 
-    /// All leases, in the order of their IDs.
+    /// Returns all leases, ordered by ID.
     pub fn leases(&self) -> impl ExactSizeIterator<Item = (LeaseId, Lease)> + '_ {
         self.leases.iter().map(|(id, lease)| (*id, *lease))
     }
 
-    /// The keys of a lease, in order.
+    /// Returns the keys that are attached to a lease, in order.
     pub fn keys_of(&self, id: LeaseId) -> Vec<Bytes> {
         self.keyspace.leased(id).into_iter().collect()
     }
 
-    /// Refuses another key for a lease, whose number of keys is about to change by `added` already.
+    /// Fails if the lease does not exist or cannot take another key. `added` is the net number of
+    /// keys that the request has already attached to it.
     pub(super) fn check_lease_capacity(&self, id: LeaseId, added: isize) -> Result<(), Error> {
         self.lease(id).ok_or(Error::LeaseNotFound)?;
         if self.ceiling().is_some() || self.keyspace.leased(id).len().saturating_add_signed(added) < KEYS_MAX {
@@ -65,7 +66,7 @@ impl Mvcc {
         }
     }
 
-    /// Grants a lease; with the ID 0, one whose ID the store chooses. Returns its ID and its TTL.
+    /// Grants a lease, and returns its ID and TTL. If `id` is 0, the store assigns the ID.
     pub(super) fn grant(&mut self, mut id: LeaseId, ttl: i64) -> Result<(LeaseId, i64), Error> {
         if ttl > TTL_MAX {
             return Err(Error::TtlTooLarge);
@@ -101,7 +102,7 @@ impl Mvcc {
         self.leases.remove(&id)
     }
 
-    /// Ends a lease, and deletes its keys in one revision.
+    /// Revokes a lease, and deletes all its keys in one revision.
     pub(super) fn revoke(&mut self, id: LeaseId) -> Result<(), Error> {
         self.forget_lease(id).ok_or(Error::LeaseNotFound)?;
         let revision = self.revision() + 1;
@@ -110,12 +111,13 @@ impl Mvcc {
         Ok(())
     }
 
-    /// Revokes the leases that were not renewed since. Stops after [`KEYS_MAX`] keys: the nodes
-    /// propose the rest again.
+    /// Revokes each listed lease that was not renewed after the expiry's serial number. Stops after
+    /// [`KEYS_MAX`] keys; the nodes then propose the remaining expiries again.
     pub(super) fn expire(&mut self, expiries: &[Expiry]) {
         let mut keys = 0;
         for Expiry { lease, serial } in expiries {
             if keys < KEYS_MAX && self.lease(*lease).is_some_and(|present| present.serial == *serial) {
+                // Clients cannot renew during a restore, so renew the lease for them.
                 if self.check_restored().is_err() {
                     self.renew(*lease);
                     continue;

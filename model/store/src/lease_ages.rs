@@ -1,10 +1,11 @@
-//! How a node's lease timers catch up with those of the others, from feature level 3 on.
+//! Keeps the lease timers of the nodes in step, from feature level 3 on.
 //!
-//! A lease ends when the first timer of any node runs out. A node that has restarted, or has missed
-//! time, would promise more time than is left. So it *reports* its timers through the log, and a
-//! node whose timers are ahead of a report answers with its own. Every node adopts the ages in a
-//! report that exceed its own. An age is a lower bound that stays true however late it arrives, so
-//! no lease ends early.
+//! A lease expires as soon as any node's timer for it runs out. A node that has restarted or missed
+//! time would tell clients that more time is left than there is. Such a node therefore *reports*
+//! its timers through the log, as the *age* of each lease's last renewal. A node whose timers are
+//! ahead of a report answers with its own report. Every node adopts the reported ages that exceed
+//! its own. An age is a lower bound that stays true however late it arrives, so no lease expires
+//! early.
 
 use super::lease::Lease;
 use super::lease_timers::{Contact, LeaseTimers};
@@ -13,62 +14,67 @@ use crate::coverage::StorePoint;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The most ages in a report.
+/// The maximum number of ages in a report.
 pub const AGES_MAX: usize = 1 << 14;
-/// How far a node's timers may lag before it reports, or is answered, in milliseconds.
+/// How far a node's timers may lag, in milliseconds, before it sends a report or other nodes answer
+/// its report.
 const LAG_MS_MAX: u64 = 1000;
-/// Renewals that are closer than this share an age in a report, in milliseconds.
+/// Renewals that are less than this many milliseconds apart share one age in a report.
 const RESOLUTION_MS: u64 = 250;
 /// How long a node waits for answers to its report, in milliseconds.
 const ANSWER_MS: u64 = 500;
-/// It waits a millisecond longer for so many leases, since the others go through all of them.
+/// The wait for answers grows by one millisecond per this many leases, because the other nodes
+/// examine every lease.
 const LEASES_PER_MS: u64 = 64;
 
-/// Says that the grants and renewals up to this serial number are at least so old.
+/// A lower bound on the age of all grants and renewals up to a serial number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Age {
-    /// The serial number.
+    /// The highest serial number to which the bound applies.
     pub serial: u64,
-    /// The milliseconds that have counted.
+    /// The minimum age, in milliseconds of lease time.
     pub ms: u64,
 }
 
-/// The last report in the log.
+/// The most recent report of lease ages in the log.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct AgeReport {
-    /// Tells it from earlier ones.
+    /// A serial number that distinguishes this report from earlier ones.
     pub(super) serial: u64,
-    /// In the order of their serial numbers.
+    /// The reported ages, ordered by serial number.
     pub(super) ages: Vec<Age>,
 }
 
 impl AgeReport {
-    /// The milliseconds that `lease` has left at most.
+    /// Returns the most time that `lease` can have left according to this report, in milliseconds.
     fn remaining_ms(&self, lease: Lease) -> u64 {
         let age = self.ages.get(self.ages.partition_point(|age| age.serial < lease.serial));
         lease.ttl_ms().saturating_sub(age.map_or(0, |age| age.ms))
     }
 }
 
-/// A node's part in the exchange of reports.
+/// A node's state in the exchange of age reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Exchange {
-    /// Whether the cluster has the feature level for it.
+    /// Whether the cluster has reached feature level 3, which age reports need.
     pub(super) is_enabled: bool,
-    /// How much more time the node may miss before it must report. It starts with none.
+    /// How much more time the node may miss before it must report. It is 0 when the node starts.
     pub(super) slack_ms: u64,
     /// Whether the node must answer a report, or repeat its own.
     must_report: bool,
-    /// By how much the last report lagged too far, while the allowance excuses that.
+    /// By how much the last report's lag exceeded the limit. It is set only while the allowance
+    /// covers that excess, so that no answer is needed yet.
     excused_ms: Option<u64>,
-    /// The time from which its report counts as answered. `None` until that report is applied.
+    /// The time at which the node stops waiting for answers to its report. `None` until that report
+    /// is applied.
     answered_at: Option<u64>,
-    /// The serial number of the last report that it has seen; 0 for none. `None` at its start.
-    seen: Option<u64>,
+    /// The serial number of the last report that the node has seen, or 0 if there was none. `None`
+    /// until the node first looks at the store.
+    last_report_serial: Option<u64>,
 }
 
 impl Mvcc {
-    /// Keeps a node's report for the timers of all nodes.
+    /// Stores a node's report, so that the timers of all nodes can read it.
     pub(super) fn store_age_report(&mut self, ages: &[Age]) {
         let mut ages = ages.to_vec();
         ages.sort();
@@ -77,29 +83,35 @@ impl Mvcc {
 }
 
 impl LeaseTimers {
-    /// Takes a new report from `store`, after a tick that has left `missed_ms` uncounted.
+    /// Processes a new report in `store`, if there is one. `missed_ms` is the time that the last
+    /// tick did not count.
     pub(super) fn exchange_ages(&mut self, missed_ms: u64, contact: Contact, store: &Mvcc) {
         let exchange = &mut self.exchange;
         exchange.is_enabled = store.head.level >= LEVEL_3;
-        // The barrier shows that the cluster has no lease whose age the node could lack.
+        // A read barrier has confirmed that the cluster has no leases, so this node cannot be
+        // missing any ages.
         if contact == Contact::Quorum && store.leases.is_empty() {
-            (exchange.slack_ms, exchange.answered_at) = (LAG_MS_MAX, Some(0));
+            exchange.slack_ms = LAG_MS_MAX;
+            exchange.answered_at = Some(0);
         }
         exchange.slack_ms = exchange.slack_ms.saturating_sub(missed_ms);
-        // The report that a node starts with is left out: a restart of all nodes begins TTLs again.
+        // Ignore the report that is already in the store when the node starts: a restart of all
+        // nodes resets the TTLs.
         let report = store.age_report.as_deref();
         let serial = report.map_or(0, |report| report.serial);
-        let seen = exchange.seen.unwrap_or(serial);
-        exchange.seen = Some(seen.max(serial));
+        let seen = exchange.last_report_serial.unwrap_or(serial);
+        exchange.last_report_serial = Some(seen.max(serial));
         if let Some(report) = report.filter(|_| serial > seen) {
             self.adopt(report);
         }
     }
 
+    /// Advances the timers that lag behind `report`, and notes whether the report itself lags
+    /// enough to need an answer.
     fn adopt(&mut self, report: &AgeReport) {
         let lag_ms_max = LAG_MS_MAX.saturating_add(resolution_ms(&self.ages()));
         let mut lag_ms = 0;
-        for (id, lease) in self.seen.0.clone() {
+        for (id, lease) in self.leases.clone() {
             let own = self.remaining_ms(id, lease);
             let reported = report.remaining_ms(lease);
             if reported < own {
@@ -111,36 +123,40 @@ impl LeaseTimers {
         self.answer_unless_excused();
     }
 
-    /// A report ages on its way. Without the allowance, slow nodes would answer for ever. But one
-    /// stall inflates the allowance, and nobody reports twice, so the answer follows when it falls.
+    /// Schedules an answer to a lagging report, unless the allowance covers the lag.
+    ///
+    /// A report ages in transit, so without the allowance, slow nodes would answer each other for
+    /// ever. But a single stall can inflate the allowance, and the lagging node does not report
+    /// again. The answer is therefore only postponed until the allowance falls.
     pub(super) fn answer_unless_excused(&mut self) {
         StorePoint::LagExcused.hit_if(self.exchange.excused_ms.is_some_and(|ms| ms < self.allowance_ms));
         self.exchange.must_report |= self.exchange.excused_ms.take_if(|ms| *ms >= self.allowance_ms).is_some();
     }
 
-    /// The age of each lease's last renewal, the newest first.
+    /// Returns the age of each lease's last renewal, newest first.
     fn ages(&self) -> Vec<Age> {
         let age = |(id, lease): (&_, &Lease)| Age {
             serial: lease.serial,
             ms: lease.ttl_ms().saturating_sub(self.remaining_ms(*id, *lease)),
         };
-        let mut ages = Vec::from_iter(self.seen.0.iter().map(age));
+        let mut ages = Vec::from_iter(self.leases.iter().map(age));
         ages.sort_unstable_by_key(|age| std::cmp::Reverse(age.serial));
         ages
     }
 
-    /// The report that this node proposes now, if one is due. [`LeaseTimers::reported`] must follow
-    /// before the next call.
+    /// Returns the report that this node must propose, if one is due. The caller must then call
+    /// [`LeaseTimers::reported`] before it asks again.
     #[doc(hidden)]
     pub fn take_report(&mut self) -> Option<Maintenance> {
         let exchange = &mut self.exchange;
         let has_missed = exchange.slack_ms == 0;
-        if !exchange.is_enabled || self.seen.0.is_empty() || !(has_missed || exchange.must_report) {
+        if !exchange.is_enabled || self.leases.is_empty() || !(has_missed || exchange.must_report) {
             return None;
         }
         exchange.must_report = false;
         if has_missed {
-            (exchange.slack_ms, exchange.answered_at) = (LAG_MS_MAX, None);
+            exchange.slack_ms = LAG_MS_MAX;
+            exchange.answered_at = None;
         }
         let mut ages = self.ages();
         let resolution_ms = resolution_ms(&ages);
@@ -148,28 +164,31 @@ impl LeaseTimers {
         Some(Maintenance::Ages(ages))
     }
 
-    /// Notes that the proposal of this node's report has ended.
+    /// Records the outcome of proposing this node's report. A report that was not applied becomes
+    /// due again.
     #[doc(hidden)]
     pub fn reported(&mut self, is_applied: bool) {
         if is_applied {
-            let wait_ms = ANSWER_MS + self.allowance_ms / 2 + self.seen.0.len() as u64 / LEASES_PER_MS;
+            let wait_ms = ANSWER_MS + self.allowance_ms / 2 + self.leases.len() as u64 / LEASES_PER_MS;
             self.exchange.answered_at.get_or_insert(self.now.saturating_add(wait_ms));
         } else {
             self.exchange.must_report = true;
         }
     }
 
-    /// Whether [`LeaseTimers::remaining_ms`] may be far too high, and is about to be corrected.
-    /// `unread_ms` is the time since the last tick.
+    /// Whether [`LeaseTimers::remaining_ms`] may be far too high until an exchange of reports
+    /// corrects it. `since_tick_ms` is the time since the last tick.
     #[doc(hidden)]
-    pub fn is_catching_up(&self, unread_ms: u64, level: u32) -> bool {
+    pub fn is_catching_up(&self, since_tick_ms: u64, level: u32) -> bool {
         let Exchange { slack_ms, answered_at, .. } = self.exchange;
-        let may_have_missed = self.unconfirmed_ms.saturating_add(unread_ms) >= slack_ms.saturating_add(RESOLUTION_MS);
+        let may_have_missed =
+            self.unconfirmed_ms.saturating_add(since_tick_ms) >= slack_ms.saturating_add(RESOLUTION_MS);
         level >= LEVEL_3 && (slack_ms == 0 || may_have_missed || answered_at.is_none_or(|at| self.now < at))
     }
 }
 
-/// The resolution at which a report of `ages` has at most [`AGES_MAX`] of them.
+/// Returns the resolution in milliseconds that keeps a report of `ages` within [`AGES_MAX`]
+/// entries.
 fn resolution_ms(ages: &[Age]) -> u64 {
     let oldest = ages.iter().map(|age| age.ms).max().filter(|_| ages.len() > AGES_MAX);
     RESOLUTION_MS.max(oldest.unwrap_or(0) / AGES_MAX as u64 + 1)

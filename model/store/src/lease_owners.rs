@@ -1,17 +1,20 @@
-//! Whose a lease is, from feature level 3 on.
+//! Lease ownership, from feature level 3 on.
 //!
-//! To use a lease takes the permission to write all its keys. That alone protects no empty lease:
-//! another user could revoke it, or attach a key that locks the first user out. So a lease belongs
-//! to the user who was granted it. Other users, unless they are administrators,
+//! Using a lease requires the permission to write all its keys. That rule alone does not protect an
+//! empty lease: another user could revoke it, or attach a key that locks the first user out. A
+//! lease therefore belongs to the user to whom it was granted. Other users, except administrators,
+//! may
 //!
 //! - attach only keys that the owner may write, too;
-//! - revoke it only while it has keys, and not once one of them has attached a key.
+//! - revoke the lease only while it has keys, and only if no other user has attached one.
 //!
-//! The leases of a holder of roles have only the first rule, as in etcd.
+//! As in etcd, these two rules do not protect the leases of a user who has etcd's roles. For those,
+//! the permission to write all the keys is enough.
 //!
-//! A lease that a write has made for its own key is *implicit* until somebody renews it. Each
-//! rewrite of that key leaves one *abandoned*, without keys. Its client may still revoke it or use
-//! it again, so the newest ones stay, but they never keep anybody from a lease.
+//! A lease that a write has created for its own key is *implicit* until somebody renews it.
+//! Rewriting that key leaves the lease *abandoned*, without keys. Its client may still revoke or
+//! reuse it, so the newest abandoned leases are kept. They are evicted when a new lease needs the
+//! space.
 
 use super::error::Error;
 use super::limits::LEASES_MAX;
@@ -26,10 +29,11 @@ use super::{Bytes, LEVEL_3, Mvcc};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
-/// The most abandoned leases. Beyond it the oldest one ends.
+/// The maximum number of abandoned leases. Beyond it, the oldest one is removed.
 const ABANDONED_MAX: usize = 1024;
 
-/// What feature level 3 adds to a lease. Older and restored leases have the default.
+/// The owner and origin of a lease. Restored leases and leases from before feature level 3 have the
+/// default value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Ownership {
     /// The serial number of the user who was granted the lease.
@@ -39,6 +43,7 @@ pub struct Ownership {
     origin: Origin,
 }
 
+/// How a lease was created: see the module documentation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(super) enum Origin {
     #[default]
@@ -47,11 +52,13 @@ pub(super) enum Origin {
     Abandoned,
 }
 
+/// The ownership of all leases.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Table {
-    /// Only the leases that differ from the default.
+    /// Only the leases whose ownership differs from the default.
     pub(super) leases: OrdMap<LeaseId, Ownership>,
-    /// The store has chosen these IDs, so the lowest is the oldest.
+    /// The abandoned leases. The store assigns their IDs in rising order, so the lowest is the
+    /// oldest.
     abandoned: OrdSet<LeaseId>,
 }
 
@@ -81,7 +88,7 @@ impl Table {
     }
 }
 
-/// The keys that `request` may attach to a lease, in any branch.
+/// Returns each key that `request` may attach to a lease in any branch, with the ID of that lease.
 fn attachments(request: &Request) -> Vec<(LeaseId, &Bytes)> {
     match request {
         Request::Write(Write { key, lease: WithLease::Existing(id), .. }) => vec![(*id, key)],
@@ -89,13 +96,15 @@ fn attachments(request: &Request) -> Vec<(LeaseId, &Bytes)> {
             Operation::Put(put) => Some((put.lease, &put.key)),
             _ => None,
         })),
-        Request::Restore(Restore::Records(records)) => records.iter().map(|it| (it.lease, &it.key)).collect(),
+        Request::Restore(Restore::Records(records)) => {
+            records.iter().map(|record| (record.lease, &record.key)).collect()
+        }
         _ => Vec::new(),
     }
 }
 
 impl Mvcc {
-    /// Notes that `caller` was granted this lease.
+    /// Records `caller` as the owner of a new lease.
     pub(super) fn set_owner(&mut self, id: LeaseId, caller: &Caller, origin: Origin) {
         if self.head.level >= LEVEL_3 {
             let owner = self.users.user_of(caller).map(|user| user.serial);
@@ -103,7 +112,8 @@ impl Mvcc {
         }
     }
 
-    /// The user that `caller` is and the owner of the lease, if the rules for other users apply.
+    /// Returns the calling user and the lease's owner, in that order, if the rules for non-owners
+    /// apply to this caller.
     fn non_owner_and_owner(&self, id: LeaseId, caller: &Caller) -> Option<(&User, &User)> {
         let serial = self.owners.get(id).owner.filter(|_| self.users.are_enforced())?;
         let is_stranger = |user: &&User| user.serial != serial && !self.users.allow(user, &Required::Admin);
@@ -112,8 +122,8 @@ impl Mvcc {
         self.users.roles().holder(&owner.name).is_none().then_some((stranger, owner))
     }
 
-    /// Refuses a request that would take a lease from its owner. Otherwise returns the keys that it
-    /// may add to the leases of other users, for [`Mvcc::mark_lent`].
+    /// Fails if the request breaks a rule for non-owners. Otherwise returns the keys that it may
+    /// attach to other users' leases, to be passed to [`Mvcc::mark_lent`] afterwards.
     pub(super) fn check_owners(&self, caller: &Caller, request: &Request) -> Result<Vec<(LeaseId, Bytes)>, Error> {
         if let Request::Revoke(id) = *request
             && let Some((stranger, _)) = self.non_owner_and_owner(id, caller)
@@ -132,20 +142,21 @@ impl Mvcc {
         Ok(borrowed)
     }
 
-    /// Marks those of the `borrowed` leases that have got their key.
+    /// Marks each of the `borrowed` leases as lent, if the request did attach its key.
     pub(super) fn mark_lent(&mut self, borrowed: Vec<(LeaseId, Bytes)>) {
         for (id, _) in borrowed.into_iter().filter(|(id, key)| self.keyspace.get(key).lease == *id) {
             self.owners.set(id, Ownership { is_lent: true, ..self.owners.get(id) });
         }
     }
 
-    /// The implicit leases that a write of `key` with `lease` gives a key, or takes one from.
+    /// Returns the implicit leases that gain or lose a key when `key` is written with `lease`.
     pub(super) fn implicit_leases(&self, key: &Bytes, lease: LeaseId) -> impl Iterator<Item = LeaseId> {
         let touched = (!self.owners.leases.is_empty()).then(|| [self.get(key).lease, lease]);
         touched.into_iter().flatten().filter(|id| self.owners.get(*id).origin != Origin::Explicit)
     }
 
-    /// Notes which of the `implicit` leases are abandoned now, and ends those beyond the limit.
+    /// Updates which of the `implicit` leases are abandoned, and removes the oldest abandoned
+    /// leases beyond the limit.
     pub(super) fn note_abandoned(&mut self, implicit: Vec<LeaseId>) {
         for id in implicit {
             let origin = if self.keyspace.leased(id).is_empty() { Origin::Abandoned } else { Origin::Implicit };
@@ -156,12 +167,13 @@ impl Mvcc {
         }
     }
 
-    /// Ends the oldest abandoned lease. Returns whether there was one.
+    /// Removes the oldest abandoned lease. Returns whether there was one.
     fn end_abandoned(&mut self) -> bool {
         self.owners.abandoned.remove_min().map(|id| self.forget_lease(id)).is_some()
     }
 
-    /// Whether there is room for another lease, if need be in place of an abandoned one.
+    /// Returns whether another lease fits. If the store is at its limit, evicts an abandoned lease
+    /// to make it fit.
     pub(super) fn make_space_for_lease(&mut self) -> bool {
         self.leases.len() < LEASES_MAX || self.end_abandoned()
     }

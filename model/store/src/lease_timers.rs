@@ -1,16 +1,18 @@
-//! When a node proposes that a lease has expired.
+//! Decides when a node proposes the expiry of a lease.
 //!
-//! Every node times every lease from the moment at which it saw the last renewal applied. That is
-//! after the holder sent the renewal. So a lease lasts at least its TTL from then, whoever leads
-//! and however long a node was paused, unless a node's clock runs fast.
+//! Every node times every lease from the moment at which it sees the last renewal applied, which is
+//! after the holder sent that renewal. A lease therefore lasts at least its TTL from when the
+//! renewal was sent, unless a node's clock runs fast. Leader changes and paused nodes do not
+//! shorten it.
 //!
-//! Nobody can renew without a quorum, and a node knows a leader for up to two election timeouts
-//! after the quorum is lost. So time counts only once a sign of a quorum follows it: a newly
-//! applied slot, or a read barrier that passes. A busy node may refuse barriers, and an idle one
-//! applies nothing.
+//! Nobody can renew a lease without a quorum, so time without one must not count. Knowing a leader
+//! proves nothing: a node still knows one for up to two election timeouts after the quorum is lost.
+//! Elapsed time therefore counts only once a *sign of a quorum* follows it: a newly applied slot,
+//! or a read barrier that passes. Both signs are needed, because a busy node may refuse barriers
+//! and an idle one applies nothing.
 //!
-//! On slow links or disks those signs are rare, so the limits here grow by a measured allowance.
-//! Whatever it is, no more time counts than has passed.
+//! On slow links or disks these signs are rare, so the limits in this module grow by a measured
+//! allowance. However large the allowance is, the timers never count more time than has passed.
 
 use super::Mvcc;
 use super::lease::{Expiry, Lease};
@@ -27,10 +29,11 @@ use std::hash::{Hash, Hasher};
 
 /// How much later than the leader the other nodes propose an expiry, in milliseconds.
 pub const FOLLOWER_DELAY_MS: u64 = 500;
-/// The most that one tick counts, in milliseconds. After a longer one the node was paused, and does
-/// not know whether holders could renew meanwhile.
+/// The most time that one tick adds to the timers, in milliseconds. A longer tick means that the
+/// node was paused, and does not know whether holders could renew in the meantime.
 pub const TICK_MS_MAX: u64 = 500;
-/// A longer time between two signs of a quorum was an outage, of which nothing counts.
+/// The longest gap between two signs of a quorum that counts as lease time, in milliseconds. A
+/// longer gap is treated as an outage, and none of it counts.
 const SILENCE_MS_MAX: u64 = 2000;
 
 /// What a node has heard from its cluster since its last tick.
@@ -38,19 +41,21 @@ const SILENCE_MS_MAX: u64 = 2000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Contact {
     NoLeader,
-    /// It knows a leader, which may have lost its quorum.
+    /// The node knows a leader, which may have lost its quorum.
     Leader,
     /// A linearizable read barrier has passed.
     Quorum,
 }
 
-/// The timers of one node. They are lost in a restart.
+/// The lease timers of one node. They are lost in a restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaseTimers {
-    /// The milliseconds that have counted.
+    /// The timers' clock: the total time that has counted towards expiry, in milliseconds.
     pub(super) now: u64,
-    /// The leases of the newest state that was seen, and its last serial number.
-    pub(super) seen: (OrdMap<LeaseId, Lease>, u64),
+    /// The leases in the newest state that the timers have seen.
+    pub(super) leases: OrdMap<LeaseId, Lease>,
+    /// The last serial number in that state.
+    last_serial: u64,
     deadlines: BTreeMap<LeaseId, u64>,
     by_deadline: BTreeSet<(u64, LeaseId)>,
     /// The milliseconds since the last sign of a quorum.
@@ -62,42 +67,46 @@ pub struct LeaseTimers {
     pub(super) allowance_ms: u64,
 }
 
-/// The deadlines have the number of leases, which `imbl` does not hash.
+/// Hashing `deadlines` covers the number of leases, which `imbl` omits from the hash of its map.
 impl Hash for LeaseTimers {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (self.now, &self.deadlines, &self.seen, self.unconfirmed_ms, self.applied, &self.exchange).hash(state);
-        self.allowance_ms.hash(state);
+        (self.now, &self.deadlines, &self.leases, self.last_serial).hash(state);
+        (self.unconfirmed_ms, self.applied, &self.exchange, self.allowance_ms).hash(state);
     }
 }
 
 impl LeaseTimers {
-    /// Sets how much longer a request may take than on fast links and disks.
+    /// Sets the allowance: how much longer a request may take than on fast links and disks.
     #[doc(hidden)]
     pub fn set_allowance(&mut self, ms: u32) {
         self.allowance_ms = ms.into();
         self.answer_unless_excused();
     }
 
-    /// The lease with this ID, as of the last tick.
+    /// Returns the lease with this ID, as of the last tick.
     #[doc(hidden)]
     pub fn lease(&self, id: LeaseId) -> Option<Lease> {
-        self.seen.0.get(&id).copied()
+        self.leases.get(&id).copied()
     }
 
-    /// Lets time pass, and then starts the timers of what `store` has granted or renewed.
+    /// Advances the clock, and then starts a timer for each lease that `store` has newly granted or
+    /// renewed.
     ///
-    /// Take `store` first, and read the clock afterwards: `elapsed_ms` is the time since the last
-    /// such reading. It counts only if the node `has_quorum`, since nobody can renew without one.
+    /// The caller must obtain `store` before it reads the clock. `elapsed_ms` is the time since the
+    /// previous reading. It counts only if `has_quorum` is true, because nobody can renew without a
+    /// quorum.
     pub fn tick(&mut self, elapsed_ms: u64, has_quorum: bool, store: &Mvcc) {
         if has_quorum {
             StorePoint::LongTickCounts.hit_if(elapsed_ms > TICK_MS_MAX && self.allowance_ms > 0);
             self.now = self.now.saturating_add(elapsed_ms.min(TICK_MS_MAX + self.allowance_ms));
         }
-        // The applied state goes back when the disk is full. Its timers must not begin again.
-        if store.head.last_serial < self.seen.1 {
+        // A full disk can roll the applied state back. Ignore an older state, or its leases' timers
+        // would restart.
+        if store.head.last_serial < self.last_serial {
             return;
         }
-        let (before, _) = std::mem::replace(&mut self.seen, (store.leases.clone(), store.head.last_serial));
+        let before = std::mem::replace(&mut self.leases, store.leases.clone());
+        self.last_serial = store.head.last_serial;
         for change in before.diff(&store.leases) {
             match change {
                 DiffItem::Add(id, lease) | DiffItem::Update { new: (id, lease), .. } => self.start(*id, lease.ttl_ms()),
@@ -106,8 +115,9 @@ impl LeaseTimers {
         }
     }
 
-    /// [`LeaseTimers::tick`], once there is a sign of a quorum. A renewal is such a sign, so no
-    /// time from before it counts for its timer.
+    /// Accumulates elapsed time, and passes it to [`LeaseTimers::tick`] once there is a sign of a
+    /// quorum. An applied renewal is such a sign, so time from before a renewal never counts
+    /// against the renewed lease.
     #[doc(hidden)]
     pub fn observe(&mut self, elapsed_ms: u64, contact: Contact, state: &Executor<Mvcc>) {
         let has_applied = std::mem::replace(&mut self.applied, state.applied) < state.applied;
@@ -123,8 +133,8 @@ impl LeaseTimers {
         }
     }
 
-    /// Whether the node must send a read barrier: time waits for a sign of a quorum, or the node
-    /// has missed time and may not know all leases.
+    /// Whether the node must send a read barrier. It must if elapsed time awaits a sign of a
+    /// quorum, or if the node has missed time and may not know all leases.
     #[doc(hidden)]
     pub fn needs_barrier(&self) -> bool {
         self.unconfirmed_ms > 0 || self.exchange.is_enabled && self.exchange.slack_ms == 0
@@ -143,21 +153,21 @@ impl LeaseTimers {
         }
     }
 
-    /// The expiries that this node proposes now. They stay due until they are applied.
+    /// Returns the expiries that this node must propose now. They stay due until they are applied.
     pub fn due(&self, leads: bool) -> Vec<Expiry> {
         StorePoint::ExpiryDelayed.hit_if(self.allowance_ms > 0 && !self.deadlines.is_empty());
         // A renewal that was sent in time may still be on its way to the leader.
         let delay = self.allowance_ms / 2 + if leads { 0 } else { FOLLOWER_DELAY_MS };
         let due = self.by_deadline.iter().take_while(|(deadline, _)| deadline.saturating_add(delay) <= self.now);
-        let expiry = |(_, id): &(u64, LeaseId)| Some(Expiry { lease: *id, serial: self.seen.0.get(id)?.serial });
+        let expiry = |(_, id): &(u64, LeaseId)| Some(Expiry { lease: *id, serial: self.leases.get(id)?.serial });
         due.take(LEASE_BATCH_MAX).filter_map(expiry).collect()
     }
 
-    /// The milliseconds that `lease` has left by this node's timer. A renewal that the timers have
-    /// not seen yet has its whole TTL.
+    /// Returns the time that `lease` has left by this node's timer, in milliseconds. If the timers
+    /// have not seen its last renewal yet, returns the whole TTL.
     pub fn remaining_ms(&self, id: LeaseId, lease: Lease) -> u64 {
         match self.deadlines.get(&id) {
-            Some(deadline) if self.seen.0.get(&id) == Some(&lease) => deadline.saturating_sub(self.now),
+            Some(deadline) if self.leases.get(&id) == Some(&lease) => deadline.saturating_sub(self.now),
             _ => lease.ttl_ms(),
         }
     }

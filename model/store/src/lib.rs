@@ -1,19 +1,20 @@
-//! The store from feature level 2 on: a multi-version key-value store with etcd's semantics.
+//! The key-value store from feature level 2 on: a multi-version store with etcd's semantics.
 //!
-//! It has revisions, ranges, transactions, compaction, watches and leases, and tables of users and
-//! idempotency keys. Below level 2, [`Mvcc`] is [`Kv`] to the byte: the same items, replies, sizes
-//! and JSON. So nodes of the releases can run beside it until the level is raised.
+//! The store has revisions, range reads, transactions, compaction, watches and leases, and tables
+//! of users and idempotency keys. Below level 2, [`Mvcc`] behaves exactly like the legacy store
+//! [`Kv`], with the same snapshot items, replies, sizes and JSON. Nodes of older releases can
+//! therefore stay in the cluster until the level is raised.
 //!
 //! # Invariants
 //!
 //! - A request is authorized against the state that it is applied to or answered from.
-//! - A request is applied whole or not at all, and no request makes the store panic.
-//! - The revision never goes back, and what a readable revision shows never changes.
+//! - A request is applied completely or not at all, and no request makes the store panic.
+//! - The revision never decreases, and the data at a readable revision never changes.
 //! - The work of one command and the size of its reply are bounded: see [`limits`].
 //!
-//! The structs with public fields are layouts of messages and stores. They never gain a field.
+//! The structs with public fields define wire and disk formats, so they never gain a field.
 //!
-//! Programs use this crate as `paxos_model::mvcc`. Only those paths are promised.
+//! Applications use this crate as `paxos_model::mvcc`. Only the paths under that name are stable.
 
 #![forbid(unsafe_code)]
 
@@ -129,28 +130,29 @@ use std::sync::Arc;
 
 /// The feature level from which the store has revisions.
 pub const LEVEL: u32 = 2;
-/// From this feature level on, leases have owners, nodes exchange the ages of leases, an
-/// unfinished restore serves no client, memory has a quota, requests may be larger, members have
-/// labels, alarms can be raised, and users have roles and passwords.
+/// The feature level that adds lease owners, the exchange of lease ages between nodes, memory
+/// quotas, larger requests, member labels, alarms, roles and passwords. From this level on, the
+/// store also refuses clients while a restore is unfinished.
 #[doc(hidden)]
 pub const LEVEL_3: u32 = 3;
-/// From this feature level on, the IDs that the store chooses for leases depend on the cluster.
+/// From this feature level on, automatically assigned lease IDs depend on the cluster ID.
 const LEVEL_4: u32 = 4;
 /// The highest feature level.
 #[doc(hidden)]
 pub const NEWEST_LEVEL: u32 = LEVEL_4;
-/// [`StateMachine::draft`]. While [`NEWEST_LEVEL`] is unreleased, raise it with each change of what
-/// that level means or stores.
+/// The value of [`StateMachine::draft`]. While [`NEWEST_LEVEL`] is unreleased, increment it
+/// whenever the behaviour or the stored data of that level changes.
 #[doc(hidden)]
 pub const DRAFT: u32 = 0;
-/// This crate's share of `paxos_model::OVERFLOW_CHECKS`.
+/// Whether integer overflow panics in this crate. See `paxos_model::OVERFLOW_CHECKS`.
 #[doc(hidden)]
 pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();
-/// How many records a compaction or a [`Maintenance::Sweep`] visits. A write visits twice as many
-/// as it adds, so the sweep keeps up.
+/// The number of records that one compaction or [`Maintenance::Sweep`] visits to free compacted
+/// history. In addition, each write visits twice as many records as it adds, so the sweep keeps up
+/// with the writes.
 const SWEEP_RECORDS: usize = 4096;
 
-/// The store.
+/// The multi-version key-value store, as a replicated state machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mvcc {
     head: Head,
@@ -163,21 +165,25 @@ pub struct Mvcc {
     alarms: Arc<Vec<Alarm>>,
     remembered: idempotency::Table,
     users: Arc<Users>,
-    /// [`Users::record`] of `users`, which the node asks for after every step.
+    /// The cached [`Users::record`] of `users`. The node asks for it after every step.
     users_record: Arc<str>,
 }
 
+/// The store's feature level, serial number counter and restore flag.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 struct Head {
     /// 0 until the feature level is raised to [`LEVEL`].
     level: u32,
-    /// The last serial number of a grant, a renewal, a report of ages or an idempotency key.
+    /// The last serial number assigned to a lease grant, a lease renewal, an age report or an
+    /// idempotency key.
     last_serial: u64,
-    /// Whether a restore has begun in a store without keys, and has not brought its users yet.
+    /// Whether a restore began while the store had no keys, and its last part (the users) has not
+    /// arrived yet.
     is_restoring: bool,
 }
 
-/// `imbl` hashes the elements of a map but not its length. The indexes follow from the tables.
+/// Hashes the lengths of the maps explicitly, because `imbl` hashes only their elements. The
+/// indexes are skipped, because they are derived from the tables.
 impl Hash for Mvcc {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let Keyspace { marks, spared, base, history, deleted, .. } = &self.keyspace;
@@ -189,7 +195,7 @@ impl Hash for Mvcc {
     }
 }
 
-/// The same store, below feature level 2.
+/// Wraps a legacy store. The result is below feature level 2.
 impl From<Kv> for Mvcc {
     fn from(base: Kv) -> Mvcc {
         let mut store = Mvcc::default();
@@ -199,7 +205,8 @@ impl From<Kv> for Mvcc {
 }
 
 impl Mvcc {
-    /// The store as the releases have it, or `None` from feature level 2 on.
+    /// Returns the legacy store, which holds all data below feature level 2. Returns `None` from
+    /// level 2 on.
     pub fn released(&self) -> Option<&Kv> {
         (self.head.level < LEVEL).then_some(&self.keyspace.base)
     }
@@ -208,57 +215,58 @@ impl Mvcc {
         self.released().map_or(Ok(()), |_| Err(Error::LevelTooLow))
     }
 
-    /// The present revision.
+    /// Returns the current revision.
     pub fn revision(&self) -> Revision {
         self.keyspace.marks.revision
     }
 
-    /// The oldest revision that can be read and watched; -1 if none was compacted.
+    /// Returns the oldest revision that can be read and watched, or -1 if nothing was compacted
+    /// yet.
     pub fn compacted(&self) -> Revision {
         self.keyspace.marks.compacted
     }
 
-    /// The size of the records that only old revisions need, in bytes.
+    /// Returns the size in bytes of the history: the records that are no key's current value.
     pub fn history_bytes(&self) -> u64 {
         self.keyspace.marks.history_bytes
     }
 
-    /// The highest revision that a client has compacted to, or -1.
+    /// Returns the highest revision that a client has compacted to, or -1 if there is none.
     #[doc(hidden)]
     pub fn compacted_by_client(&self) -> Revision {
         self.keyspace.marks.compacted_by_client
     }
 
-    /// The part of [`Mvcc::history_bytes`] that the compacted revision itself has replaced or
-    /// deleted. No read can reach it, but only the next compaction frees it. This visits each
-    /// record of that revision.
+    /// Returns the part of [`Mvcc::history_bytes`] taken by values that were replaced or deleted in
+    /// the compacted revision itself. No read can reach these values, but only the next compaction
+    /// frees them. The call visits each record of that revision.
     #[doc(hidden)]
     pub fn compacted_revision_bytes(&self) -> u64 {
         self.keyspace.compacted_revision_bytes()
     }
 
-    /// The size of the history beyond which the store compacts by itself. `u64::MAX` if that is
-    /// left to the nodes, which go by its age.
+    /// Returns the history size in bytes above which the store compacts automatically. `u64::MAX`
+    /// means that the nodes propose compactions instead, based on the age of the history.
     pub fn history_bytes_max(&self) -> u64 {
         self.keyspace.marks.history_bytes_max
     }
 
-    /// Whether a [`Maintenance::Sweep`] has work.
+    /// Whether compacted records remain that a [`Maintenance::Sweep`] would free.
     pub fn needs_sweep(&self) -> bool {
         self.keyspace.next_to_sweep().is_some()
     }
 
-    /// The `ver` of every absent key.
+    /// Returns the version floor: the `ver` of every absent key that has no tombstone.
     pub fn floor(&self) -> u64 {
         self.keyspace.base.floor()
     }
 
-    /// The number of deleted keys whose `ver` is remembered.
+    /// Returns the number of tombstones: deleted keys whose `ver` is remembered.
     pub fn tombstones(&self) -> usize {
         self.keyspace.tombstones()
     }
 
-    /// The last serial number that was given to a grant, a renewal or an idempotency key.
+    /// Returns the last serial number assigned to a lease grant, a renewal or an idempotency key.
     pub fn last_serial(&self) -> u64 {
         self.head.last_serial
     }
@@ -268,36 +276,39 @@ impl Mvcc {
         self.head.last_serial
     }
 
-    /// The present record of `key`, for whoever has authorized the caller. That of an absent key
-    /// has nothing but the key and its `ver`.
+    /// Returns the current record of `key`, without checking permissions. For an absent key, only
+    /// the fields `key` and `ver` are set.
     pub fn get(&self, key: &Bytes) -> Record {
         self.keyspace.get(key)
     }
 
-    /// The existing keys of a range in their order, for whoever has authorized the caller.
+    /// Returns the records of the existing keys in a range, in key order, without checking
+    /// permissions.
     pub fn records<'a>(&'a self, keys: &'a KeyRange) -> impl Iterator<Item = Record> + 'a {
         self.keyspace.scan(keys, self.revision()).filter(Record::exists)
     }
 
-    /// Like [`Mvcc::records`], with the deleted keys whose `ver` is remembered: what a backup holds.
+    /// Like [`Mvcc::records`], but also returns the deleted keys whose `ver` is remembered. A
+    /// backup consists of these records.
     pub fn records_with_deleted<'a>(&'a self, keys: &'a KeyRange) -> impl Iterator<Item = Record> + 'a {
         self.keyspace.with_deleted(keys)
     }
 
-    /// The users, from feature level 2 on.
+    /// Returns the user table. It is empty below feature level 2.
     pub fn users(&self) -> &Arc<Users> {
         &self.users
     }
 
-    /// The users at any feature level, for [`Users::parse`]: a version that rises with each change,
-    /// and a text. It takes no time.
+    /// Returns the user table at any feature level, as the arguments of [`Users::parse`]: a version
+    /// that rises with each change, and the serialized table. The call is cheap.
     pub fn permissions(&self) -> (u64, Arc<str>) {
         let record = self.released().map_or_else(|| self.users_record.clone(), |base| base.get(&Arc::default()).val);
         (self.permissions_version(), record)
     }
 
     fn set_users(&mut self, users: Users) {
-        (self.users_record, self.users) = (users.record(), Arc::new(users));
+        self.users_record = users.record();
+        self.users = Arc::new(users);
     }
 
     fn check_revision(&self, revision: Revision) -> Result<(), Error> {
@@ -310,13 +321,14 @@ impl Mvcc {
     /// Applies the records of the next revision, and compacts if the history is too large.
     fn commit(&mut self, records: Vec<Record>) {
         let count = records.len();
-        let implicit = records.iter().flat_map(|record| self.implicit_leases(&record.key, record.lease)).collect();
-        let before = self.history_bytes();
+        let implicit_leases_touched =
+            records.iter().flat_map(|record| self.implicit_leases(&record.key, record.lease)).collect();
+        let history_bytes_before = self.history_bytes();
         self.keyspace.commit(records);
         if self.head.level >= LEVEL_3 {
-            self.keyspace.exempt_large_write(self.history_bytes() - before);
+            self.keyspace.exempt_large_write(self.history_bytes() - history_bytes_before);
         }
-        self.note_abandoned(implicit);
+        self.note_abandoned(implicit_leases_touched);
         self.keyspace.sweep(2 * count);
     }
 
@@ -324,8 +336,9 @@ impl Mvcc {
         required.iter().try_for_each(|required| self.authorize(caller, required))
     }
 
-    /// Refuses to show `caller` a reply that a session has kept, unless the request that got it is
-    /// allowed in this state, too. The state must be as new as the request that asks again.
+    /// Checks whether `caller` may see a reply that a session has cached. The caller must still
+    /// have, in this state, the permissions that the original request required. The state must be
+    /// at least as recent as the retry.
     pub fn may_show(&self, caller: &Caller, reply: &Returned) -> Result<(), Error> {
         self.authorize_all(caller, &reply.required)
     }
@@ -334,7 +347,7 @@ impl Mvcc {
         Returned { revision: self.revision(), result, repeated: false, attempt: 0, required: Vec::new() }
     }
 
-    /// Answers a read, if `caller` is allowed it in this state.
+    /// Answers a read from this state, after checking the permissions of `caller`.
     pub fn read(&self, caller: &Caller, read: &Read) -> Returned {
         self.answer(caller, read, Draft::for_read(self))
     }
@@ -345,7 +358,8 @@ impl Mvcc {
         let allowed = allowed.and_then(|()| self.check_restored());
         let reads_keys = matches!(read, Read::Get(_) | Read::Range(_) | Read::Txn(_));
         let allowed = allowed.and_then(|()| if reads_keys { self.check_alarm(AlarmKind::Corrupt) } else { Ok(()) });
-        self.returned(allowed.and_then(|()| read.validate_within(self.ceiling())).and_then(|()| match read {
+        let valid = allowed.and_then(|()| read.validate_within(self.ceiling()));
+        self.returned(valid.and_then(|()| match read {
             Read::Get(key) => Ok(Response::Record(self.get(key))),
             Read::Range(range) => draft.range(range).map(Response::Range),
             Read::Txn(txn) if txn.is_read_only() => draft.txn(txn).map(Response::Txn),
@@ -357,22 +371,27 @@ impl Mvcc {
         }))
     }
 
-    fn call(&mut self, call: &Call) -> Returned {
+    /// Authorizes and validates a client's request, and applies it unless its idempotency key shows
+    /// that it was applied before.
+    fn apply_call(&mut self, call: &Call) -> Returned {
         let Call { caller, attempt, idempotency_key, request } = call;
-        let is_needed = self.users.are_enforced() || *attempt != 0;
-        let required = if is_needed { self.required_of(caller, request) } else { Vec::new() };
+        // A reply in a session carries its required permissions even while they are not enforced,
+        // because `may_show` checks them again on a retry.
+        let needs_permissions = self.users.are_enforced() || *attempt != 0;
+        let required = if needs_permissions { self.required_of(caller, request) } else { Vec::new() };
         let allowed = self.check_level().and_then(|()| self.check_seed_caller(caller, request));
         let allowed = allowed.and_then(|()| self.authorize_all(caller, &required));
         let allowed = allowed.and_then(|()| self.check_restored_for(request));
-        let earlier =
-            allowed.and_then(|()| request.validate_within(self.ceiling())).and_then(|()| match idempotency_key {
-                Some(key) => self.recall(caller, key, request),
-                None => Ok(None),
-            });
-        let returned = match earlier {
+        let valid = allowed.and_then(|()| request.validate_within(self.ceiling()));
+        let earlier_attempt = valid.and_then(|()| match idempotency_key {
+            Some(key) => self.recall(caller, key, request),
+            None => Ok(None),
+        });
+        let returned = match earlier_attempt {
             Ok(Some((revision, response))) => Returned { revision, repeated: true, ..self.returned(Ok(response)) },
             Ok(None) => {
-                // The request may remove its own caller, or the caller's token.
+                // Look up the owner first: the request may remove its own caller, or the caller's
+                // token.
                 let owned = idempotency_key.map(|key| (self.owner(caller), key));
                 let result = self.perform(caller, request);
                 if let (Some((owner, key)), Ok(response)) = (owned, &result) {
@@ -385,7 +404,7 @@ impl Mvcc {
         Returned { attempt: *attempt, required: if *attempt == 0 { Vec::new() } else { required }, ..returned }
     }
 
-    /// Applies a request that is valid and allowed.
+    /// Applies a request that has been validated and authorized.
     fn perform(&mut self, caller: &Caller, request: &Request) -> Result<Response, Error> {
         self.check_alarms_for(request)?;
         let borrowed = self.check_owners(caller, request)?;
@@ -407,7 +426,7 @@ impl Mvcc {
             Request::Revoke(id) => self.revoke(*id).map(|()| Response::Done),
             Request::Users { change, takes_certificates } => {
                 self.check_administrator(caller)?;
-                self.set_users(self.users.with(|users| users.change(change, *takes_certificates))?);
+                self.set_users(self.users.with_change(|users| users.apply_change(change, *takes_certificates))?);
                 let UserChange::Set { name, .. } = change else { return Ok(Response::Done) };
                 Ok(self.users.named(name).map_or(Response::Done, |user| Response::User(user.account.clone())))
             }
@@ -423,7 +442,7 @@ impl Mvcc {
                 if !is_open {
                     self.check_administrator(caller)?;
                 }
-                self.set_users(self.users.with(|users| {
+                self.set_users(self.users.with_change(|users| {
                     users.keep_secret_or(secret);
                     users.change_roles(change)?;
                     if users.are_enforced() { users.check_administrator(*takes_certificates) } else { Ok(()) }
@@ -446,13 +465,14 @@ impl Mvcc {
         result
     }
 
-    /// Only an administrator changes the users, or anybody who reaches an open cluster could take
-    /// it.
+    /// Fails unless `caller` is an administrator, even while permissions are not enforced.
+    /// Otherwise anybody who can reach an open cluster could change its users and take it over.
     fn check_administrator(&self, caller: &Caller) -> Result<(), Error> {
         if self.users.all().is_empty() { Err(Error::NoUsers) } else { self.users.demand(caller, &Required::Admin) }
     }
 
-    /// A client's compaction. It succeeds also if the store has compacted further by itself.
+    /// Applies a client's compaction request. It succeeds even if the store has already compacted
+    /// further automatically.
     fn compact(&mut self, revision: Revision) -> Result<(), Error> {
         if revision <= self.keyspace.marks.compacted_by_client {
             return Err(Error::Compacted(self.compacted()));
@@ -477,7 +497,9 @@ impl Mvcc {
             }
             Maintenance::Forget(serial) => self.remembered.forget(*serial),
             Maintenance::FirstToken(token) if self.users.has_had(token) => {}
-            Maintenance::FirstToken(token) => self.set_users(self.users.with(|users| users.add_first_token(token))?),
+            Maintenance::FirstToken(token) => {
+                self.set_users(self.users.with_change(|users| users.add_first_token(token))?)
+            }
             Maintenance::Ages(_) | Maintenance::Declare(..) | Maintenance::Label(_) if self.head.level < LEVEL_3 => {
                 return Err(Error::LevelTooLow);
             }
@@ -499,7 +521,7 @@ impl StateMachine for Mvcc {
 
     fn apply(&mut self, command: &Command) -> Reply {
         match command {
-            Command::Call(call) => Reply::Returned(Arc::new(self.call(call))),
+            Command::Call(call) => Reply::Returned(Arc::new(self.apply_call(call))),
             Command::Maintain(maintenance) => {
                 let result = self.maintain(maintenance);
                 Reply::Returned(Arc::new(self.returned(result)))
@@ -596,7 +618,8 @@ impl StateMachine for Mvcc {
         self.head.level
     }
 
-    /// Moves the users from the empty key to their table. No other key is touched.
+    /// Raises the feature level. The step to level 2 moves the users from the empty key to their
+    /// own table, and changes no other key.
     fn raise_level(&mut self, level: u32) {
         if level >= LEVEL && self.released().is_some() {
             let (version, record) = self.permissions();
@@ -605,9 +628,11 @@ impl StateMachine for Mvcc {
             self.head.level = LEVEL;
         }
         if level >= LEVEL_3 && self.head.level < LEVEL_3 {
-            // Level 2 has served clients during a restore, so the cluster may be in use since.
-            (self.head.level, self.head.is_restoring) = (LEVEL_3, false);
-            Arc::make_mut(&mut self.quotas).is_upgraded = self.revision() > 1 || self.keyspace.keys() > 0;
+            // Level 2 serves clients during a restore, so a cluster with an unfinished restore may
+            // already be in use. Clear the flag, or level 3 would lock those clients out.
+            self.head.level = LEVEL_3;
+            self.head.is_restoring = false;
+            Arc::make_mut(&mut self.quotas).is_upgraded = self.revision() > 1 || self.keyspace.key_count() > 0;
             if self.history_bytes_max() == limits::HISTORY_BYTES {
                 self.keyspace.marks.history_bytes_max = BY_AGE;
             }
@@ -617,12 +642,14 @@ impl StateMachine for Mvcc {
         }
     }
 
-    /// Skips a random count of serial numbers, from which the store derives the IDs of leases. A
-    /// client of a lost cluster then finds no lease under its ID in the one that replaces it.
+    /// Advances the serial number by an offset taken from the random cluster ID. Lease IDs are
+    /// derived from serial numbers, so a lease ID from a lost cluster matches no lease in the
+    /// cluster that replaces it.
     fn seed(&mut self, cluster_id: u64) {
         if self.head.level >= LEVEL_4 {
             StorePoint::SerialsSeeded.hit();
-            // The IDs of a new cluster keep to 14 digits, which JSON preserves even in Lua.
+            // The modulus keeps a new cluster's lease IDs within 14 digits, the most that Lua's
+            // JSON library preserves.
             self.head.last_serial = self.head.last_serial.saturating_add(cluster_id % (1 << 46));
         }
     }

@@ -1,49 +1,53 @@
-//! The limits of the store. They decide how an entry of the log is applied, so they are the same at
-//! every node, and belong to the feature level. From level 3 on, those of a request are the
-//! defaults of a node, which checks them before it proposes the request.
+//! The limits of the store. They affect how a log entry is applied, so they are the same on every
+//! node and are fixed for each feature level. From level 3 on, the limits on requests are only
+//! defaults for a node, which checks its own limits before it proposes a request.
 
-/// The longest key, in bytes.
+/// The maximum length of a key, in bytes.
 pub const KEY_BYTES_MAX: usize = 128 << 10;
-/// The largest request, by [`Request::size`](super::Request::size).
+/// The maximum [`Request::size`](super::Request::size), in bytes.
 pub const REQUEST_BYTES_MAX: usize = 3 << 19;
-/// The most entries in each list of a transaction. A nested one has what its parents leave.
+/// The maximum length of each list in a transaction: compares, `success` and `failure`. For a
+/// nested transaction, the longest list of each enclosing transaction is subtracted from the limit.
 pub const OPERATIONS_MAX: usize = 128;
-/// The most compares and operations of a transaction and all that are nested in it.
+/// The maximum total number of compares and operations in a transaction, including nested ones.
 pub const OPERATIONS_IN_ALL_MAX: usize = 2048;
-/// How deep transactions nest. The outermost one has depth 1.
+/// The maximum nesting depth of transactions. The outermost one has depth 1.
 pub const DEPTH_MAX: usize = 16;
-/// The most keys that one writing request visits, and the most keys of a lease. In a read of an old
-/// revision, the later records of a key count, too. The replica does nothing else while it applies
-/// a command. From level 3 on, a lease has any number of keys, and a request may also visit each
+/// The maximum number of keys that one write request visits, and of keys attached to one lease. The
+/// limit exists because the replica does nothing else while it applies a command. When the request
+/// reads an old revision, each later record of a key counts as a visit, too.
+///
+/// From level 3 on, a lease may have any number of keys, and a request may additionally visit each
 /// key of the store four times.
 pub const KEYS_MAX: usize = 125_000;
-/// The most bytes of records in the reply to a write, which its session keeps. From level 3 on, a
-/// larger reply leaves them in the history.
+/// The maximum size of the records in the reply to a write, in bytes. Sessions cache these replies.
+/// From level 3 on, a larger reply omits the records, which are then read from the history.
 pub const REPLY_BYTES_MAX: usize = 4 << 20;
-/// The most bytes of records in the answer to a read.
+/// The maximum size of the records in the answer to a read, in bytes.
 pub const ANSWER_BYTES_MAX: usize = 2 << 30;
-/// The most leases.
+/// The maximum number of leases.
 pub const LEASES_MAX: usize = 100_000;
-/// The most leases that one command renews, expires or restores.
+/// The maximum number of leases that one command renews, expires or restores.
 pub const LEASE_BATCH_MAX: usize = 1024;
 /// The shortest time to live, in seconds. A shorter one is raised to it.
 pub const TTL_MIN: i64 = 2;
 /// The longest time to live, in seconds.
 pub const TTL_MAX: i64 = 9_000_000_000;
-/// The most entries or records in one part of a restore.
+/// The maximum number of entries or records in one part of a restore.
 pub const RESTORE_BATCH_MAX: usize = 4096;
-/// The history that a new store keeps, in bytes: at most, and from level 3 on whatever its age.
+/// The size of the history that a new store keeps, in bytes. At level 2 it is a maximum. From level
+/// 3 on, this much is kept regardless of its age.
 pub const HISTORY_BYTES: u64 = 64 << 20;
-/// The most writes whose idempotency keys are remembered.
+/// The maximum number of idempotency keys that are remembered.
 pub const REMEMBERED_MAX: usize = 1 << 16;
-/// The largest response that is remembered whole for an idempotency key, in bytes.
+/// The largest response that is remembered in full for an idempotency key, in bytes.
 pub const REMEMBERED_BYTES_MAX: usize = 1024;
-/// The most users, beside those of etcd's API.
+/// The maximum number of users, not counting those managed through etcd's API.
 pub const USERS_MAX: usize = 1000;
-/// The most permissions of a user.
+/// The maximum number of permissions of one user.
 pub const PERMISSIONS_MAX: usize = 64;
-/// The most bytes of all users with their permissions, roles and passwords.
+/// The maximum total size of all users with their permissions, roles and passwords, in bytes.
 pub const USERS_BYTES_MAX: usize = 1 << 20;
-/// The highest number to which a revision or a serial number jumps. JSON readers that use
-/// floating-point numbers are exact up to twice as much.
+/// The highest value to which a restore or a recovery raises the revision or the serial number.
+/// JSON readers that use floating-point numbers are exact up to twice this value.
 pub const JUMP_MAX: i64 = 1 << 52;

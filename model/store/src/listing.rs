@@ -1,7 +1,8 @@
-//! Answers whose records stay in the store until the client takes them.
+//! Streams the records of a large answer from the store, page by page.
 //!
-//! Such an answer has empty lists of records, and a [`Listing`] for each: one for each range and
-//! each deletion, in the order of the operations. So it costs a page of memory, whatever its size.
+//! The record lists in such an answer are empty. Instead it comes with one [`Listing`] for each
+//! range and each deletion, in the order of the operations. The answer therefore needs memory for
+//! only one page, whatever its size.
 
 use super::Mvcc;
 use super::draft::Draft;
@@ -15,20 +16,22 @@ use super::txn::{Operation, OperationResponse, Txn, TxnResponse};
 use std::cell::Cell;
 use std::sync::Arc;
 
-/// Records that are read page by page. A clone goes on from the same place.
+/// A list of records that is read page by page. A clone continues from the same position.
 #[derive(Clone, Debug, Default)]
 pub struct Listing {
-    /// The number of records that are left.
+    /// The number of records that remain to be read.
     left: usize,
-    /// They are the last of these, unless they are `stored`.
+    /// The records, if they are in memory. The last `left` of them remain to be read.
     listed: Option<Arc<Vec<Record>>>,
+    /// Where to find the records, if they are still in the store.
     stored: Option<Box<Stored>>,
 }
 
+/// An unfinished scan of a clone of the keyspace.
 #[derive(Clone, Debug)]
 struct Stored {
     keyspace: Keyspace,
-    /// It begins with the next key.
+    /// The remaining range, which begins with the next key to read.
     range: Range,
     until: Position,
 }
@@ -40,19 +43,19 @@ impl From<Vec<Record>> for Listing {
 }
 
 impl Listing {
-    /// The number of records that are left.
+    /// Returns the number of records that remain to be read.
     pub fn left(&self) -> usize {
         self.left
     }
 
-    /// The memory that [`Listing::sort`] takes, in bytes.
+    /// Returns the memory that [`Listing::sort`] will need, in bytes.
     pub fn sort_bytes(&self) -> usize {
         let is_unsorted = self.stored.as_ref().is_some_and(|stored| !stored.range.is_in_key_order());
         if is_unsorted { 2 * self.left * size_of::<Record>() } else { 0 }
     }
 
-    /// Reads all records at once, if they are not wanted in the order of their keys. The first page
-    /// does that otherwise.
+    /// Loads and sorts all records, if the range asks for an order other than ascending keys.
+    /// [`Listing::next_page`] does this itself if it has not been done.
     pub fn sort(&mut self) {
         if let Some(stored) = self.stored.take_if(|stored| !stored.range.is_in_key_order()) {
             let found = stored.keyspace.scan_until(&stored.range.keys, stored.until, || ()).filter(Record::exists);
@@ -60,8 +63,8 @@ impl Listing {
         }
     }
 
-    /// The next records, or `None` at the end. A page may be empty: it ends after `visits` keys and
-    /// old records.
+    /// Returns the next page of records, or `None` at the end. A page ends after `visits` keys and
+    /// old records were examined, so it may be empty.
     pub fn next_page(&mut self, visits: usize) -> Option<Vec<Record>> {
         self.sort();
         if self.left == 0 {
@@ -77,8 +80,8 @@ impl Listing {
 }
 
 impl Stored {
-    /// Also returns whether the page is the last.
-    fn next_page(&mut self, visits: usize, most: usize) -> Option<(Vec<Record>, bool)> {
+    /// Returns the next page of at most `records_max` records, and whether it is the last page.
+    fn next_page(&mut self, visits: usize, records_max: usize) -> Option<(Vec<Record>, bool)> {
         let keys = self.range.keys.clone();
         let visited = Cell::new(0);
         let mut page = Vec::new();
@@ -90,7 +93,7 @@ impl Stored {
             if record.exists() && self.range.passes_filters(&record) {
                 page.push(if self.range.keys_only { Record { value: Default::default(), ..record } } else { record });
             }
-            let Some(next) = found.next().filter(|_| page.len() < most) else { return Some((page, true)) };
+            let Some(next) = found.next().filter(|_| page.len() < records_max) else { return Some((page, true)) };
             if visited.get() >= visits {
                 self.range.keys.key = next.key;
                 return Some((page, false));
@@ -101,7 +104,7 @@ impl Stored {
 }
 
 impl TxnResponse {
-    /// Drops the records, which [`Mvcc::expand`] finds again.
+    /// Drops all records from the response. [`Mvcc::expand`] can find them again.
     pub(super) fn abridge(&mut self) {
         for response in &mut self.responses {
             match response {
@@ -114,7 +117,7 @@ impl TxnResponse {
     }
 }
 
-/// Goes through the operations of a transaction that was done.
+/// Walks the operations of an executed transaction, and creates the listings for their records.
 struct Expansion<'a> {
     store: &'a Mvcc,
     /// The number of records that the operations so far have written.
@@ -123,22 +126,23 @@ struct Expansion<'a> {
 }
 
 impl Expansion<'_> {
-    /// The last record that an operation has seen, whose response has `revision`.
-    fn until(&self, revision: Revision, has_written: bool) -> Position {
+    /// Returns the position of the last record that an operation could see. `revision` is the one
+    /// in the operation's response.
+    fn last_visible_position(&self, revision: Revision, has_written: bool) -> Position {
         match self.writes.checked_sub(1) {
             Some(index) => Position { revision, index },
             None => Position::last_of(revision - Revision::from(has_written)),
         }
     }
 
-    fn list(&mut self, range: Range, until: Position, left: usize) {
+    fn add_listing(&mut self, range: Range, until: Position, left: usize) {
         let stored = (left > 0).then(|| Box::new(Stored { keyspace: self.store.keyspace.clone(), range, until }));
         self.listings.push(Listing { left, listed: None, stored });
     }
 
     fn range(&mut self, range: &Range, response: &mut RangeResponse) -> Result<(), Error> {
         let until = match range.revision {
-            ..=0 => self.until(response.revision, false),
+            ..=0 => self.last_visible_position(response.revision, false),
             revision => self.store.check_revision(revision).map(|()| Position::last_of(revision))?,
         };
         let keyspace = &self.store.keyspace;
@@ -149,17 +153,20 @@ impl Expansion<'_> {
             (false, false) => count,
             (false, true) => {
                 let found = keyspace.scan_until(&range.keys, until, || ());
-                found.filter(|it| it.exists() && range.passes_filters(it)).take(limit.saturating_add(1)).count()
+                found
+                    .filter(|record| record.exists() && range.passes_filters(record))
+                    .take(limit.saturating_add(1))
+                    .count()
             }
         };
         (response.count, response.more) = (count as i64, found > limit);
-        self.list(range.clone(), until, found.min(limit));
+        self.add_listing(range.clone(), until, found.min(limit));
         Ok(())
     }
 
     fn txn(&mut self, txn: &Txn, response: &mut TxnResponse) -> Result<(), Error> {
         let operations = if response.succeeded { &txn.success } else { &txn.failure };
-        // A session may have kept the response to another request.
+        // A session may have returned the cached response to a different request.
         if operations.len() != response.responses.len() {
             return Err(Error::IdempotencyKeyReused);
         }
@@ -168,14 +175,18 @@ impl Expansion<'_> {
                 (Operation::Range(range), OperationResponse::Range(response)) => self.range(range, response)?,
                 (Operation::Put(put), OperationResponse::Put { revision, previous }) => {
                     let keys = KeyRange::one(put.key.clone());
-                    let until = self.until(*revision, true);
+                    let until = self.last_visible_position(*revision, true);
                     let before = put.previous.then(|| self.store.keyspace.scan_until(&keys, until, || ()).next());
                     *previous = before.flatten().filter(Record::exists).map(Box::new);
                     self.writes += 1;
                 }
                 (Operation::Delete(delete), OperationResponse::Delete { revision, deleted, .. }) => {
                     let shown = if delete.previous { *deleted as usize } else { 0 };
-                    self.list(Range::of(delete.keys.clone()), self.until(*revision, true), shown);
+                    self.add_listing(
+                        Range::of(delete.keys.clone()),
+                        self.last_visible_position(*revision, true),
+                        shown,
+                    );
                     self.writes += *deleted as u32;
                 }
                 (Operation::Txn(nested), OperationResponse::Txn(response)) => self.txn(nested, response)?,
@@ -191,20 +202,22 @@ impl Mvcc {
         Expansion { store: self, writes: 0, listings: Vec::new() }
     }
 
-    /// The number of present keys in `keys`, whoever asks.
+    /// Counts the current keys in `keys`, without checking permissions.
     #[doc(hidden)]
     pub fn count(&self, keys: &KeyRange) -> usize {
         self.keyspace.count(keys, Position::last_of(self.revision()))
     }
 
-    /// [`Mvcc::read`], or `None` if that takes more than `visits` keys and old records.
+    /// Like [`Mvcc::read`], but returns `None` if the read would examine more than `visits` keys
+    /// and old records.
     #[doc(hidden)]
     pub fn read_bounded(&self, caller: &Caller, read: &Read, visits: usize) -> Option<Returned> {
         Some(self.answer(caller, read, Draft::for_bounded_read(self, visits)))
-            .filter(|it| it.result != Err(Error::TooManyKeys))
+            .filter(|returned| returned.result != Err(Error::TooManyKeys))
     }
 
-    /// [`Mvcc::read`] with listings in place of records, and for an answer of any size.
+    /// Like [`Mvcc::read`], but returns listings instead of records, so the answer may have any
+    /// size.
     #[doc(hidden)]
     pub fn read_lazily(&self, caller: &Caller, read: &Read) -> (Returned, Vec<Listing>) {
         let mut returned = self.answer(caller, read, Draft::for_outline(self));
@@ -217,8 +230,9 @@ impl Mvcc {
         (Returned { result: expanded.and(returned.result), ..returned }, expansion.listings)
     }
 
-    /// Finds the records that a [`Response::Abridged`] to `txn` lacks, if `caller` is allowed them
-    /// in this state. `revision` is that of the reply, and must not be compacted.
+    /// Finds the records that were omitted from a [`Response::Abridged`] to `txn`, after checking
+    /// the permissions of `caller` in this state. `revision` is the revision of the reply, and must
+    /// not be compacted.
     #[doc(hidden)]
     pub fn expand(
         &self,
@@ -227,7 +241,8 @@ impl Mvcc {
         response: &mut TxnResponse,
     ) -> Result<Vec<Listing>, Error> {
         let mut required = txn.required();
-        // A lease may have ended since, and no record depends on it.
+        // Skip the checks on leases: a lease may have expired since, and the records do not depend
+        // on it.
         required.retain(|required| !matches!(required, Required::Lease(_)));
         required.extend(txn.required_for_previous());
         self.authorize_all(caller, &required)?;

@@ -1,43 +1,45 @@
-//! Decides whether a node gives a backup of its own state, which no quorum has confirmed.
+//! Decides whether a node serves a backup of its local state, which no quorum has confirmed.
 //!
-//! The caller is authorized against that state. A node that was down may have missed the removal
-//! of the caller, so it first catches up. But such a backup is needed most when the quorum is
-//! lost. So the node gives up once it has looked for a leader for long enough.
+//! The caller is authorized against that local state. A node that was down may have missed the
+//! removal of the caller's user, so it first tries to catch up. But a local backup is needed most
+//! when the quorum is lost, so the node stops waiting once it has been without a leader for long
+//! enough.
 
 use std::time::Duration;
 
-/// How long a node looks for a leader. It is below the default deadline of a request.
+/// How long a node waits for a leader. It is shorter than the default deadline of a request.
 pub const LEADER_WAIT: Duration = Duration::from_secs(4);
-/// The same if a quorum is connected. Its election takes long on slow links, and never ends if its
-/// disks hang.
+/// How long a node waits for a leader while it is connected to a quorum. An election takes long on
+/// slow links, and never ends if the voters' disks hang.
 pub const ELECTION_WAIT: Duration = Duration::from_secs(30);
 
-/// What the service knows of its node.
+/// The conditions at a node that determine whether it serves a local backup.
 #[derive(Clone, Copy, Debug)]
 pub struct Facts {
-    /// Whether the node is fenced or removed. It then never learns that a user was removed.
+    /// Whether the node is fenced or removed. Such a node never learns that a user was removed.
     pub is_excluded: bool,
-    /// Whether it has passed a read barrier since its start.
+    /// Whether the node has passed a read barrier since it started.
     pub has_caught_up: bool,
-    /// The time since it last knew a leader, or else since its start. Zero if it knows one.
+    /// The time since the node last knew a leader, or since it started if it has known none. Zero
+    /// while it knows a leader.
     pub leaderless: Duration,
-    /// Whether it is a quorum together with the voters that are connected to it.
+    /// Whether the node and the voters connected to it form a quorum.
     pub reaches_quorum: bool,
 }
 
-/// What becomes of a request.
+/// The decision on a request for a local backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Whoever may read all keys in the node's state gets the backup.
+    /// Serve the backup, provided that the caller may read all keys in the node's state.
     Give,
-    /// The request waits, and fails at its deadline.
+    /// Keep the request waiting. It fails if its deadline passes first.
     Wait,
-    /// Nobody gets a backup from this node.
+    /// Refuse the request, whoever the caller is.
     Refuse,
 }
 
 impl Facts {
-    /// What becomes of a request now.
+    /// Decides what to do with a request under these conditions.
     pub fn verdict(self) -> Verdict {
         let wait = if self.reaches_quorum { ELECTION_WAIT } else { LEADER_WAIT };
         if self.is_excluded {

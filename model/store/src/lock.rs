@@ -1,39 +1,40 @@
-//! The recipe of locks and elections, as transactions. etcd's clients follow it, too.
+//! Builds the transactions for locks and elections. etcd's clients use the same algorithm.
 //!
 //! Each contender puts the key `NAME/LEASE`. The key that was created first holds the lock, and its
-//! `create_revision` is the fencing token. A contender runs [`enter`], and then [`look`] until its
-//! [`turn`] has come. If it gives up, it runs [`withdraw`].
+//! `create_revision` is the fencing token. A contender runs [`enter`], and then repeats [`look`]
+//! until [`turn`] says that it has won. To give up, it runs [`withdraw`].
 //!
-//! A client may call again with the same lease while an earlier call still runs, or has won. All
-//! these calls share one key.
+//! A client may retry with the same lease while an earlier call is still running or has already
+//! won. All these calls share one key.
 
 use super::{
     Bytes, Compare, Delete, KeyRange, LeaseId, Operation, OperationResponse, Put, Range, Record, Relation, Revision,
     SortOrder, SortTarget, Target, Txn, TxnResponse,
 };
 
-/// What a contender has found by a [`look`].
+/// A contender's position, according to the response to a [`look`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Turn {
-    /// It holds the lock.
+    /// The contender holds the lock.
     Won,
-    /// Its key was deleted.
+    /// The contender's key was deleted.
     Lost,
-    /// It looks again once one of these keys changes.
+    /// The contender must check again when its predecessor's key or its own key changes.
     Wait([Bytes; 2]),
 }
 
-/// The keys of all contenders.
+/// Returns the range that contains the keys of all contenders for the lock `name`.
 pub fn contenders(name: &[u8]) -> KeyRange {
     KeyRange::prefix(&[name, b"/"].concat())
 }
 
-/// Reads the key that holds the lock.
+/// Builds a read of the key that holds the lock.
 pub fn holder(name: &[u8]) -> Range {
     Range { limit: 1, sort_order: SortOrder::Ascend, sort_target: SortTarget::Create, ..Range::of(contenders(name)) }
 }
 
-fn when(key: &Bytes, target: Target, operation: Operation) -> Txn {
+/// Builds a transaction that runs `operation` only if a field of `key` equals `target`.
+fn txn_if_equal(key: &Bytes, target: Target, operation: Operation) -> Txn {
     let compare = Compare { keys: KeyRange::one(key.clone()), relation: Relation::Equal, target };
     Txn { compares: vec![compare], ..Txn::of(vec![operation]) }
 }
@@ -46,15 +47,15 @@ fn delete(key: &Bytes) -> Operation {
     Operation::Delete(Delete { keys: KeyRange::one(key.clone()), previous: false })
 }
 
-/// Puts the contender's key, which [`found`] then returns. A key that exists keeps its place in the
-/// queue.
+/// Builds a transaction that puts the contender's key and reads it back for [`found`]. An existing
+/// key keeps its place in the queue.
 pub fn enter(name: &[u8], lease: LeaseId, value: Bytes) -> Txn {
     let sign = if lease.is_negative() { "-" } else { "" };
     let key = Bytes::from([name, format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat());
     Txn::of(vec![put(&key, lease, value), Operation::Range(Range::of(KeyRange::one(key)).into())])
 }
 
-/// The first record that the last operation of a transaction has read.
+/// Returns the first record that the last operation of a transaction has read.
 pub fn found(mut response: TxnResponse) -> Option<Record> {
     match response.responses.pop()? {
         OperationResponse::Range(range) => range.records.into_iter().next(),
@@ -62,22 +63,25 @@ pub fn found(mut response: TxnResponse) -> Option<Record> {
     }
 }
 
-/// Reads the contender directly before `own`, so that a release wakes only one.
+/// Builds a read of the contender directly ahead of `own`. Each contender waits only for its
+/// predecessor, so a release wakes only one of them.
 pub fn look(name: &[u8], own: &Record) -> Txn {
-    let before = Range { max_create_revision: own.create_revision - 1, sort_order: SortOrder::Descend, ..holder(name) };
-    when(&own.key, Target::Create(own.create_revision), Operation::Range(before.into()))
+    let predecessor =
+        Range { max_create_revision: own.create_revision - 1, sort_order: SortOrder::Descend, ..holder(name) };
+    txn_if_equal(&own.key, Target::Create(own.create_revision), Operation::Range(predecessor.into()))
 }
 
-/// What the `response` to a [`look`] means.
+/// Interprets the `response` to a [`look`].
 pub fn turn(own: &Record, response: TxnResponse) -> Turn {
     if !response.succeeded {
         return Turn::Lost;
     }
-    found(response).map_or(Turn::Won, |before| Turn::Wait([before.key, own.key.clone()]))
+    found(response).map_or(Turn::Won, |predecessor| Turn::Wait([predecessor.key, own.key.clone()]))
 }
 
-/// Deletes the key of a call that has failed. It stays if a later call with the same lease has put
-/// it again, or if an earlier one may have won with it: either would hold a lock without its key.
+/// Builds a transaction that deletes the key of a failed call. The key is kept if a later call with
+/// the same lease has put it again, or if an earlier call may have won with it. Otherwise that call
+/// would hold the lock without its key.
 pub fn withdraw(name: &[u8], own: &Record) -> Txn {
     let operation = if own.version > 1 {
         let target = Target::Create(own.create_revision - 1);
@@ -87,15 +91,16 @@ pub fn withdraw(name: &[u8], own: &Record) -> Txn {
     } else {
         delete(&own.key)
     };
-    when(&own.key, Target::Mod(own.mod_revision), operation)
+    txn_if_equal(&own.key, Target::Mod(own.mod_revision), operation)
 }
 
-/// Changes the value of the holder's key. Fails if the lock with this `token` has ended.
+/// Builds a transaction that changes the value of the holder's key. Its compare fails if the lock
+/// with this fencing `token` is no longer held.
 pub fn proclaim(key: &Bytes, token: Revision, lease: LeaseId, value: Bytes) -> Txn {
-    when(key, Target::Create(token), put(key, lease, value))
+    txn_if_equal(key, Target::Create(token), put(key, lease, value))
 }
 
-/// Releases the lock, unless the lock with this `token` has ended.
+/// Builds a transaction that releases the lock, if it is still held with this fencing `token`.
 pub fn resign(key: &Bytes, token: Revision) -> Txn {
-    when(key, Target::Create(token), delete(key))
+    txn_if_equal(key, Target::Create(token), delete(key))
 }

@@ -1,8 +1,9 @@
-//! Tells the age of a login by the log, so that nodes need not agree on the time.
+//! Bounds the age of a login by its position in the log, so that the nodes' clocks need not agree.
 //!
-//! A login writes an entry, and its token names the slot after it. Each node passes read barriers,
-//! and times them with its own monotonic clock. A token is younger than a barrier that did not see
-//! its entry, and older than one that did. Wall clocks only choose an age between these bounds.
+//! A login writes a log entry, and its token names the slot after that entry. Each node runs read
+//! barriers, and times them with its own monotonic clock. A token is younger than a barrier that
+//! did not see its entry, and older than one that did. Wall clocks only choose an age between these
+//! bounds.
 
 use super::LoginLifetime;
 use crate::coverage::StorePoint;
@@ -12,11 +13,11 @@ use std::collections::VecDeque;
 /// A linearizable read barrier. Times are in milliseconds since the node's start.
 #[derive(Clone, Copy, Debug)]
 pub struct TimedBarrier {
-    /// When it began.
+    /// The time at which the barrier began.
     pub began: u64,
-    /// When it had passed.
+    /// The time by which the barrier had passed.
     pub passed: u64,
-    /// The first slot that the node had not applied by then.
+    /// The node's first unapplied slot when the barrier had passed.
     pub applied: Slot,
 }
 
@@ -25,7 +26,7 @@ pub struct TimedBarrier {
 pub struct LoginAges(VecDeque<TimedBarrier>);
 
 impl LoginAges {
-    /// Notes the next `barrier`. Of those that are older than the `lifetime`, one is enough.
+    /// Appends `barrier`. Of the barriers that are older than `lifetime`, keeps only the newest.
     pub fn note(&mut self, barrier: TimedBarrier, lifetime: LoginLifetime) {
         let expired = self.0.partition_point(|old| !lifetime.admits(barrier.passed - old.passed, None));
         StorePoint::OldBarriersDropped.hit_if(expired > 1);
@@ -33,7 +34,8 @@ impl LoginAges {
         self.0.push_back(barrier);
     }
 
-    /// The age of a token with this `slot`, given its age `by_wall_clocks`.
+    /// Returns the age in milliseconds of a token that names `slot`: its age `by_wall_clocks`,
+    /// clamped to the bounds that the barriers give.
     pub fn age(&self, now: u64, slot: Slot, by_wall_clocks: u64) -> u64 {
         let earlier = self.0.partition_point(|barrier| barrier.applied < slot);
         let least = self.0.get(earlier).map_or(0, |next| now - next.passed);

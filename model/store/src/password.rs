@@ -1,7 +1,7 @@
-//! The hash of a password, and how long a login with it counts.
+//! Password hashes, and the lifetime of a login.
 //!
-//! The machine never computes or compares a hash. A node does, and then signs a token that names
-//! the password's serial number: see [`Caller::Login`](super::Caller::Login).
+//! The state machine never computes or verifies a hash. A node does that, and then signs a token
+//! that names the password's serial number: see [`Caller::Login`](super::Caller::Login).
 
 use super::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -9,11 +9,11 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 
-/// The longest hash. One of bcrypt has 60 bytes.
+/// The maximum length of a hash, in bytes. A bcrypt hash has 60.
 const HASH_BYTES_MAX: usize = 96;
 
-/// The salted hash of a password. Whoever has it can guess at leisure, so logs and JSON, and with
-/// that traces, show only its checksum. Nothing that the machine does depends on more.
+/// The salted hash of a password. A leaked hash allows offline guessing, so logs, JSON and traces
+/// show only its checksum. The state machine's behaviour depends only on that checksum.
 #[derive(Clone, Eq)]
 pub struct PasswordHash {
     checksum: u64,
@@ -21,15 +21,16 @@ pub struct PasswordHash {
 }
 
 impl PasswordHash {
-    /// `None` if it is too long.
+    /// Wraps a hash. Returns `None` if it is too long.
     pub fn new(bytes: &[u8]) -> Option<PasswordHash> {
-        // FNV-1a. It is shorter than the salt, so it confirms no guess.
+        // The checksum is FNV-1a. It has fewer bits than the salt, so it cannot confirm a guessed
+        // password.
         let mix = |sum: u64, byte: &u8| (sum ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
         let checksum = bytes.iter().fold(0xcbf2_9ce4_8422_2325, mix);
         (bytes.len() <= HASH_BYTES_MAX).then(|| PasswordHash { checksum, bytes: bytes.into() })
     }
 
-    /// The hash. It is empty if it was read from JSON.
+    /// Returns the hash itself. It is empty if this value was read from JSON.
     pub fn reveal(&self) -> &Bytes {
         &self.bytes
     }
@@ -38,7 +39,7 @@ impl PasswordHash {
         self.bytes = bytes;
     }
 
-    /// The size of one in a message, in bytes, at most.
+    /// Returns an upper bound on the encoded size of an optional hash, in bytes.
     pub(super) fn size(hash: Option<&PasswordHash>) -> usize {
         hash.map_or(1, |_| HASH_BYTES_MAX + 12)
     }
@@ -94,16 +95,16 @@ impl<'de> Deserialize<'de> for PasswordHash {
     }
 }
 
-/// How long the token of a login lets its bearer begin calls, in milliseconds.
+/// How long a login token is accepted for new calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LoginLifetime {
-    /// Until it has not been used at this node for so long.
+    /// The token expires after this many milliseconds without use at this node.
     Unused(u64),
-    /// For so long, however it is used.
+    /// The token expires this many milliseconds after the login, regardless of use.
     Fixed(u64),
 }
 
-/// etcd's five minutes.
+/// Five minutes without use, as in etcd.
 impl Default for LoginLifetime {
     fn default() -> LoginLifetime {
         LoginLifetime::Unused(300_000)
@@ -111,10 +112,11 @@ impl Default for LoginLifetime {
 }
 
 impl LoginLifetime {
-    /// Whether a token of this `age` counts. `unused` is the time since this node last admitted it.
+    /// Whether a token of this `age` is still valid. `unused` is the time since this node last
+    /// accepted the token. Both are in milliseconds.
     pub fn admits(self, age: u64, unused: Option<u64>) -> bool {
         match self {
-            LoginLifetime::Unused(most) => unused.unwrap_or(age) < most,
+            LoginLifetime::Unused(limit) => unused.unwrap_or(age) < limit,
             LoginLifetime::Fixed(most) => age < most,
         }
     }

@@ -1,4 +1,4 @@
-//! Who calls, what a request requires, and which permissions grant it.
+//! Authorization: the callers, the permissions of users, and the permissions that requests require.
 
 use super::error::Error;
 use super::record::{KeyRange, LeaseId, end_of};
@@ -12,28 +12,30 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// The longest prefix of a permission, in bytes.
+/// The maximum length of a permission's prefix, in bytes.
 const PREFIX_BYTES_MAX: usize = 511;
 
-/// What the sender of a request has shown. The store finds the user when it applies the request.
+/// The credentials that the sender of a request has presented. The store looks up the user when it
+/// applies the request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Caller {
-    /// Nothing.
+    /// No credentials.
     #[default]
     Anonymous,
-    /// The token with this hash. Tokens are random, so a hash names one credential for ever.
+    /// The token with this hash. Tokens are random, so a hash never comes to mean another
+    /// credential.
     Token(Arc<str>),
     /// A valid certificate of the user with this name.
     Certificate(Arc<str>),
     /// The token or the certificate of a node, which has only the permission `health`.
     Node,
-    /// A token that a node has signed after a login: the user, and the serial number of its
-    /// password then. It needs feature level 3.
+    /// A token that a node has signed after a password login. The fields are the user's name and
+    /// the serial number of the password at that time. Needs feature level 3.
     #[doc(hidden)]
     Login(Arc<str>, u64),
-    /// A founder that restores the snapshot which it has found in its directory: see
-    /// [`Mvcc::is_seeded`]. It needs feature level 3.
+    /// An initial member that restores the snapshot in its data directory: see [`Mvcc::is_seeded`].
+    /// Needs feature level 3.
     #[doc(hidden)]
     Founder,
 }
@@ -43,13 +45,14 @@ pub enum Caller {
 #[serde(into = "String", try_from = "String")]
 #[non_exhaustive]
 pub enum Permission {
-    /// Read the keys that begin with this.
+    /// Read the keys with this prefix.
     Read(Arc<str>),
-    /// Read and write them. A write that its version forbids is answered with the present value.
+    /// Read and write the keys with this prefix. Writing implies reading, because a write with a
+    /// conflicting version is answered with the current value.
     Write(Arc<str>),
-    /// Look at the state and the metrics of nodes.
+    /// See the status and the metrics of nodes.
     Health,
-    /// Everything.
+    /// Do everything.
     Admin,
 }
 
@@ -57,26 +60,28 @@ pub enum Permission {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Required {
-    /// To be any user.
+    /// The caller must be a user; any user will do.
     User,
-    /// To see the state of nodes.
+    /// The caller must be allowed to see the status of nodes.
     Health,
-    /// To read these keys, all by one permission.
+    /// The caller must be allowed to read these keys. A single permission must cover them all.
     Read(KeyRange),
-    /// To write these keys, all by one permission.
+    /// The caller must be allowed to write these keys. A single permission must cover them all.
     Write(KeyRange),
-    /// To write anything: only writers need sessions and leases.
+    /// The caller must have some write permission. Only writers need sessions and leases.
     WriteAny,
-    /// To write anything, and every key of this lease. Whoever holds a lease decides when they go.
+    /// The caller must have some write permission, and be allowed to write every key of this lease.
+    /// Whoever controls a lease decides when its keys are deleted.
     Lease(LeaseId),
-    /// To read every key of this lease.
+    /// The caller must be allowed to read every key of this lease.
     ReadLease(LeaseId),
-    /// To administer the cluster.
+    /// The caller must be an administrator.
     Admin,
 }
 
 impl Permission {
-    /// Refuses a prefix that is too long. No node could decode a message or an entry that has one.
+    /// Fails if the prefix is too long, because no node could decode a message or a log entry that
+    /// contains it.
     pub(super) fn validate(&self) -> Result<(), Error> {
         match self {
             Permission::Read(prefix) | Permission::Write(prefix) if prefix.len() > PREFIX_BYTES_MAX => {
@@ -101,8 +106,8 @@ impl Permission {
 }
 
 impl Required {
-    /// Whether one of `permissions` grants this. What a lease requires depends on its keys, so only
-    /// [`Mvcc::authorize`] grants that to others than administrators.
+    /// Whether one of `permissions` meets this requirement. A requirement on a lease depends on the
+    /// lease's keys, so here only `admin` meets it. Use [`Mvcc::authorize`] for other users.
     pub fn is_granted_by(&self, permissions: &[Permission]) -> bool {
         *self == Required::User || permissions.iter().any(|permission| permission.grants(self))
     }
@@ -116,7 +121,7 @@ impl Required {
 }
 
 impl Users {
-    /// The name and the permissions of `caller`, whether or not they are enforced.
+    /// Returns the name and the permissions of `caller`, whether or not permissions are enforced.
     pub fn identify(&self, caller: &Caller) -> Result<(&str, &[Permission]), Error> {
         match (caller, self.user_of(caller)) {
             (_, Some(user)) => Ok((&user.name, &user.permissions)),
@@ -128,7 +133,7 @@ impl Users {
         }
     }
 
-    /// Refuses a caller who lacks a permission, even if permissions are not enforced.
+    /// Fails if `caller` lacks the `required` permission, even while permissions are not enforced.
     #[doc(hidden)]
     pub fn demand(&self, caller: &Caller, required: &Required) -> Result<(), Error> {
         let (name, permissions) = self.identify(caller)?;
@@ -140,35 +145,37 @@ impl Users {
         }
     }
 
-    /// Refuses to show `caller` the hashes of passwords, unless it may set them. With `is_open`
-    /// anybody may do that until the users are enforced.
+    /// Fails unless `caller` may see password hashes, which requires being allowed to set
+    /// passwords. If `is_open` is true, anybody may while permissions are not enforced.
     #[doc(hidden)]
     pub fn may_show_hashes(&self, caller: &Caller, is_open: bool) -> Result<(), Error> {
         let is_public = self.all().is_empty() || is_open && !self.are_enforced();
         if is_public { Ok(()) } else { self.demand(caller, &Required::Admin) }
     }
 
-    /// Whether `caller` has only roles, and no permission of its own.
+    /// Whether `caller` is a user of etcd's API who has no permissions apart from its roles.
     fn lacks_permissions(&self, caller: &Caller) -> bool {
         self.holder_of(caller).and(self.user_of(caller)).is_some_and(|user| user.permissions.is_empty())
     }
 
-    /// Refuses a caller who may not ask `paxos-etcd` for a hash, whichever keys it may read.
+    /// Fails unless `caller` may ask `paxos-etcd` for a hash of the data. A user who has only roles
+    /// needs the role `root`, whichever keys it may read.
     #[doc(hidden)]
     pub fn authorize_hash(&self, caller: &Caller) -> Result<(), Error> {
         self.authorize(caller, if self.lacks_permissions(caller) { &Required::Admin } else { &Required::User })
     }
 
-    /// Refuses a caller who lacks a permission while permissions are enforced.
+    /// Fails if permissions are enforced and `caller` lacks the `required` one.
     pub fn authorize(&self, caller: &Caller, required: &Required) -> Result<(), Error> {
         if self.are_enforced() { self.demand(caller, required) } else { Ok(()) }
     }
 }
 
 impl Mvcc {
-    /// Refuses a caller who lacks a permission in this state, which must be at feature level 2.
+    /// Fails if permissions are enforced and `caller` lacks the `required` one in this state. The
+    /// store must be at feature level 2 or higher.
     pub fn authorize(&self, caller: &Caller, required: &Required) -> Result<(), Error> {
-        let (id, access, of_key): (_, _, fn(KeyRange) -> Required) = match required {
+        let (id, access, required_for_key): (_, _, fn(KeyRange) -> Required) = match required {
             Required::Lease(id) if self.users.are_enforced() => (*id, Access::Write, Required::Write),
             Required::ReadLease(id) if self.users.are_enforced() => (*id, Access::Read, Required::Read),
             _ => return self.users.authorize(caller, required),
@@ -183,11 +190,12 @@ impl Mvcc {
             Some(holder) => self.users.roles.spans(holder, access, &KeyRange::all()),
             None => Vec::new(),
         };
-        // One permission covers all keys up to the end of its prefix, so few keys are looked at.
+        // A permission covers all keys with its prefix, so skip to the end of that prefix instead
+        // of checking each key.
         let mut next = keys.get_min();
         while let Some(key) = next {
-            let one = of_key(KeyRange::one(key.clone()));
-            next = match permissions.iter().find(|permission| permission.grants(&one)) {
+            let for_key = required_for_key(KeyRange::one(key.clone()));
+            next = match permissions.iter().find(|permission| permission.grants(&for_key)) {
                 Some(Permission::Read(prefix) | Permission::Write(prefix)) => {
                     end_of(prefix.as_bytes()).and_then(|end| keys.get_next(&Bytes::from(end)))
                 }
@@ -202,7 +210,7 @@ impl Mvcc {
         Ok(())
     }
 
-    /// What `read` requires of `caller`.
+    /// Returns the permissions that `caller` needs for `read`.
     pub(super) fn required_to_read(&self, caller: &Caller, read: &Read) -> Vec<Required> {
         let mut required = read.required();
         if *read == Read::Leases && self.users.lacks_permissions(caller) {
@@ -211,8 +219,9 @@ impl Mvcc {
         required
     }
 
-    /// What `request` requires of `caller`. A permission to write implies more than a role does,
-    /// so a holder of roles must also be allowed what that would imply.
+    /// Returns the permissions that `caller` needs for `request`. A `write:` permission implies
+    /// rights, such as reading, that a role's write access does not. For a user with roles, these
+    /// rights are therefore required explicitly.
     pub(super) fn required_of(&self, caller: &Caller, request: &Request) -> Vec<Required> {
         let mut required = request.required();
         let Some(user) = self.users.holder_of(caller).and_then(|holder| self.users.named(&holder.name)) else {
@@ -220,7 +229,7 @@ impl Mvcc {
         };
         let read = |key: Bytes| Required::Read(KeyRange::one(key));
         match request {
-            // A conflict shows the present value.
+            // The reply to a conflicting write reveals the current value.
             Request::Write(write) => required.push(read(write.key.clone())),
             Request::Restore(Restore::Entries(entries)) if !entries.is_empty() => {
                 required.extend(entries.iter().map(|entry| read(entry.key.clone().into())));
@@ -254,13 +263,13 @@ impl FromStr for Permission {
     fn from_str(text: &str) -> Result<Permission, String> {
         match text.split_once(':') {
             Some(("read" | "write", prefix)) if prefix.len() > PREFIX_BYTES_MAX => {
-                Err(format!("{text:?} names more than a key can have, which is {PREFIX_BYTES_MAX} bytes"))
+                Err(format!("the prefix in {text:?} is longer than the limit of {PREFIX_BYTES_MAX} bytes"))
             }
             Some(("read", prefix)) => Ok(Permission::Read(prefix.into())),
             Some(("write", prefix)) => Ok(Permission::Write(prefix.into())),
             None if text == "health" => Ok(Permission::Health),
             None if text == "admin" => Ok(Permission::Admin),
-            _ => Err(format!("{text:?} is no permission: write admin, health, read:PREFIX or write:PREFIX")),
+            _ => Err(format!("{text:?} is not a permission: expected admin, health, read:PREFIX or write:PREFIX")),
         }
     }
 }
@@ -296,7 +305,7 @@ impl fmt::Display for KeyRange {
     }
 }
 
-/// Completes "has no right to", and names the permission that is missing.
+/// Formats the end of the message "NAME has no right to ...", which names the missing permission.
 impl fmt::Display for Required {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

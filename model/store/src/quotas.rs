@@ -1,10 +1,11 @@
-//! How large requests and the data may be, from feature level 3 on.
+//! Limits on the size of requests and of the data, from feature level 3 on.
 //!
 //! Nodes read these limits, and refuse a request before they propose it. Applying an entry depends
 //! only on [`RequestLimits::CEILING`], which is the same everywhere.
 //!
-//! Each node declares its memory quota in the log, so it counts also while the node is down. The
-//! data is limited to what a quorum of the voters can hold, and may outgrow the other members.
+//! Each node declares its memory quota in the log, so the quota applies even while the node is
+//! down. The data is limited to what a quorum of the voters can hold, so it may outgrow the other
+//! members.
 
 use super::limits::{OPERATIONS_IN_ALL_MAX, OPERATIONS_MAX, REQUEST_BYTES_MAX};
 use super::{LEVEL_3, Mvcc};
@@ -13,18 +14,20 @@ use paxos_consensus::replica::executor::Executor;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The most bytes of a request that don't count, since they are neither keys nor values. So no
-/// request is too large here that etcd takes with the same limits.
+/// The maximum framing overhead (bytes other than keys and values) that is not counted towards a
+/// request's size limit. It ensures that a request which etcd accepts under the same limits is
+/// accepted here, too.
 pub const FRAMING_BYTES_MAX: usize = 256 << 10;
-/// The most nodes whose declarations are kept. Those with the lowest numbers are the oldest.
+/// The maximum number of nodes whose declarations are kept. The lowest-numbered nodes are the
+/// oldest, and are dropped first.
 const DECLARATIONS_MAX: usize = 1024;
 
 /// How large a request may be: etcd's `--max-txn-ops` and `--max-request-bytes`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RequestLimits {
-    /// The most entries in each list of a transaction.
+    /// The maximum length of each list in a transaction.
     pub operations: usize,
-    /// The most bytes of keys and values.
+    /// The maximum total size of the keys and values, in bytes.
     pub bytes: usize,
 }
 
@@ -35,35 +38,38 @@ impl Default for RequestLimits {
 }
 
 impl RequestLimits {
-    /// What the store applies, and so the most that a node may allow.
+    /// The limits that the store enforces when it applies a request. No node may allow more.
     pub const CEILING: RequestLimits = RequestLimits { operations: 1 << 16, bytes: 10 << 20 };
 
-    /// The most compares and operations of a transaction and all that are nested in it.
+    /// Returns the maximum total number of compares and operations in a transaction, including
+    /// nested ones.
     pub fn operations_in_all(self) -> usize {
         OPERATIONS_IN_ALL_MAX.max(self.operations.saturating_mul(3))
     }
 
-    /// Whether a node may have these limits.
+    /// Whether both limits are at least 1 and at most [`RequestLimits::CEILING`].
     pub fn are_valid(self) -> bool {
         let RequestLimits { operations, bytes } = RequestLimits::CEILING;
         (1..=operations).contains(&self.operations) && (1..=bytes).contains(&self.bytes)
     }
 }
 
-/// What a node says about itself.
+/// The limits that a node announces in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Declaration {
-    /// Its memory quota, unless that is not to limit the data.
+    /// The node's memory quota. `None` if that quota should not limit the cluster's data.
     pub memory_bytes: Option<u64>,
-    /// The size of the largest request that it takes, unless it goes by the cluster's setting.
+    /// The size of the largest request that the node accepts. `None` if it uses the cluster's
+    /// setting.
     pub request_bytes: Option<usize>,
 }
 
-/// What the store keeps of this.
+/// The replicated limits: the cluster's request limits, and each node's declaration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Quotas {
     pub(super) requests: RequestLimits,
-    /// In the order of the nodes. No message between nodes holds a map.
+    /// The declarations, ordered by node number. This is a list because messages between nodes
+    /// contain no maps.
     pub(super) declared: Vec<(u64, Declaration)>,
     pub(super) is_upgraded: bool,
 }
@@ -73,22 +79,24 @@ fn voters(state: &Executor<Mvcc>) -> impl Iterator<Item = u64> {
 }
 
 impl Mvcc {
-    /// The limits within which requests are applied: see [`super::Request::validate_within`].
+    /// Returns the limits that the store enforces when it applies a request, or `None` below
+    /// feature level 3: see [`super::Request::validate_within`].
     #[doc(hidden)]
     pub fn ceiling(&self) -> Option<RequestLimits> {
         (self.head.level >= LEVEL_3).then_some(RequestLimits::CEILING)
     }
 
-    /// The limits of the nodes that have none of their own. `None` below feature level 3.
+    /// Returns the cluster's request limits, which apply at nodes that set none of their own.
+    /// Returns `None` below feature level 3.
     #[doc(hidden)]
     pub fn request_limits(&self) -> Option<RequestLimits> {
         self.ceiling().and(Some(self.quotas.requests))
     }
 
-    /// The size of the largest request that any node takes.
+    /// Returns the size of the largest request that any node accepts, in bytes.
     #[doc(hidden)]
     pub fn request_bytes_max(&self) -> usize {
-        let declared = self.quotas.declared.iter().filter_map(|(_, it)| it.request_bytes);
+        let declared = self.quotas.declared.iter().filter_map(|(_, declaration)| declaration.request_bytes);
         declared.fold(self.quotas.requests.bytes, usize::max).min(RequestLimits::CEILING.bytes)
     }
 
@@ -98,15 +106,20 @@ impl Mvcc {
         self.quotas.is_upgraded
     }
 
-    /// What `node` has last declared.
+    /// Returns the last declaration of `node`, or an empty one if it has made none.
     #[doc(hidden)]
     pub fn declaration(&self, node: u64) -> Declaration {
-        self.quotas.declared.iter().find(|it| it.0 == node).map(|it| it.1).unwrap_or_default()
+        self.quotas
+            .declared
+            .iter()
+            .find(|(declarer, _)| *declarer == node)
+            .map(|(_, declaration)| *declaration)
+            .unwrap_or_default()
     }
 
     pub(super) fn declare(&mut self, node: u64, declaration: Declaration) {
         let declared = &mut Arc::make_mut(&mut self.quotas).declared;
-        declared.retain(|it| it.0 != node);
+        declared.retain(|(declarer, _)| *declarer != node);
         declared.push((node, declaration));
         declared.sort_unstable();
         if declared.len() > DECLARATIONS_MAX {
@@ -114,18 +127,19 @@ impl Mvcc {
         }
     }
 
-    /// About the disk space that the present keys need, in bytes.
+    /// Returns the approximate disk space that the current keys need, in bytes.
     #[doc(hidden)]
     pub fn present_bytes(&self) -> u64 {
-        self.keyspace.present[1]
+        self.keyspace.totals.bytes
     }
 
-    /// The memory quota of `node`. One that has declared none limits nothing.
+    /// Returns the memory quota of `node`, or `u64::MAX` if it has declared none.
     fn memory_of(&self, node: u64) -> u64 {
         self.declaration(node).memory_bytes.unwrap_or(u64::MAX)
     }
 
-    /// The largest memory quota that each voter of some quorum has.
+    /// Returns the cluster's memory quota: the largest amount that every voter in some quorum has.
+    /// Returns `None` if there is no limit.
     #[doc(hidden)]
     pub fn memory_quota(state: &Executor<Mvcc>) -> Option<u64> {
         let mut quotas =
@@ -135,16 +149,18 @@ impl Mvcc {
         quotas.get(state.settings.as_ref()?.latest().may_fail()).copied().filter(|quota| *quota < u64::MAX)
     }
 
-    /// Whether the data is too large for `node`, which has less memory than a quorum.
+    /// Whether the data has filled the memory quota of `node`, and that quota is smaller than the
+    /// cluster's.
     #[doc(hidden)]
     pub fn has_outgrown(state: &Executor<Mvcc>, node: u64) -> bool {
-        let own = state.machine.memory_of(node);
-        StorePoint::MemberFilled.hit_if(state.machine.footprint().data >= own / 2);
-        state.machine.footprint().fills(own) && Mvcc::memory_quota(state).is_none_or(|quota| own < quota)
+        let node_quota = state.machine.memory_of(node);
+        StorePoint::MemberFilled.hit_if(state.machine.footprint().data >= node_quota / 2);
+        state.machine.footprint().fills(node_quota) && Mvcc::memory_quota(state).is_none_or(|quota| node_quota < quota)
     }
 
-    /// Whether `learner` is known to have the memory of a voter. Every node declares a quota,
-    /// unless the store is upgraded.
+    /// Whether `learner` has enough memory to become a voter. A learner that has not declared its
+    /// quota yet must wait. That does not apply in a store upgraded from level 2, whose nodes need
+    /// not declare one.
     #[doc(hidden)]
     pub fn may_promote(state: &Executor<Mvcc>, learner: u64) -> bool {
         let will_declare = !state.machine.is_upgraded() && Mvcc::memory_quota(state).is_some();
@@ -153,22 +169,24 @@ impl Mvcc {
         !is_unknown && !Mvcc::has_outgrown(state, learner)
     }
 
-    /// The voters to which `leader` may hand over when it has used up its memory `quota`.
+    /// Returns the other voters whose memory quota exceeds `quota`. A `leader` that is out of
+    /// memory may hand over to one of them.
     #[doc(hidden)]
     pub fn larger_voters(state: &Executor<Mvcc>, leader: u64, quota: u64) -> Vec<u64> {
         StorePoint::LargerVotersSought.hit();
         voters(state).filter(|node| *node != leader && state.machine.memory_of(*node) > quota).collect()
     }
 
-    /// The [`Mvcc::data_bytes`] from which values are refused, under the quorum's quota.
+    /// Returns the value of [`Mvcc::data_bytes`] at which the cluster's memory quota is full, and
+    /// writes that add data are refused.
     #[doc(hidden)]
     pub fn data_bytes_max(state: &Executor<Mvcc>) -> Option<u64> {
         Mvcc::memory_quota(state).map(|quota| state.machine.footprint().data_max(quota))
     }
 
-    /// Whether values must be refused.
+    /// Whether the cluster's memory quota is full, so that writes that add data must be refused.
     #[doc(hidden)]
     pub fn lacks_memory(state: &Executor<Mvcc>) -> bool {
-        Mvcc::data_bytes_max(state).is_some_and(|most| state.machine.data_bytes() >= most)
+        Mvcc::data_bytes_max(state).is_some_and(|limit| state.machine.data_bytes() >= limit)
     }
 }

@@ -1,22 +1,22 @@
-//! Reads a range of keys: filter, sort, then limit.
+//! Range reads, which filter the keys of a range, sort them, and then apply the limit.
 
 use super::error::Error;
 use super::record::{KeyRange, Record, Revision};
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 
-/// A read of keys.
+/// A read of a range of keys, like etcd's `RangeRequest`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Range {
     /// The keys.
     pub keys: KeyRange,
-    /// The most records to return; 0 or less means all.
+    /// The maximum number of records to return; 0 or less means no limit.
     pub limit: i64,
-    /// The revision to read; 0 or less means the present one.
+    /// The revision to read; 0 or less means the current one.
     pub revision: Revision,
     /// The direction of the sort.
     pub sort_order: SortOrder,
-    /// What is sorted by.
+    /// The field to sort by.
     pub sort_target: SortTarget,
     /// Leaves out the values.
     pub keys_only: bool,
@@ -36,7 +36,7 @@ pub struct Range {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum SortOrder {
-    /// Ascending. But without a filter, etcd sorts only the first `limit` + 1 keys, and so do we.
+    /// Ascending. As in etcd, a read without a filter sorts only the first `limit` + 1 keys.
     #[default]
     None,
     /// Ascending.
@@ -45,7 +45,7 @@ pub enum SortOrder {
     Descend,
 }
 
-/// The field of a record that is sorted by.
+/// The field by which records are sorted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum SortTarget {
@@ -62,21 +62,21 @@ pub enum SortTarget {
     Value,
 }
 
-/// What a [`Range`] has found.
+/// The result of a [`Range`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RangeResponse {
-    /// The present revision, also for a read of an old one.
+    /// The store's current revision, even if an older one was read.
     pub revision: Revision,
     /// The records.
     pub records: Vec<Record>,
-    /// Whether the limit has left records out.
+    /// Whether records were omitted because of the limit.
     pub more: bool,
-    /// The number of keys in the range, whatever the limit and the filters.
+    /// The number of keys in the range, ignoring the limit and the filters.
     pub count: i64,
 }
 
 impl Range {
-    /// All of `keys`, as they are now.
+    /// Creates a read of all `keys` at the current revision.
     pub fn of(keys: KeyRange) -> Range {
         Range { keys, ..Range::default() }
     }
@@ -90,7 +90,7 @@ impl Range {
         self.sort_target == SortTarget::Key && self.sort_order != SortOrder::Descend
     }
 
-    /// The most records in the result.
+    /// Returns the maximum number of records in the result, or `usize::MAX` if there is no limit.
     #[doc(hidden)]
     pub fn most(&self) -> usize {
         usize::try_from(self.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX)
@@ -113,23 +113,23 @@ impl Range {
         if self.sort_order == SortOrder::Descend { order.reverse() } else { order }
     }
 
-    /// Whether no key beyond the first `limit` + 1 can be in the result.
+    /// Whether the result comes from the first `limit` + 1 matching keys alone.
     fn takes_first_keys(&self) -> bool {
         self.is_in_key_order() || self.sort_order == SortOrder::None && !self.has_filter()
     }
 
-    /// Whether only the count needs all keys.
+    /// Whether the scan can stop early, provided that the number of keys is known from elsewhere.
     pub(super) fn stops_early(&self) -> bool {
         self.count_only || self.limit > 0 && self.takes_first_keys()
     }
 
-    /// The result among `found`, the keys of the range in their order. If their number is `known`,
-    /// it takes no more of them than it needs.
+    /// Builds the response from `found`, the records of the range in key order. If their number is
+    /// given in `known_count`, reads only as many records as the response needs.
     pub(super) fn select(
         &self,
         revision: Revision,
         found: impl Iterator<Item = Result<Record, Error>>,
-        known: Option<usize>,
+        known_count: Option<usize>,
     ) -> Result<RangeResponse, Error> {
         let limit = self.most();
         let wanted = if self.takes_first_keys() { limit.saturating_add(1) } else { usize::MAX };
@@ -141,12 +141,13 @@ impl Range {
             let wants_more = !self.count_only && records.len() < wanted;
             if wants_more && self.passes_filters(&record) {
                 records.push(record);
-                // The first few of a million keys need no memory for all.
+                // Trim the list from time to time, so that finding the first few of a million keys
+                // needs little memory.
                 if records.len() / 2 > limit {
                     records.sort_by(|a, b| self.order(a, b));
                     records.truncate(limit + 1);
                 }
-            } else if !wants_more && known.is_some() {
+            } else if !wants_more && known_count.is_some() {
                 break;
             }
         }
@@ -156,6 +157,6 @@ impl Range {
         if self.keys_only {
             records.iter_mut().for_each(|record| record.value = Default::default());
         }
-        Ok(RangeResponse { revision, records, more, count: known.unwrap_or(count) as i64 })
+        Ok(RangeResponse { revision, records, more, count: known_count.unwrap_or(count) as i64 })
     }
 }

@@ -1,17 +1,17 @@
-//! A key with its value and its revisions, and ranges of keys.
+//! The basic types of the store: records, revisions, positions in the history, and key ranges.
 
 use super::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Counts the requests that have changed keys. An empty store has revision 1.
+/// A counter of the requests that have changed keys. An empty store has revision 1.
 pub type Revision = i64;
-/// The name of a lease. 0 means none.
+/// The ID of a lease. 0 means no lease.
 pub type LeaseId = i64;
 
-/// About what a record takes in a message beside its key and value, in bytes.
+/// The approximate encoded size of a record without its key and value, in bytes.
 const RECORD_BYTES: usize = 56;
 
-/// A key as one write left it. A deleted or absent key has `version` 0 and no value.
+/// The state of a key after one write. A deleted or absent key has `version` 0 and no value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Record {
     /// The key.
@@ -22,12 +22,12 @@ pub struct Record {
     pub create_revision: Revision,
     /// The revision of this write.
     pub mod_revision: Revision,
-    /// The number of writes since the key was created, that one included.
+    /// The number of writes since the key was created, including the one that created it.
     pub version: i64,
-    /// The lease with which the key is deleted.
+    /// The lease that the key is attached to, or 0 for none.
     pub lease: LeaseId,
-    /// The version of `/kvstore/`, which clients may choose and which outlives a deletion: see
-    /// [`paxos_consensus::kv`].
+    /// The key's version in the HTTP API `/kvstore/`. Unlike `version`, clients may choose it, and
+    /// it survives a deletion: see [`paxos_consensus::kv`].
     pub ver: u64,
 }
 
@@ -37,19 +37,20 @@ impl Record {
         self.version > 0
     }
 
-    /// The size in a message, in bytes, at most.
+    /// Returns an upper bound on the encoded size, in bytes.
     pub fn size(&self) -> usize {
         self.key.len() + self.value.len() + RECORD_BYTES
     }
 }
 
-/// The place of a record in the history. It has no padding, since each record keeps one.
+/// The position of a record in the history. The struct is packed to save memory, because each
+/// record stores one.
 #[repr(Rust, packed(4))]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Position {
     /// The revision of the write.
     pub revision: Revision,
-    /// The number of the write in its revision.
+    /// The index of the write within its revision.
     pub index: u32,
 }
 
@@ -65,7 +66,7 @@ impl Position {
     }
 }
 
-/// Keys, as etcd names them.
+/// A single key or a range of keys, in the form of etcd's `key` and `range_end`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct KeyRange {
     /// The first key. It must not be empty.
@@ -76,33 +77,33 @@ pub struct KeyRange {
 }
 
 impl KeyRange {
-    /// One key.
+    /// Returns the range that contains only `key`.
     pub fn one(key: Bytes) -> KeyRange {
         KeyRange { key, end: Bytes::default() }
     }
 
-    /// All keys.
+    /// Returns the range of all keys.
     pub fn all() -> KeyRange {
         KeyRange::prefix(&[])
     }
 
-    /// All keys that begin with `prefix`.
+    /// Returns the range of all keys that begin with `prefix`.
     pub fn prefix(prefix: &[u8]) -> KeyRange {
         let key = if prefix.is_empty() { &[0] } else { prefix };
         KeyRange { key: key.into(), end: end_of(prefix).unwrap_or_else(|| vec![0]).into() }
     }
 
-    /// Whether this is one key.
+    /// Whether the range names a single key.
     pub fn is_one(&self) -> bool {
         self.end.is_empty()
     }
 
-    /// Whether it has `key`.
+    /// Whether the range contains `key`.
     pub fn contains(&self, key: &[u8]) -> bool {
         if self.is_one() { *key == *self.key } else { *key >= *self.key && (*self.end == [0] || *key < *self.end) }
     }
 
-    /// Whether all its keys begin with `prefix`.
+    /// Whether all keys in the range begin with `prefix`.
     pub fn is_within(&self, prefix: &[u8]) -> bool {
         let ends_within = |end: Vec<u8>| *self.end != [0] && *self.end <= *end;
         self.key.starts_with(prefix) && (self.is_one() || end_of(prefix).is_none_or(ends_within))
@@ -113,7 +114,7 @@ impl KeyRange {
     }
 }
 
-/// The first key above all that begin with `prefix`, if there is one.
+/// Returns the lowest key that sorts after all keys with `prefix`, if there is one.
 pub(super) fn end_of(prefix: &[u8]) -> Option<Vec<u8>> {
     let mut end = prefix[..=prefix.iter().rposition(|byte| *byte < u8::MAX)?].to_vec();
     *end.last_mut()? += 1;

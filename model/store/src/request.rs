@@ -1,4 +1,5 @@
-//! What a client asks of the store at feature level 2, what that requires, and what comes back.
+//! Client requests and their responses from feature level 2 on, with their validation and the
+//! permissions that they require.
 
 use super::Bytes;
 use super::alarms::Alarm;
@@ -18,24 +19,26 @@ use super::write::{WithLease, Write};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The most that a call or its reply takes in a message beside its parts of any length, in bytes.
+/// An upper bound on the encoded size of a call or its reply, without the variable-length parts, in
+/// bytes.
 const CALL_BYTES: usize = 96;
 
 /// A request with its caller. It is authorized when it is applied.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Call {
-    /// Who asks.
+    /// The credentials of the sender.
     pub caller: Caller,
     /// In a client's session, a random number that differs for each submission; otherwise 0. A
-    /// reply with another number is one that the session has kept: see [`super::Mvcc::may_show`].
+    /// reply that carries a different number was cached by the session: see
+    /// [`super::Mvcc::may_show`].
     pub attempt: u64,
-    /// With one, the request is done once however often it is sent.
+    /// If set, the request is executed only once, however often it is sent.
     pub idempotency_key: Option<IdempotencyKey>,
-    /// What is asked.
+    /// The request.
     pub request: Request,
 }
 
-/// A request that goes through the log.
+/// A request that goes through the log. Each variant names the response that it gets.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Request {
@@ -57,12 +60,13 @@ pub enum Request {
     Renew(Vec<LeaseId>),
     /// Ends a lease and deletes its keys: [`Response::Done`].
     Revoke(LeaseId),
-    /// Changes the users: [`Response::User`] after [`UserChange::Set`], else [`Response::Done`].
-    /// Only an administrator may, also while permissions are not enforced.
+    /// Changes the users: [`Response::User`] after [`UserChange::Set`], else [`Response::Done`]. It
+    /// requires an administrator, even while permissions are not enforced.
     Users {
         /// The change.
         change: UserChange,
-        /// Whether an administrator without a token can authenticate at the node that asks.
+        /// Whether the submitting node accepts client certificates, so that an administrator can
+        /// authenticate without a token.
         takes_certificates: bool,
     },
     /// Sets how many bytes of history are kept: [`Response::Done`].
@@ -70,8 +74,8 @@ pub enum Request {
     /// Restores a part of a backup: [`Response::Restored`] or [`Response::Conflict`] for keys,
     /// [`Response::Floor`] for the floor, else [`Response::Done`].
     Restore(Restore),
-    /// Sets the limits of nodes that have none of their own: [`Response::Done`]. It needs feature
-    /// level 3.
+    /// Sets the request limits for nodes that have none of their own: [`Response::Done`]. It needs
+    /// feature level 3.
     #[doc(hidden)]
     LimitRequests(RequestLimits),
     /// Raises or disarms an alarm: [`Response::Done`]. It needs feature level 3.
@@ -79,7 +83,7 @@ pub enum Request {
     Alarm {
         /// The alarm.
         alarm: Alarm,
-        /// Whether it holds from now on.
+        /// True to raise the alarm, false to disarm it.
         is_raised: bool,
     },
     /// Changes users, passwords or roles as etcd does: [`Response::Done`]. It needs feature
@@ -90,18 +94,19 @@ pub enum Request {
         change: RoleChange,
         /// As in [`Request::Users`].
         takes_certificates: bool,
-        /// Whether the node that asks lets anybody do this while permissions are not enforced.
+        /// Whether the submitting node lets anybody make this change while permissions are not
+        /// enforced.
         is_open: bool,
         /// Random text, which becomes [`Users::secret`](super::Users::secret) if there is none.
         secret: Arc<str>,
     },
 }
 
-/// A request that changes nothing.
+/// A request that changes nothing. Each variant names the response that it gets.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Read {
-    /// One key, also if it is absent: [`Response::Record`].
+    /// Reads one key, even if it is absent: [`Response::Record`].
     Get(Bytes),
     /// A range: [`Response::Range`].
     Range(Range),
@@ -111,7 +116,7 @@ pub enum Read {
     Lease {
         /// Its ID.
         id: LeaseId,
-        /// Whether its keys are wanted.
+        /// Whether to return the lease's keys.
         keys: bool,
     },
     /// The IDs of all leases: [`Response::Leases`].
@@ -122,13 +127,13 @@ pub enum Read {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Response {
-    /// The request was done, and has no result.
+    /// The request succeeded, and has no result.
     Done,
-    /// The write was done. This is the new record.
+    /// The write succeeded. This is the new record.
     Written(Record),
-    /// Nothing was done, because of the `ver` of this record.
+    /// Nothing was written, because the write's `ver` conflicts with this current record.
     Conflict(Record),
-    /// Nothing was done, because the condition does not hold for this record.
+    /// Nothing was written, because this current record does not meet the write's condition.
     ConditionFailed(Record),
     /// The result of a transaction.
     Txn(TxnResponse),
@@ -139,20 +144,22 @@ pub enum Response {
         /// Its time to live, in seconds.
         ttl: i64,
     },
-    /// For each lease its TTL, or `None` if there is no such lease.
+    /// The TTL of each renewed lease in the order of the request, or `None` if the lease does not
+    /// exist.
     Renewed(Vec<Option<i64>>),
     /// The user after a change.
     User(Account),
     /// Keys of a backup were restored.
     Restored {
-        /// How many were written.
+        /// The number of keys that were written.
         written: u64,
-        /// How many were left out, since they were there or their lease has ended.
+        /// The number of keys that were skipped, because they were already stored or their lease
+        /// has expired.
         present: u64,
     },
-    /// The `ver` that absent keys show.
+    /// The version floor: the `ver` of absent keys.
     Floor(u64),
-    /// The present record of a key.
+    /// The current record of a key.
     Record(Record),
     /// The result of a range.
     Range(RangeResponse),
@@ -160,8 +167,8 @@ pub enum Response {
     Lease(Option<Lease>, Vec<Bytes>),
     /// The IDs of all leases.
     Leases(Vec<LeaseId>),
-    /// The result of a transaction without its records, which are too large for a session: see
-    /// [`super::Mvcc::expand`]. Only from feature level 3 on.
+    /// The result of a transaction without its records, which are too large for a session to cache:
+    /// see [`super::Mvcc::expand`]. It occurs only from feature level 3 on.
     #[doc(hidden)]
     Abridged(TxnResponse),
 }
@@ -173,16 +180,17 @@ pub struct Returned {
     pub revision: Revision,
     /// The result. After an error, nothing has changed.
     pub result: Result<Response, Error>,
-    /// Whether an earlier request with the same idempotency key was done, and not this one.
+    /// Whether this is the remembered reply to an earlier request with the same idempotency key.
     pub repeated: bool,
-    /// [`Call::attempt`].
+    /// The [`Call::attempt`] of the call that produced this reply.
     pub attempt: u64,
-    /// What the request required, if its reply may be shown again: unless `attempt` is 0.
+    /// The permissions that the request required, to be checked again before a session repeats this
+    /// reply. Empty if `attempt` is 0.
     pub required: Vec<Required>,
 }
 
 impl Call {
-    /// A call outside of a client's session, without an idempotency key.
+    /// Creates a call outside of a client's session, without an idempotency key.
     pub fn new(caller: Caller, request: Request) -> Call {
         Call { caller, attempt: 0, idempotency_key: None, request }
     }
@@ -196,7 +204,7 @@ impl Call {
         caller + self.request.size()
     }
 
-    /// Whether a node of feature level 2 could not read it.
+    /// Whether the call uses a variant that a node of feature level 2 cannot decode.
     pub(super) fn needs_level_3(&self) -> bool {
         use Request::{Alarm, LimitRequests, Roles};
         matches!(self.caller, Caller::Login(..) | Caller::Founder)
@@ -208,7 +216,7 @@ impl Call {
 }
 
 impl Request {
-    /// The size in a message, in bytes, at most.
+    /// Returns an upper bound on the encoded size, in bytes.
     pub fn size(&self) -> usize {
         CALL_BYTES
             + match self {
@@ -237,13 +245,13 @@ impl Request {
             }
     }
 
-    /// Refuses a request that is wrong whatever the state, by the limits of feature level 2.
+    /// Runs the checks that do not depend on the store's state, with the limits of feature level 2.
     pub fn validate(&self) -> Result<(), Error> {
         self.validate_within(None)
     }
 
-    /// The same by the `limits` of a later level. Nodes ask before they propose the request, and
-    /// the store asks again when it applies it.
+    /// Like [`Request::validate`], but with the given `limits`; `None` means those of level 2. A
+    /// node checks a request before proposing it, and the store checks it again when applying it.
     #[doc(hidden)]
     pub fn validate_within(&self, limits: Option<RequestLimits>) -> Result<(), Error> {
         let mut framing = CALL_BYTES;
@@ -255,17 +263,19 @@ impl Request {
             Request::Users { change: UserChange::Set { permissions: Some(permissions), .. }, .. } => {
                 permissions.iter().try_for_each(Permission::validate)?;
             }
-            // A put can have used some of the bytes that are free for framing.
+            // A restore gets the whole framing allowance, because the put that wrote a key may have
+            // used part of that allowance for data.
             Request::Restore(part) => framing = part.validate().map(|()| FRAMING_BYTES_MAX)?,
             _ => {}
         }
-        // The largest key and value that can be written must be restored with their revisions.
+        // Do not count one record's metadata, so that the largest key and value that can be written
+        // can also be restored.
         let revisions =
             if matches!(self, Request::Restore(Restore::Records(_))) { Record::default().size() } else { 0 };
         check_size(self.size().saturating_sub(revisions), framing, limits)
     }
 
-    /// What its caller must be allowed. Every API goes by this.
+    /// Returns the permissions that the caller needs. All APIs authorize requests by this list.
     pub fn required(&self) -> Vec<Required> {
         let mut required = match self {
             Request::Write(Write { key, lease: WithLease::Existing(lease), .. }) => {
@@ -283,12 +293,13 @@ impl Request {
             Request::Roles { .. } => vec![Required::Admin],
             Request::Restore(part) => part.required(),
         };
-        // Even an empty request shows the revision.
+        // Even an empty request reveals the revision, so it requires a user.
         required.extend(required.is_empty().then_some(Required::User));
         required
     }
 
-    /// Whether it may make the store larger, so that a full disk refuses it.
+    /// Whether the request may make the store larger. A node with a full disk refuses such
+    /// requests.
     pub fn adds_data(&self) -> bool {
         match self {
             Request::Write(write) => !write.value.is_empty(),
@@ -306,19 +317,20 @@ impl Request {
     }
 }
 
-/// Refuses a request of `size` bytes, of which `framing` are neither keys nor values.
+/// Fails if a request of `size` bytes is too large. `framing` is the part of that size which is
+/// neither keys nor values.
 fn check_size(size: usize, framing: usize, limits: Option<RequestLimits>) -> Result<(), Error> {
     let free = limits.map_or(0, |_| framing.min(FRAMING_BYTES_MAX));
     if size > limits.unwrap_or_default().bytes + free { Err(Error::RequestTooLarge) } else { Ok(()) }
 }
 
 impl Read {
-    /// Refuses a read that is wrong whatever the state, by the limits of feature level 2.
+    /// Runs the checks that do not depend on the store's state, with the limits of feature level 2.
     pub fn validate(&self) -> Result<(), Error> {
         self.validate_within(None)
     }
 
-    /// The same by the `limits` of a later level.
+    /// Like [`Read::validate`], but with the given `limits`; `None` means those of level 2.
     #[doc(hidden)]
     pub fn validate_within(&self, limits: Option<RequestLimits>) -> Result<(), Error> {
         let (size, framing) = match self {
@@ -330,7 +342,7 @@ impl Read {
         check_size(size, framing, limits)
     }
 
-    /// What its caller must be allowed. Every API goes by this.
+    /// Returns the permissions that the caller needs. All APIs authorize reads by this list.
     pub fn required(&self) -> Vec<Required> {
         match self {
             Read::Get(key) => vec![Required::Read(KeyRange::one(key.clone()))],
@@ -343,7 +355,7 @@ impl Read {
 }
 
 impl Response {
-    /// The size in a message, in bytes, at most.
+    /// Returns an upper bound on the encoded size, in bytes.
     pub fn size(&self) -> usize {
         24 + match self {
             Response::Written(record)
@@ -362,8 +374,8 @@ impl Response {
 }
 
 impl Returned {
-    /// Whether a session has kept this reply from another call than the one with this
-    /// [`Call::attempt`]. Then [`super::Mvcc::may_show`] decides whether it is shown.
+    /// Whether a session cached this reply for a call with a different [`Call::attempt`]. If so,
+    /// [`super::Mvcc::may_show`] decides whether the caller may see it.
     #[doc(hidden)]
     pub fn is_from_other_attempt(&self, attempt: u64) -> bool {
         self.attempt != attempt

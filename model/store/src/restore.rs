@@ -1,13 +1,13 @@
 //! Restores a backup, part by part. Each part may be repeated.
 //!
-//! Clients of the old cluster may have seen revisions that the backup lacks. So a restore first
-//! raises the revision beyond them, and compacts up to there: a watcher is told that it has missed
-//! events, and a fencing token never goes back.
+//! Clients of the old cluster may have seen revisions that the backup lacks. A restore therefore
+//! first makes the revision *jump* beyond them, and compacts up to the new revision. Watchers then
+//! learn that they have missed events, and fencing tokens never decrease.
 //!
 //! From feature level 3 on, the store serves no client between the first part and the last. Nobody
-//! can renew a lease then, so none ends, and all begin their TTLs with the last part.
+//! can renew a lease during that time, so no lease expires, and the last part restarts all TTLs.
 
-use super::draft::{deletion, written};
+use super::draft::{deletion, put_record};
 use super::error::Error;
 use super::limits::{JUMP_MAX, LEASE_BATCH_MAX, LEASES_MAX, RESTORE_BATCH_MAX, TTL_MAX, USERS_MAX};
 use super::permission::{Permission, Required};
@@ -27,57 +27,62 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// More revisions than a cluster makes between its last backup or entry and its loss.
+/// An upper bound on the revisions that a cluster creates between its last backup (or last
+/// surviving entry) and its loss.
 const REVISION_GAP: Revision = 1 << 30;
-/// A clock that says less, in microseconds since 1970, is not set. This is in 2005.
+/// The earliest plausible time, in microseconds since 1970 (a date in 2005). A clock that shows
+/// less is not set.
 const CLOCK_MIN: i64 = 1 << 50;
-/// The short clock begins with 2025. This is that time, in microseconds since 1970.
+/// The start of the *short clock* (January 1, 2025), in microseconds since 1970. The short clock
+/// yields revisions of at most 14 digits.
 const SHORT_EPOCH: i64 = 1_735_689_600_000_000;
-/// Microseconds per tick of the short clock. No cluster averages 100,000 revisions a second over
-/// its life, and at that rate 14 digits last until 2056.
+/// Microseconds per tick of the short clock. This gives 100,000 ticks a second, more than any
+/// cluster's long-term average of revisions. At that rate, 14 digits last until 2056.
 const SHORT_TICK: i64 = 10;
 
 /// A part of a restore.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Restore {
-    /// Comes first: see [`Mvcc::leave_revisions_behind`].
+    /// The first part, which raises the revision: see [`Mvcc::leave_revisions_behind`].
     Begin {
         /// The revision of the backup.
         revision: Revision,
         /// The time in microseconds since 1970.
         clock: i64,
     },
-    /// Leases with their TTLs, which begin again. They come before their keys.
+    /// Leases with their TTLs, which restart. A lease must be restored before its keys.
     Leases(Vec<(LeaseId, i64)>),
-    /// Keys with their revisions, and deleted keys with their `ver`. They make no events. A key
-    /// whose lease has ended meanwhile is left out.
+    /// Keys with their revisions, and deleted keys with their `ver`. They produce no watch events.
+    /// A key whose lease has expired in the meantime is skipped.
     Records(Vec<Record>),
     /// Entries of a backup of format 1, which has no revisions. They are written like new values.
     Entries(Vec<Entry>),
-    /// The `ver` that absent keys show.
+    /// The version floor: the `ver` of absent keys.
     Floor(u64),
-    /// Comes last. Adds the users whose names the cluster lacks. In a cluster without users, this
-    /// is allowed only if it had no keys at the beginning, or anybody could lock its owner out.
-    /// Without users it only ends the restore, which whoever may begin one may do.
+    /// The last part, which adds the users whose names the cluster lacks. A cluster without users
+    /// accepts them only if it had no keys when the restore began; otherwise anybody could lock its
+    /// owner out. With an empty list, this part only ends the restore, and needs the same
+    /// permission as the first part.
     Users {
         /// The users.
         accounts: Vec<Account>,
         /// Whether permissions were enforced.
         enforced: bool,
-        /// Random text, and not the secret of the old cluster, whose sessions must not count here.
+        /// A new random secret. It must differ from the old cluster's, so that the sessions of that
+        /// cluster are not valid here.
         secret: Arc<str>,
     },
-    /// The same with roles and passwords. It needs feature level 3.
+    /// Like [`Restore::Users`], but with roles and passwords. Needs feature level 3.
     #[doc(hidden)]
     Roles {
         /// The users.
         accounts: Vec<Account>,
         /// Whether permissions were enforced.
         enforced: bool,
-        /// Random text.
+        /// A new random secret, as in [`Restore::Users`].
         secret: Arc<str>,
-        /// The roles, and those of the users who are holders. Passwords get new serial numbers.
+        /// The roles, and each user's roles and password. The passwords get new serial numbers.
         roles: Arc<Roles>,
     },
 }
@@ -111,14 +116,14 @@ impl Restore {
     }
 
     pub(super) fn validate(&self) -> Result<(), Error> {
-        let is_entry = |key: &[u8], ver| check_key(key).is_ok() && (1..=VERSION_MAX).contains(&ver);
-        let is_record = |record: &Record| {
+        let is_valid_entry = |key: &[u8], ver| check_key(key).is_ok() && (1..=VERSION_MAX).contains(&ver);
+        let is_valid_record = |record: &Record| {
             let Record { key, value, create_revision, mod_revision, version, lease, ver } = record;
-            let is_whole = match version {
+            let is_consistent = match version {
                 0 => value.is_empty() && *lease == 0,
                 _ => *version > 0 && (1..=*mod_revision).contains(create_revision),
             };
-            is_whole && is_entry(key, *ver)
+            is_consistent && is_valid_entry(key, *ver)
         };
         let (fits, is_valid) = match self {
             Restore::Begin { revision, .. } => (true, *revision <= JUMP_MAX - REVISION_GAP),
@@ -128,10 +133,10 @@ impl Restore {
             }
             Restore::Records(records) => {
                 let keys: BTreeSet<&Bytes> = records.iter().map(|record| &record.key).collect();
-                (records.len() <= RESTORE_BATCH_MAX, keys.len() == records.len() && records.iter().all(is_record))
+                (records.len() <= RESTORE_BATCH_MAX, keys.len() == records.len() && records.iter().all(is_valid_record))
             }
             Restore::Entries(entries) => {
-                let is_valid = entries.iter().all(|entry| is_entry(entry.key.as_bytes(), entry.ver));
+                let is_valid = entries.iter().all(|entry| is_valid_entry(entry.key.as_bytes(), entry.ver));
                 (entries.len() <= RESTORE_BATCH_MAX, is_valid)
             }
             Restore::Users { accounts, .. } => {
@@ -151,75 +156,85 @@ impl Restore {
     }
 }
 
-/// Whether a key of a backup must be written over `present`: `Some(false)` if the store has it, and
-/// `None` if the store has another value with the same or a higher `ver`.
+/// Compares a key of a backup with its `present` record. Returns `Some(true)` if the key must be
+/// written, `Some(false)` if the store already has it, and `None` for a conflict: the store has
+/// another value with the same or a higher `ver`.
 fn needs_restore(present: &Record, value: Option<&Bytes>, ver: u64) -> Option<bool> {
-    // The store may have collected the key's tombstone, and then shows the floor.
-    let is_there =
+    // A deletion matches any absent key, because the store may have collected the tombstone and
+    // then shows the floor as its `ver`.
+    let is_restored =
         value.map_or(!present.exists(), |value| present.exists() && (value, ver) == (&present.value, present.ver));
-    if ver > present.ver { Some(true) } else { is_there.then_some(false) }
+    if ver > present.ver { Some(true) } else { is_restored.then_some(false) }
 }
 
-/// A revision beyond all that a cluster can have reached since it had the `known` one.
+/// Returns a revision higher than any that a lost cluster can have reached after the `known` one.
 ///
-/// No cluster makes a revision each microsecond. So one that begins at the `clock` stays below it,
-/// and every later one begins higher, whichever data it comes from. A jump beyond the clock would
-/// lose that, so it is made only if the clock is wrong.
+/// Normally this is `clock`, the time in microseconds. No cluster creates a revision every
+/// microsecond, so a cluster that starts at the clock stays behind the clock. Every later cluster
+/// then starts higher, whichever backup it comes from. A jump beyond the clock would break this
+/// guarantee, so it happens only if the clock is wrong.
 fn first_safe_revision(known: Revision, clock: i64) -> Revision {
     if clock > known.max(CLOCK_MIN) { clock } else { with_gap(known, clock) }
 }
 
+/// Returns the revision [`REVISION_GAP`] above `known`, or `clock` if that is higher.
 fn with_gap(known: Revision, clock: i64) -> Revision {
     known.saturating_add(REVISION_GAP).max(clock)
 }
 
-/// How a node chooses the first revision after a restore or a recovery. It chooses before it
-/// proposes, so these options do not change how an entry is applied.
+/// Options for choosing the first revision after a restore or a recovery. A node applies them
+/// before it proposes anything, so they do not affect how a log entry is applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RevisionJump {
-    /// Whether it follows the short clock, as long as the result is below [`Self::SHORT_END`].
+    /// Whether to derive the revision from the short clock, provided that the result is below
+    /// [`Self::SHORT_END`].
     pub is_short: bool,
-    /// A revision that clients may have seen, although the data is older.
+    /// A revision that the jump must exceed, because clients may have seen it although the data is
+    /// older.
     pub floor: Revision,
 }
 
 impl RevisionJump {
-    /// The first revision with 15 digits. Lua's JSON keeps 14.
+    /// The lowest revision with 15 digits. Lua's JSON library preserves only 14.
     pub const SHORT_END: Revision = 100_000_000_000_000;
 
-    /// The highest revision of a backup, and the highest floor.
+    /// Returns the highest value that is allowed for a backup's revision and for `floor`.
     pub fn known_max() -> Revision {
         JUMP_MAX - REVISION_GAP
     }
 
-    /// The short clock at the time `clock`, in microseconds since 1970.
+    /// Converts `clock`, in microseconds since 1970, to the short clock: ticks of 10 microseconds
+    /// since 2025.
     pub fn short_clock(clock: i64) -> Revision {
         clock.saturating_sub(SHORT_EPOCH) / SHORT_TICK
     }
 
-    /// The fields of [`Restore::Begin`] for data of the revision `known`, at the time `clock`.
+    /// Returns the `revision` and `clock` fields of [`Restore::Begin`], for data of revision
+    /// `known` that is restored at the time `clock`.
     pub fn operands(self, known: Revision, clock: i64) -> (Revision, i64) {
         StorePoint::JumpFromFloor.hit_if(self.floor > known);
         let known = known.max(self.floor);
         let short = Self::short_clock(clock);
-        // Data may be ahead of the clock, as after `--bump-revision`. An offset of whole gaps keeps
-        // the target rising with the time, except when that offset shrinks.
+        // The data may be ahead of the short clock, for example after `--bump-revision`. Then add a
+        // whole number of gaps, so that a later restore still gets a higher target unless that
+        // number drops.
         let gaps = if short > known { 0 } else { known.saturating_sub(short).min(JUMP_MAX) / REVISION_GAP + 2 };
         let target = short + gaps * REVISION_GAP;
         StorePoint::ShortJumpAhead.hit_if(self.is_short && gaps > 0);
         StorePoint::ShortJumpTooHigh.hit_if(self.is_short && target >= Self::SHORT_END);
-        // With the revision 0, every feature level jumps exactly to the target.
+        // If the known revision is 0, every feature level jumps exactly to the target.
         if self.is_short && target < Self::SHORT_END { (0, target) } else { (known, clock) }
     }
 }
 
 impl Mvcc {
-    /// Raises the revision and the serial numbers beyond all that a lost cluster can have used, and
-    /// compacts up to there. `known` is the last revision that is known of that cluster. `clock` is
-    /// the time in microseconds since 1970: with it, the same backup can be restored again later.
-    /// Does nothing below feature level 2.
+    /// Raises the revision and the serial numbers above any that a lost cluster can have used, and
+    /// compacts up to the new revision. `known` is the last known revision of that cluster. `clock`
+    /// is the time in microseconds since 1970; it makes a later restore of the same backup start
+    /// higher. Does nothing below feature level 2.
     pub fn leave_revisions_behind(&mut self, known: Revision, clock: i64) {
-        // Level 2 is released with a jump that ignores a clock less than `REVISION_GAP` ahead.
+        // Level 2 must keep its released behaviour, which ignores a clock that is less than
+        // `REVISION_GAP` ahead.
         let to = if self.head.level >= LEVEL_3 { first_safe_revision(known, clock) } else { with_gap(known, clock) };
         self.jump(to);
     }
@@ -232,8 +247,9 @@ impl Mvcc {
         }
     }
 
-    /// The first state of the cluster that is recovered from what node `id` has `stored`. The votes
-    /// are applied before the jump, so the writes that the node has served keep their revisions.
+    /// Builds the initial state of a cluster recovered from what node `id` has `stored`. The node's
+    /// votes are applied before the revision jumps, so the writes that it has served keep their
+    /// revisions.
     #[doc(hidden)]
     pub fn recover(
         (replica, id): (&Replica<Mvcc>, usize),
@@ -247,8 +263,8 @@ impl Mvcc {
         recovered
     }
 
-    /// Turns `recovered`, the result of `Replica::recover`, into the first state of a cluster with
-    /// its own ID and revisions. See `Settings::begin_again` for the members that are `added`.
+    /// Turns `recovered`, the result of `Replica::recover`, into the initial state of a new cluster
+    /// with its own ID and revisions. `added` holds the peer and client address of each new member.
     #[doc(hidden)]
     pub fn begin_again(
         recovered: &mut Durable<Mvcc>,
@@ -261,26 +277,28 @@ impl Mvcc {
         settings.iter_mut().for_each(|settings| Arc::make_mut(settings).begin_again(cluster_id, added));
         let (known, target) = jump.operands(machine.revision(), clock);
         machine.jump(first_safe_revision(known, target));
-        // The serial numbers start at the clock, unless that is wrong or short.
+        // Normally the serial numbers now start at the clock. If the clock is wrong or the short
+        // clock was used, offset them by the cluster ID instead.
         if machine.last_serial() != clock.unsigned_abs() {
             StorePoint::RecoverySeeded.hit();
             machine.seed(cluster_id);
         }
     }
 
-    /// Whether a restore has begun in this store while it had no keys, and has not ended.
+    /// Whether a restore began while this store had no keys, and is not finished.
     #[doc(hidden)]
     pub fn is_restoring(&self) -> bool {
         self.head.is_restoring
     }
 
-    /// Fails while the store has only a part of a backup, which no client must take for its data.
+    /// Fails while a restore is unfinished, so that no client mistakes a part of the backup for the
+    /// whole data.
     #[doc(hidden)]
     pub fn check_restored(&self) -> Result<(), Error> {
         if self.head.is_restoring && self.head.level >= LEVEL_3 { Err(Error::RestoreUnfinished) } else { Ok(()) }
     }
 
-    /// The same, unless `request` is one that a restore needs.
+    /// Like [`Mvcc::check_restored`], but allows the requests that a restore itself needs.
     #[doc(hidden)]
     pub fn check_restored_for(&self, request: &Request) -> Result<(), Error> {
         match request {
@@ -297,12 +315,12 @@ impl Mvcc {
                 self.leave_revisions_behind(*revision, *clock);
             }
             Restore::Leases(leases) => {
-                let lacking: BTreeMap<_, _> =
+                let missing: BTreeMap<_, _> =
                     leases.iter().copied().filter(|(id, _)| self.lease(*id).is_none()).collect();
-                if self.leases.len() + lacking.len() > LEASES_MAX {
+                if self.leases.len() + missing.len() > LEASES_MAX {
                     return Err(Error::TooManyLeases);
                 }
-                lacking.into_iter().try_for_each(|(id, ttl)| self.grant(id, ttl).map(drop))?;
+                missing.into_iter().try_for_each(|(id, ttl)| self.grant(id, ttl).map(drop))?;
             }
             Restore::Records(records) => return self.restore_records(records),
             Restore::Entries(entries) => return Ok(self.restore_entries(entries)),
@@ -312,12 +330,12 @@ impl Mvcc {
             }
             Restore::Users { accounts, enforced, secret } => {
                 if !accounts.is_empty() {
-                    self.set_users(self.users.with(|users| users.restore(accounts, *enforced, secret))?);
+                    self.set_users(self.users.with_change(|users| users.restore(accounts, *enforced, secret))?);
                 }
                 self.end_restore();
             }
             Restore::Roles { accounts, enforced, secret, roles } => {
-                self.set_users(self.users.with(|users| {
+                self.set_users(self.users.with_change(|users| {
                     users.restore_roles(accounts, roles).and_then(|()| users.restore(accounts, *enforced, secret))
                 })?);
                 self.end_restore();
@@ -327,14 +345,17 @@ impl Mvcc {
     }
 
     fn end_restore(&mut self) {
+        // Restart the TTL of every lease, because no client could renew during the restore.
         if self.check_restored().is_err() {
-            Vec::from_iter(self.leases.keys().copied()).into_iter().for_each(|id| _ = self.renew(id));
+            for id in Vec::from_iter(self.leases.keys().copied()) {
+                self.renew(id);
+            }
         }
         self.head.is_restoring = false;
     }
 
     fn restore_records(&mut self, records: &[Record]) -> Result<Response, Error> {
-        let mut lacking = Vec::new();
+        let mut to_write = Vec::new();
         let mut added = BTreeMap::<LeaseId, isize>::new();
         for record in records.iter().filter(|record| record.lease == 0 || self.lease(record.lease).is_some()) {
             if record.mod_revision >= self.compacted() {
@@ -342,9 +363,10 @@ impl Mvcc {
             }
             let present = self.get(&record.key);
             match needs_restore(&present, record.exists().then_some(&record.value), record.ver) {
-                Some(true) => lacking.push(record),
+                Some(true) => to_write.push(record),
                 Some(false) => continue,
-                // Its lease has ended since an earlier attempt, and this attempt has granted it again.
+                // The key's lease expired after an earlier restore attempt, which deleted the key.
+                // This attempt has granted the lease again.
                 None if record.lease != 0 && !present.exists() => continue,
                 None => return Ok(Response::Conflict(present)),
             }
@@ -354,36 +376,37 @@ impl Mvcc {
                 *added += 1;
             }
         }
-        if !lacking.is_empty() {
-            // No watcher sees these keys come, so each must be told that it has missed something.
+        if !to_write.is_empty() {
+            // These keys produce no events. Compact past every watcher, so that each learns that it
+            // has missed changes.
             self.keyspace.compact(self.revision() + 2);
         }
-        let implicit = lacking.iter().flat_map(|record| self.implicit_leases(&record.key, record.lease)).collect();
-        lacking.iter().for_each(|record| self.keyspace.replace(record));
+        let implicit = to_write.iter().flat_map(|record| self.implicit_leases(&record.key, record.lease)).collect();
+        to_write.iter().for_each(|record| self.keyspace.replace(record));
         self.note_abandoned(implicit);
-        Ok(Response::Restored { written: lacking.len() as u64, present: (records.len() - lacking.len()) as u64 })
+        Ok(Response::Restored { written: to_write.len() as u64, present: (records.len() - to_write.len()) as u64 })
     }
 
     fn restore_entries(&mut self, entries: &[Entry]) -> Response {
         let revision = self.revision() + 1;
-        let mut lacking = BTreeMap::<Bytes, Record>::new();
+        let mut to_write = BTreeMap::<Bytes, Record>::new();
         let mut count = 0;
         for Entry { key, val, ver } in entries {
             let key = Bytes::from(key.clone());
             let value = Bytes::from(val.clone());
             let stored = self.get(&key);
-            let present = lacking.get(&key).unwrap_or(&stored);
+            let present = to_write.get(&key).unwrap_or(&stored);
             let record = match needs_restore(present, Some(&value).filter(|value| !value.is_empty()), *ver) {
                 Some(true) if value.is_empty() => deletion(key.clone(), revision, *ver),
-                Some(true) => written(&stored, value, 0, revision, *ver),
+                Some(true) => put_record(&stored, value, 0, revision, *ver),
                 Some(false) => continue,
                 None => return Response::Conflict(stored),
             };
-            lacking.insert(key, record);
+            to_write.insert(key, record);
             count += 1;
         }
         let (changes, absent): (Vec<_>, Vec<_>) =
-            lacking.into_values().partition(|record| record.exists() || self.get(&record.key).exists());
+            to_write.into_values().partition(|record| record.exists() || self.get(&record.key).exists());
         absent.iter().for_each(|record| self.keyspace.set_deleted(&record.key, Some(record.ver)));
         self.commit(changes);
         Response::Restored { written: count, present: entries.len() as u64 - count }

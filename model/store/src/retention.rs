@@ -1,76 +1,94 @@
 //! Decides how much of the history a node proposes to drop.
 //!
-//! The store knows no time. So each node samples which revision it had when, and proposes a
-//! [`Maintenance::Trim`]. The oldest revisions go first, for one of two reasons:
+//! The store has no clock. Each node therefore samples the revision over time, and proposes a
+//! [`Maintenance::Trim`]. The oldest revisions are dropped first, for one of two reasons:
 //!
-//! - **Age.** They are older than five minutes, and [`HISTORY_BYTES`] remain without them.
-//! - **Size.** The history exceeds its limit, or without one its share of the memory quota.
-//!   Watchers have had a second to read them, unless the node is short of memory.
+//! - **Age.** They are older than five minutes, and at least [`HISTORY_BYTES`] of history remain
+//!   without them.
+//! - **Size.** The history exceeds its configured limit or, if there is none, its share of the
+//!   memory quota. Watchers first get a second to read the revisions, or less if the node is short
+//!   of memory.
 
 use super::limits::HISTORY_BYTES;
 use super::record::Revision;
 use super::{Footprint, Maintenance, Mvcc};
 use std::collections::VecDeque;
 
-/// The [`Mvcc::history_bytes_max`] of a store whose history is kept by age.
+/// The value of [`Mvcc::history_bytes_max`] that means "no fixed limit; trim the history by age".
 pub const BY_AGE: u64 = u64::MAX;
+/// The age at which a revision may be trimmed, in milliseconds.
 const AGE_MS: u64 = 300_000;
+/// The time that watchers get to read a revision before it is trimmed by size, in milliseconds.
 const GRACE_MS: u64 = 1000;
-/// Stands for [`GRACE_MS`] while the node is short of memory.
+/// Replaces [`GRACE_MS`] while the node is short of memory.
 const SHORT_GRACE_MS: u64 = 100;
 
-/// The samples of one node: when it first saw each revision, in milliseconds.
+/// The store's revision as a node saw it at one time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct RevisionSample {
+    /// The time on the node's clock, in milliseconds.
+    pub(super) at_ms: u64,
+    pub(super) revision: Revision,
+}
+
+/// Decides when one node proposes to trim the history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Retention {
-    samples: VecDeque<(u64, Revision)>,
+    /// When the node first saw each revision, oldest first.
+    samples: VecDeque<RevisionSample>,
     is_by_size_only: bool,
 }
 
 impl Retention {
-    /// For a node with an [`AutoCompaction`](super::AutoCompaction).
+    /// Creates a retention without the age rule, for a node that has an
+    /// [`AutoCompaction`](super::AutoCompaction).
     pub fn by_size_only() -> Retention {
         Retention { is_by_size_only: true, ..Retention::default() }
     }
 
-    /// Notes the `revision` of a state. Take the state before you read the clock.
+    /// Records the `revision` of a state. The caller must obtain the state before it reads the
+    /// clock.
     pub fn observe(&mut self, now_ms: u64, revision: Revision) {
-        if self.samples.back().is_none_or(|(_, last)| *last < revision) {
-            self.samples.push_back((now_ms, revision));
+        if self.samples.back().is_none_or(|last| last.revision < revision) {
+            self.samples.push_back(RevisionSample { at_ms: now_ms, revision });
         }
-        // The newest of the old ones stays.
-        self.samples.drain(..self.samples.partition_point(|(at, _)| at + AGE_MS <= now_ms).saturating_sub(1));
+        // Of the samples that are older than `AGE_MS`, keep only the newest.
+        let expired = self.samples.partition_point(|&RevisionSample { at_ms: at, .. }| at + AGE_MS <= now_ms);
+        self.samples.drain(..expired.saturating_sub(1));
     }
 
-    /// The newest revision that is known to have existed at `time`.
-    fn at(&self, time: Option<u64>) -> Option<Revision> {
-        let earlier = self.samples.partition_point(|(at, _)| Some(*at) <= time);
-        Some(self.samples.get(earlier.checked_sub(1)?)?.1)
+    /// Returns the newest revision that is known to have existed at `time`.
+    fn revision_at(&self, time: Option<u64>) -> Option<Revision> {
+        let earlier = self.samples.partition_point(|sample| Some(sample.at_ms) <= time);
+        Some(self.samples.get(earlier.checked_sub(1)?)?.revision)
     }
 
-    /// The trim that is due in `store` under a memory `quota`. It visits the records that go.
+    /// Returns the trim that is due in `store` under a memory `quota`, if any. The call visits the
+    /// records that the trim would drop.
     pub fn due(&self, now_ms: u64, store: &Mvcc, quota: u64, is_short: bool) -> Option<Maintenance> {
         let bytes = store.history_bytes();
         let limit = store.history_bytes_max();
-        let frees = |keep: u64, last: Option<Revision>| {
-            Some(store.revision_that_frees(bytes.checked_sub(keep).filter(|excess| *excess > 0)?, last?))
+        let revision_to_trim = |bytes_to_keep: u64, last: Option<Revision>| {
+            Some(store.revision_that_frees(bytes.checked_sub(bytes_to_keep).filter(|excess| *excess > 0)?, last?))
         };
         let by_size = if is_short {
-            frees(Footprint::history_min(quota), self.at(now_ms.checked_sub(SHORT_GRACE_MS)))
+            revision_to_trim(Footprint::history_min(quota), self.revision_at(now_ms.checked_sub(SHORT_GRACE_MS)))
         } else {
-            // A trim of the newest revision would make another one.
-            let last = self.at(now_ms.checked_sub(GRACE_MS)).min(Some(store.revision() - 1));
-            let share = store.footprint().history_max(quota, self.is_by_size_only);
-            frees(if limit == BY_AGE { share } else { limit }, last)
+            // Never trim the current revision, because that would create a new one.
+            let last = self.revision_at(now_ms.checked_sub(GRACE_MS)).min(Some(store.revision() - 1));
+            let quota_share = store.footprint().history_max(quota, self.is_by_size_only);
+            revision_to_trim(if limit == BY_AGE { quota_share } else { limit }, last)
         };
-        // The revision of five minutes ago stays readable.
-        let old = self.at(now_ms.checked_sub(AGE_MS)).filter(|_| limit == BY_AGE).filter(|_| !self.is_by_size_only);
-        let by_age = frees(HISTORY_BYTES, old).map(|revision| revision - 1);
+        // Trim only below the revision of five minutes ago, so that it stays readable.
+        let oldest_kept =
+            self.revision_at(now_ms.checked_sub(AGE_MS)).filter(|_| limit == BY_AGE).filter(|_| !self.is_by_size_only);
+        let by_age = revision_to_trim(HISTORY_BYTES, oldest_kept).map(|revision| revision - 1);
         by_size.max(by_age).filter(|revision| *revision >= store.compacted()).map(Maintenance::Trim)
     }
 }
 
 impl Mvcc {
-    /// The oldest revision whose trim frees `bytes` of the history, or else `last`.
+    /// Returns the oldest revision whose trim frees `bytes` of history, but at most `last`.
     #[doc(hidden)]
     pub fn revision_that_frees(&self, bytes: u64, last: Revision) -> Revision {
         self.keyspace.revision_that_frees(bytes, last)

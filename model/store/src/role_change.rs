@@ -1,4 +1,4 @@
-//! How etcd's API changes users, passwords and roles, and who may look at them.
+//! Applies changes of users, passwords and roles from etcd's API, and authorizes reads of them.
 
 use super::error::Error;
 use super::limits::KEY_BYTES_MAX;
@@ -11,31 +11,31 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
 
-/// The longest name of a role or of a holder, in bytes.
+/// The maximum length of a role name or a user name in etcd's API, in bytes.
 const ROLE_NAME_BYTES_MAX: usize = 512;
 
-/// A change by etcd's service Auth.
+/// A change requested through etcd's `Auth` service.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum RoleChange {
-    /// Adds a user. Without a password, it never gets one.
+    /// Adds a user. A user who is added without a password can never get one.
     AddUser(Arc<str>, Option<PasswordHash>),
     /// Removes a user.
     RemoveUser(Arc<str>),
-    /// Replaces the password of a user, and so ends its logins.
+    /// Replaces the password of a user, which invalidates the user's login tokens.
     SetPassword(Arc<str>, Option<PasswordHash>),
-    /// Gives a user a role.
+    /// Grants a role (the second field) to a user (the first).
     GiveRole(Arc<str>, Arc<str>),
-    /// Takes a role from a user.
+    /// Revokes a role (the second field) from a user (the first).
     TakeRole(Arc<str>, Arc<str>),
     /// Adds a role.
     AddRole(Arc<str>),
     /// Removes a role, and takes it from all users.
     RemoveRole(Arc<str>),
-    /// Gives a role a permission, in the place of one for exactly these keys.
+    /// Grants a permission to a role, replacing any permission for exactly the same key range.
     Grant(Arc<str>, Grant),
-    /// Takes the permission for exactly these keys from a role.
+    /// Revokes a role's permission for exactly this key range.
     Revoke(Arc<str>, KeyRange),
-    /// Begins the enforcement of permissions, or ends it and with it all logins.
+    /// Turns the enforcement of permissions on or off. Turning it off invalidates all login tokens.
     Enforce(bool),
 }
 
@@ -52,11 +52,12 @@ pub enum RoleError {
     PermissionNotGranted,
     NoRootUser,
     NoRootRole,
-    /// The range has no keys, or `root` would be lost while permissions are enforced.
+    /// The key range is empty, or the change would remove the user or role `root` while permissions
+    /// are enforced.
     Invalid,
 }
 
-/// etcd's words, by which its clients know them.
+/// These are etcd's error texts, which its clients match on.
 impl fmt::Display for RoleError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -84,7 +85,7 @@ fn check_name(name: &str, empty: RoleError) -> Result<(), Error> {
 }
 
 impl RoleChange {
-    /// The size in a message, in bytes, at most.
+    /// Returns an upper bound on the encoded size, in bytes.
     pub(super) fn size(&self) -> usize {
         match self {
             RoleChange::AddUser(name, hash) | RoleChange::SetPassword(name, hash) => {
@@ -104,7 +105,7 @@ impl Users {
         Ok(&mut Arc::make_mut(&mut self.roles).roles[at.map_err(|_| Error::Roles(RoleError::NoSuchRole))?])
     }
 
-    /// Makes the user a holder, if it is none yet.
+    /// Returns the [`Holder`] entry of an existing user, and creates the entry if there is none.
     fn holder_mut(&mut self, name: &Arc<str>) -> Result<&mut Holder, Error> {
         self.named(name).ok_or(Error::NoSuchUser)?;
         let holders = &mut Arc::make_mut(&mut self.roles).holders;
@@ -131,7 +132,7 @@ impl Users {
     }
 
     pub(super) fn change_roles(&mut self, change: &RoleChange) -> Result<(), Error> {
-        let keeps_root = |name: &str| self.are_enforced() && name == ROOT;
+        let is_protected_root = |name: &str| self.are_enforced() && name == ROOT;
         match change {
             RoleChange::AddUser(name, password) => {
                 let account = Account { name: name.clone(), permissions: Vec::new(), tokens: Vec::new() };
@@ -139,7 +140,7 @@ impl Users {
                 self.set_password(name, password.as_ref())?;
             }
             RoleChange::RemoveUser(name) => {
-                refuse_if(keeps_root(name), RoleError::Invalid)?;
+                refuse_if(is_protected_root(name), RoleError::Invalid)?;
                 self.remove(name)?;
             }
             RoleChange::SetPassword(name, password) => self.set_password(name, password.as_ref())?,
@@ -147,10 +148,12 @@ impl Users {
                 let exists = **role == *ROOT || self.roles.role(role).is_some();
                 let roles = &mut self.holder_mut(user)?.roles;
                 refuse_if(!exists, RoleError::NoSuchRole)?;
-                roles.binary_search(role).err().into_iter().for_each(|at| roles.insert(at, role.clone()));
+                if let Err(at) = roles.binary_search(role) {
+                    roles.insert(at, role.clone());
+                }
             }
             RoleChange::TakeRole(user, role) => {
-                refuse_if(keeps_root(user) && user == role, RoleError::Invalid)?;
+                refuse_if(is_protected_root(user) && user == role, RoleError::Invalid)?;
                 let holder = self.holder_mut(user)?;
                 refuse_if(!holder.has(role), RoleError::RoleNotGranted)?;
                 holder.roles.retain(|own| own != role);
@@ -163,7 +166,7 @@ impl Users {
                 roles.insert(at, Role { name: name.clone(), grants: Vec::new() });
             }
             RoleChange::RemoveRole(name) => {
-                refuse_if(keeps_root(name), RoleError::Invalid)?;
+                refuse_if(is_protected_root(name), RoleError::Invalid)?;
                 self.role_mut(name)?;
                 let Roles { roles, holders } = Arc::make_mut(&mut self.roles);
                 roles.retain(|role| role.name != *name);
@@ -191,6 +194,8 @@ impl Users {
                     refuse_if(self.named(ROOT).is_none(), RoleError::NoRootUser)?;
                     refuse_if(!self.roles.holder(ROOT).is_some_and(|root| root.has(ROOT)), RoleError::NoRootRole)?;
                 }
+                // Turning enforcement off gives each password a new serial number, which
+                // invalidates all login tokens.
                 for at in (0..self.roles.holders.len()).filter(|_| !enforced) {
                     Arc::make_mut(&mut self.roles).holders[at].serial = self.next_serial();
                 }
@@ -200,7 +205,8 @@ impl Users {
         Ok(())
     }
 
-    /// Adds the roles whose names this table lacks, and such holders among the `accounts`.
+    /// Restores the roles whose names are not in use. Also restores each of the `accounts` that has
+    /// a [`Holder`] entry in `restored`, unless its name is in use.
     pub(super) fn restore_roles(&mut self, accounts: &[Account], restored: &Roles) -> Result<(), Error> {
         for Role { name, grants } in &restored.roles {
             if self.roles.role(name).is_none() {
@@ -211,7 +217,8 @@ impl Users {
             }
         }
         for account in accounts {
-            let Some(holder) = restored.holder(&account.name).filter(|it| self.named(&it.name).is_none()) else {
+            let Some(holder) = restored.holder(&account.name).filter(|holder| self.named(&holder.name).is_none())
+            else {
                 continue;
             };
             self.add_holder(account.clone(), holder.has_no_password)?;
@@ -223,7 +230,7 @@ impl Users {
         Ok(())
     }
 
-    /// The roles of the user `name`, for an administrator or for that user.
+    /// Returns the roles of the user `name`. The caller must be that user or an administrator.
     pub fn roles_of(&self, caller: &Caller, name: &str) -> Result<&[Arc<str>], Error> {
         if self.user_of(caller).is_none_or(|user| *user.name != *name) {
             self.authorize(caller, &Required::Admin)?;
@@ -232,7 +239,8 @@ impl Users {
         Ok(self.roles.holder(name).map_or(&[], |holder| &holder.roles))
     }
 
-    /// The permissions of the role `name`, for an administrator or for one of its holders.
+    /// Returns the permissions of the role `name`. The caller must have that role or be an
+    /// administrator.
     pub fn grants_of(&self, caller: &Caller, name: &str) -> Result<&[Grant], Error> {
         if !self.holder_of(caller).is_some_and(|holder| holder.has(name)) {
             self.authorize(caller, &Required::Admin)?;

@@ -1,7 +1,8 @@
 //! etcd's roles, from feature level 3 on, and what they allow.
 //!
-//! There is one table of users. A user who was made or changed through etcd's API is also a
-//! [`Holder`], and may do what either its permissions or its roles allow:
+//! There is a single user table. A user who was created or changed through etcd's API also has a
+//! [`Holder`] entry, and may do whatever either its permissions or its roles allow. The two differ
+//! as follows:
 //!
 //! | | a permission | roles |
 //! |---|---|---|
@@ -19,22 +20,23 @@ use super::record::KeyRange;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The role that allows everything, whether or not it was added. Also the user who must have it.
+/// The role that allows everything, even if it was never added. It is also the name of the user who
+/// must have this role.
 pub const ROOT: &str = "root";
 
-/// What may be done with keys.
+/// The kind of access that a role has to a key range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Access {
-    /// They may be read.
+    /// The keys may be read.
     Read,
-    /// They may be written, and not read.
+    /// The keys may be written, but not read.
     Write,
-    /// Both.
+    /// The keys may be read and written.
     ReadWrite,
 }
 
 impl Access {
-    /// In the order of their numbers in etcd's API.
+    /// All variants, in the order of their numbers in etcd's API.
     pub const ALL: [Access; 3] = [Access::Read, Access::Write, Access::ReadWrite];
 }
 
@@ -43,44 +45,44 @@ impl Access {
 pub struct Grant {
     /// The keys.
     pub keys: KeyRange,
-    /// What may be done with them.
+    /// The access that the role has to these keys.
     pub access: Access,
 }
 
-/// A role.
+/// A named set of permissions that can be granted to users.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Role {
     /// Its name.
     pub name: Arc<str>,
-    /// In the order of their keys.
+    /// The role's permissions, ordered by key range.
     pub grants: Vec<Grant>,
 }
 
-/// What etcd's API adds to a user.
+/// The part of a user that etcd's API manages: the roles and the password.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Holder {
     /// The name of the user.
     pub name: Arc<str>,
     /// The names of its roles, in order.
     pub roles: Vec<Arc<str>>,
-    /// Whether it was made without a password. Then it never gets one.
+    /// Whether the user was created without a password. Such a user can never get one.
     pub has_no_password: bool,
     /// The hash of its password.
     pub password: Option<PasswordHash>,
-    /// The serial number of that password, which no other password of any user has had.
+    /// The serial number of the password. It is unique among all passwords that any user has had.
     pub serial: u64,
 }
 
-/// All roles and their holders, each in the order of their names.
+/// All roles, and the roles and password of each user. Both lists are ordered by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Roles {
     /// The roles.
     pub roles: Vec<Role>,
-    /// The holders.
+    /// The users who were created or changed through etcd's API.
     pub holders: Vec<Holder>,
 }
 
-/// The keys from `start` up to `end`, or without an end.
+/// A half-open interval of keys. It is unbounded if `end` is `None`.
 #[derive(Clone)]
 pub(super) struct Span {
     start: Bytes,
@@ -88,7 +90,7 @@ pub(super) struct Span {
 }
 
 impl Span {
-    /// A range without keys counts as its first key.
+    /// Converts a key range. An empty range is treated as its first key.
     fn of(keys: &KeyRange) -> Span {
         let end = if keys.end > keys.key { keys.end.clone() } else { [&keys.key[..], &[0]].concat().into() };
         Span { start: keys.key.clone(), end: (*keys.end != [0]).then_some(end) }
@@ -98,7 +100,7 @@ impl Span {
         self.end.as_ref().is_some_and(|own| end.is_none_or(|end| own < end))
     }
 
-    /// The one of the ordered `spans` that has `key`.
+    /// Returns the span that contains `key`, if any. `spans` must be sorted.
     pub(super) fn find<'a>(spans: &'a [Span], key: &Bytes) -> Option<&'a Span> {
         let last = spans[..spans.partition_point(|span| span.start <= *key)].last();
         last.filter(|span| span.end.as_ref().is_none_or(|end| key < end))
@@ -106,24 +108,24 @@ impl Span {
 }
 
 impl Holder {
-    /// Whether it has this role.
+    /// Whether the user has this role.
     pub fn has(&self, role: &str) -> bool {
         self.roles.binary_search_by(|own| (**own).cmp(role)).is_ok()
     }
 }
 
 impl Roles {
-    /// The role with this name.
+    /// Returns the role with this name.
     pub fn role(&self, name: &str) -> Option<&Role> {
         self.roles.binary_search_by(|role| (*role.name).cmp(name)).ok().map(|at| &self.roles[at])
     }
 
-    /// The holder with this name.
+    /// Returns the roles and the password of the user with this name.
     pub fn holder(&self, name: &str) -> Option<&Holder> {
         self.holders.binary_search_by(|holder| (*holder.name).cmp(name)).ok().map(|at| &self.holders[at])
     }
 
-    /// The size in a message, in bytes, at most.
+    /// Returns an upper bound on the encoded size, in bytes.
     pub(super) fn size(&self) -> usize {
         let grants = self.roles.iter().flat_map(|role| &role.grants).map(|grant| grant.keys.size());
         let held = self.holders.iter().flat_map(|holder| &holder.roles);
@@ -132,12 +134,12 @@ impl Roles {
         grants.chain(names).chain(holders).sum()
     }
 
-    /// The keys that `holder` may use with this `access`, as far as they matter for `keys`: in
-    /// order, and with a gap between any two.
+    /// Returns the spans in which `holder` has this `access`, sorted and merged. Only grants that
+    /// overlap `keys` are considered.
     pub(super) fn spans(&self, holder: &Holder, access: Access, keys: &KeyRange) -> Vec<Span> {
         let grants = holder.roles.iter().filter_map(|name| self.role(name)).flat_map(|role| &role.grants);
-        let matters = |own: &KeyRange| own.contains(&keys.key) || keys.contains(&own.key);
-        let grants = grants.filter(|it| (it.access == access || it.access == Access::ReadWrite) && matters(&it.keys));
+        let overlaps = |own: &KeyRange| own.contains(&keys.key) || keys.contains(&own.key);
+        let grants = grants.filter(|it| (it.access == access || it.access == Access::ReadWrite) && overlaps(&it.keys));
         let mut spans = Vec::from_iter(grants.map(|grant| Span::of(&grant.keys)));
         spans.sort_by(|one, other| one.start.cmp(&other.start));
         spans.dedup_by(|next, last| {
@@ -150,8 +152,8 @@ impl Roles {
         spans
     }
 
-    /// Whether its roles give the user with this name what is `required`. As with
-    /// [`Required::is_granted_by`], what a lease requires is given only to administrators.
+    /// Whether the roles of the user `name` meet the requirement. As in
+    /// [`Required::is_granted_by`], only an administrator meets a requirement on a lease.
     pub fn allow(&self, name: &str, required: &Required) -> bool {
         let Some(holder) = self.holder(name) else { return false };
         let covers = |access, keys: &KeyRange| {

@@ -1,4 +1,5 @@
-//! Founds a cluster from a snapshot of etcd that the founders have found in their directories.
+//! Rules for *seeding*: bootstrapping a cluster from an etcd snapshot that the initial members find
+//! in their data directories.
 
 use super::Mvcc;
 use super::error::Error;
@@ -7,7 +8,7 @@ use super::request::Request;
 use super::restore::Restore;
 use crate::coverage::StorePoint;
 
-/// What the WAL of etcd beside a snapshot says.
+/// A summary of the etcd WAL that accompanies a snapshot.
 #[derive(Clone, Debug, Default)]
 pub struct EtcdWal {
     /// The term and the index of each entry, and whether it adds a member.
@@ -19,8 +20,9 @@ pub struct EtcdWal {
 }
 
 impl EtcdWal {
-    /// Whether `etcdutl snapshot restore` wrote all of it: one committed entry of term 1 for each
-    /// member, and a snapshot after them. Otherwise etcd has run, and the snapshot may lack writes.
+    /// Whether the WAL is exactly as `etcdutl snapshot restore` writes it: one committed entry of
+    /// term 1 for each member, followed by a snapshot. Otherwise etcd has run on the directory, and
+    /// the snapshot may lack writes.
     pub fn is_of_restore(&self) -> bool {
         let members = self.entries.len() as u64;
         self.entries.iter().zip(1..).all(|(entry, index)| *entry == (1, index, true))
@@ -28,7 +30,7 @@ impl EtcdWal {
     }
 }
 
-/// What the files say in a data directory on which etcd has run. Indexes are those of its WAL.
+/// A summary of a data directory on which etcd has run. Indexes refer to entries of its WAL.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct EtcdDirectory {
@@ -38,15 +40,16 @@ pub struct EtcdDirectory {
     pub members: Vec<u64>,
     /// The last index that the `db` has applied.
     pub applied: u64,
-    /// The last index that may change data or members. The commit index is saved lazily, so an
-    /// uncommitted entry counts.
+    /// The index of the last entry that may change data or members. Uncommitted entries count,
+    /// because etcd saves its commit index lazily.
     pub last_write: u64,
-    /// The last index of all.
+    /// The index of the last entry in the WAL.
     pub last: u64,
 }
 
 impl EtcdDirectory {
-    /// Whether no other member can have a write that the WAL lacks.
+    /// Whether this was the cluster's only member, so that no other member can have a write that
+    /// the WAL lacks.
     pub fn is_of_only_member(&self) -> bool {
         self.members == [self.own]
     }
@@ -60,22 +63,25 @@ impl EtcdDirectory {
 }
 
 impl Mvcc {
-    /// Whether the store has had data, and is amid no restore. Founders restore their snapshot only
-    /// until then. Any of them may do so, and several at once: one that lags cannot bring back what
-    /// a client has deleted since.
+    /// Whether the store has ever had data, and no restore is in progress. Initial members may
+    /// restore their snapshot only while this is false. Several may do so at once, and this check
+    /// keeps a slow one from bringing back keys that a client has since deleted.
     #[doc(hidden)]
     pub fn is_seeded(&self) -> bool {
-        !self.head.is_restoring && (self.revision() > 1 || self.keyspace.keys() > 0)
+        !self.head.is_restoring && (self.revision() > 1 || self.keyspace.key_count() > 0)
     }
 
-    /// Fails unless a founder that has applied this state may propose a request of `caller`. Before
-    /// the restore has begun, one write would make the empty store count as seeded.
+    /// Fails if an initial member with this state must not propose a request of `caller` yet,
+    /// because the restore has not begun. A single write before the restore would make the empty
+    /// store count as seeded.
     #[doc(hidden)]
     pub fn check_seeding_begun(&self, caller: &Caller) -> Result<(), Error> {
         let has_begun = self.head.is_restoring || self.is_seeded();
         if has_begun || *caller == Caller::Founder { Ok(()) } else { Err(Error::RestoreUnfinished) }
     }
 
+    /// Refuses a request of [`Caller::Founder`], unless it begins the first restore or a restore is
+    /// in progress.
     pub(super) fn check_seed_caller(&self, caller: &Caller, request: &Request) -> Result<(), Error> {
         let begins = matches!(request, Request::Restore(Restore::Begin { .. })) && !self.is_seeded();
         if *caller != Caller::Founder || begins || self.head.is_restoring { Ok(()) } else { Err(Error::Seeded) }

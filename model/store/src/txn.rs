@@ -1,4 +1,5 @@
-//! Transactions: their form, and what is wrong with one whatever the state.
+//! Transactions: their types, their required permissions, and the checks that do not depend on the
+//! store's state. [`super::draft`] evaluates them.
 
 use super::Bytes;
 use super::error::Error;
@@ -10,21 +11,21 @@ use super::record::{KeyRange, LeaseId, Record, Revision};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// If all compares hold, the operations of `success` are done, and otherwise those of `failure`.
-/// All writes have one revision. Compares, nested ones too, see the state before the transaction.
-/// Reads see its earlier writes.
+/// A transaction. If all compares hold, it executes the operations in `success`, and otherwise
+/// those in `failure`. All its writes share one revision. Compares, including nested ones, see the
+/// state before the transaction. Reads see the transaction's earlier writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Txn {
     /// The conditions.
     pub compares: Vec<Compare>,
-    /// What is done if they hold.
+    /// The operations to execute if all conditions hold.
     pub success: Vec<Operation>,
-    /// What is done if one does not.
+    /// The operations to execute otherwise.
     pub failure: Vec<Operation>,
 }
 
-/// A condition on every key of a range. If there is no key, it is a condition on zeros, and fails
-/// if it is about the value.
+/// A condition that every key in a range must meet. If the range has no keys, a condition on the
+/// value fails, and any other field is taken to be 0.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Compare {
     /// The keys.
@@ -84,15 +85,15 @@ pub enum Operation {
 pub struct Put {
     /// The key.
     pub key: Bytes,
-    /// The value. An empty one is a value, too.
+    /// The value, which may be empty.
     pub value: Bytes,
-    /// The lease of the key from now on.
+    /// The lease to attach the key to, or 0 for none.
     pub lease: LeaseId,
     /// Returns the record that is replaced.
     pub previous: bool,
-    /// Keeps the present value. The key must exist.
+    /// Keeps the current value. The key must exist.
     pub ignore_value: bool,
-    /// Keeps the present lease. The key must exist.
+    /// Keeps the current lease. The key must exist.
     pub ignore_lease: bool,
 }
 
@@ -114,17 +115,18 @@ pub struct TxnResponse {
     pub responses: Vec<OperationResponse>,
 }
 
-/// The result of an [`Operation`]. Its revision is the old one until the transaction's first write.
+/// The result of an [`Operation`]. Operations before the transaction's first write report the
+/// store's previous revision.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum OperationResponse {
-    /// What a read has found.
+    /// The result of a read.
     Range(RangeResponse),
     /// A key was written.
     Put {
         /// The revision of the write.
         revision: Revision,
-        /// The record before, if the key existed and the put asked for it.
+        /// The replaced record, if the key existed and the put asked for it.
         previous: Option<Box<Record>>,
     },
     /// Keys were deleted.
@@ -140,8 +142,8 @@ pub enum OperationResponse {
     Txn(TxnResponse),
 }
 
-/// The most that a compare, an operation or a response takes in a message beside its keys, values
-/// and records, in bytes.
+/// An upper bound on the encoded size of a compare, an operation or a response, without its keys,
+/// values and records, in bytes.
 const STEP_BYTES: usize = 80;
 
 pub(super) fn check_key(key: &[u8]) -> Result<(), Error> {
@@ -153,7 +155,7 @@ pub(super) fn check_key(key: &[u8]) -> Result<(), Error> {
 }
 
 impl Compare {
-    /// Whether it holds for one record.
+    /// Whether `record` meets the condition.
     pub(super) fn holds(&self, record: &Record) -> bool {
         let order = match &self.target {
             Target::Version(version) => record.version.cmp(version),
@@ -173,22 +175,23 @@ impl Compare {
 }
 
 impl Txn {
-    /// A transaction without conditions.
+    /// Creates a transaction without conditions.
     pub fn of(success: Vec<Operation>) -> Txn {
         Txn { success, ..Txn::default() }
     }
 
-    /// This transaction and all that are nested in either branch, each with its depth. It does not
-    /// recurse, so it is safe before the depth is checked.
-    fn nested(&self) -> impl Iterator<Item = (&Txn, usize)> {
-        // Most transactions have no nested one, and then this allocates nothing.
-        let mut first = Some((self, 1));
-        let mut open = Vec::new();
+    /// Returns this transaction and all transactions nested in either branch, each with its depth.
+    /// The traversal is iterative, so it is safe before the depth has been checked.
+    fn with_nested(&self) -> impl Iterator<Item = (&Txn, usize)> {
+        // The root is kept outside the stack, so that the common case without nesting allocates
+        // nothing.
+        let mut root = Some((self, 1));
+        let mut stack = Vec::new();
         std::iter::from_fn(move || {
-            let (txn, depth) = first.take().or_else(|| open.pop())?;
+            let (txn, depth) = root.take().or_else(|| stack.pop())?;
             for operation in txn.success.iter().chain(&txn.failure) {
                 if let Operation::Txn(nested) = operation {
-                    open.push((nested, depth + 1));
+                    stack.push((nested, depth + 1));
                 }
             }
             Some((txn, depth))
@@ -196,24 +199,24 @@ impl Txn {
     }
 
     fn all_compares(&self) -> impl Iterator<Item = &Compare> {
-        self.nested().flat_map(|(txn, _)| &txn.compares)
+        self.with_nested().flat_map(|(txn, _)| &txn.compares)
     }
 
-    /// The operations of all branches, nested ones included.
+    /// Returns the operations of all branches, including nested ones.
     pub fn all_operations(&self) -> impl Iterator<Item = &Operation> {
-        self.nested().flat_map(|(txn, _)| txn.success.iter().chain(&txn.failure))
+        self.with_nested().flat_map(|(txn, _)| txn.success.iter().chain(&txn.failure))
     }
 
-    /// Whether no branch writes, so that it need not go through the log.
+    /// Whether no branch writes. Such a transaction need not go through the log.
     pub fn is_read_only(&self) -> bool {
         self.all_operations().all(|operation| matches!(operation, Operation::Range(_) | Operation::Txn(_)))
     }
 
     pub(super) fn size(&self) -> usize {
-        self.nested().map(|(txn, _)| txn.own_size()).sum()
+        self.with_nested().map(|(txn, _)| txn.own_size()).sum()
     }
 
-    /// The size without the content of nested transactions.
+    /// Returns the encoded size without the contents of nested transactions.
     fn own_size(&self) -> usize {
         let compares = self.compares.iter().map(|compare| match &compare.target {
             Target::Value(value) => compare.keys.size() + value.len(),
@@ -228,7 +231,7 @@ impl Txn {
         compares.chain(operations).map(|bytes| bytes + STEP_BYTES).sum()
     }
 
-    /// What its caller must be allowed, whichever branches are taken.
+    /// Returns the permissions that the caller needs for all branches, whichever are taken.
     pub(super) fn required(&self) -> Vec<Required> {
         let mut required: Vec<_> = self.all_compares().map(|compare| Required::Read(compare.keys.clone())).collect();
         for operation in self.all_operations() {
@@ -245,7 +248,7 @@ impl Txn {
         required
     }
 
-    /// To read the keys whose previous records it asks for.
+    /// Returns the read permissions for the keys whose previous records the transaction asks for.
     pub(super) fn required_for_previous(&self) -> impl Iterator<Item = Required> {
         self.all_operations().filter_map(|operation| match operation {
             Operation::Put(put) if put.previous => Some(Required::Read(KeyRange::one(put.key.clone()))),
@@ -254,11 +257,11 @@ impl Txn {
         })
     }
 
-    /// Refuses a transaction that is wrong in any branch. Returns how much of its size may be
-    /// neither keys nor values.
+    /// Fails if any branch is invalid. Otherwise returns the framing overhead: the part of the
+    /// size, in bytes, that is neither keys nor values.
     pub(super) fn validate(&self, limits: RequestLimits) -> Result<usize, Error> {
         let mut steps = 0;
-        for (txn, depth) in self.nested() {
+        for (txn, depth) in self.with_nested() {
             if depth > DEPTH_MAX {
                 return Err(Error::TooDeep);
             }
@@ -269,14 +272,16 @@ impl Txn {
         }
         self.validate_steps(limits.operations)?;
         for operations in [&self.success, &self.failure] {
-            // Most requests are one put, which needs no set of keys.
+            // Most requests are a single put, which needs no check for duplicate keys.
             if !matches!(operations[..], [Operation::Put(_)]) {
-                Writes::of(operations)?;
+                Writes::collect(operations)?;
             }
         }
         Ok(steps * (STEP_BYTES + KeyRange::default().size()))
     }
 
+    /// Checks the keys and flags of all compares and operations, and that no list is longer than
+    /// `allowed`.
     fn validate_steps(&self, allowed: usize) -> Result<(), Error> {
         let longest = self.compares.len().max(self.success.len()).max(self.failure.len());
         let left = allowed.checked_sub(longest).ok_or(Error::TooManyOperations)?;
@@ -294,18 +299,20 @@ impl Txn {
     }
 }
 
-/// What a list of operations may write.
+/// The keys that a list of operations may put or delete, collected to detect duplicates.
 #[derive(Default)]
 struct Writes<'a> {
     puts: BTreeSet<&'a Bytes>,
-    /// By their first keys. None lies within another, so a put needs one search among thousands.
+    /// The deleted ranges, by first key. No range lies within another, so checking a put takes one
+    /// lookup even among thousands.
     deletes: BTreeMap<&'a Bytes, &'a KeyRange>,
 }
 
 impl<'a> Writes<'a> {
-    /// Refuses a put of a key that is also put or deleted. This is etcd's check with its gaps: it
-    /// misses a range without an end, and a deletion in a later nested transaction than the put.
-    fn of(operations: &'a [Operation]) -> Result<Writes<'a>, Error> {
+    /// Collects the writes of `operations`, and fails if a key is put twice, or both put and
+    /// deleted. This reproduces etcd's check, including its gaps: it misses a deleted range without
+    /// an end, and a deletion in a nested transaction that follows the one with the put.
+    fn collect(operations: &'a [Operation]) -> Result<Writes<'a>, Error> {
         let mut writes = Writes::default();
         for operation in operations {
             if let Operation::Delete(delete) = operation
@@ -316,8 +323,8 @@ impl<'a> Writes<'a> {
         }
         for operation in operations {
             if let Operation::Txn(nested) = operation {
-                let success = Writes::of(&nested.success)?;
-                let failure = Writes::of(&nested.failure)?;
+                let success = Writes::collect(&nested.success)?;
+                let failure = Writes::collect(&nested.failure)?;
                 success.puts.union(&failure.puts).try_for_each(|key| writes.put(key))?;
                 success.deletes.into_values().chain(failure.deletes.into_values()).for_each(|keys| writes.delete(keys));
             }
@@ -330,13 +337,13 @@ impl<'a> Writes<'a> {
         Ok(writes)
     }
 
-    /// The deletion that reaches furthest of those that begin at `key` or before it.
+    /// Returns the deleted range that extends furthest among those that begin at or before `key`.
     fn deletion_at(&self, key: &'a Bytes) -> Option<&'a KeyRange> {
         self.deletes.range::<&Bytes, _>(..=key).next_back().map(|(_, keys)| *keys)
     }
 
     fn delete(&mut self, keys: &'a KeyRange) {
-        // One key reaches a little further than a range that ends with it.
+        // The flag makes a single key end after a range whose exclusive end is that key.
         let end = |keys: &'a KeyRange| if keys.is_one() { (&keys.key, true) } else { (&keys.end, false) };
         if self.deletion_at(&keys.key).is_some_and(|earlier| end(earlier) >= end(keys)) {
             return;
@@ -356,7 +363,7 @@ impl<'a> Writes<'a> {
 }
 
 impl TxnResponse {
-    /// The size in a message, in bytes, at most.
+    /// Returns an upper bound on the encoded size, in bytes.
     pub(super) fn size(&self) -> usize {
         let sizes = self.responses.iter().map(|response| match response {
             OperationResponse::Range(RangeResponse { records, .. })

@@ -1,7 +1,7 @@
-//! The table of users, and how it changes.
+//! The user table and the changes that can be made to it.
 //!
-//! Users can be prepared before their permissions are enforced. Each has a serial number that no
-//! other user ever gets, and to which its idempotency keys and sessions belong.
+//! Users can be set up before their permissions are enforced. Each user has a serial number that is
+//! never reused. The user's idempotency keys and sessions are tied to that number.
 
 use super::Bytes;
 use super::error::Error;
@@ -12,17 +12,17 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The longest name of a user, hash of a token and secret, in bytes.
+/// The maximum length of a user name, a token hash or the cluster's secret, in bytes.
 const NAME_BYTES_MAX: usize = 64;
-/// A user has two tokens during a rotation.
+/// The maximum number of tokens per user. A user has two during a rotation.
 const TOKENS_MAX: usize = 2;
-/// The most nodes whose last first token is remembered.
+/// The maximum number of nodes whose latest [`FirstToken`] is remembered.
 const FIRST_TOKENS_MAX: usize = 1024;
 
-/// A user as an administrator or a backup describes one.
+/// A user's name, permissions and tokens, as given by an administrator or a backup.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Account {
-    /// The name, which is also that in the user's certificates.
+    /// The user's name. The user's certificates must carry the same name.
     pub name: Arc<str>,
     /// What the user may do.
     pub permissions: Vec<Permission>,
@@ -30,14 +30,14 @@ pub struct Account {
     pub tokens: Vec<Arc<str>>,
 }
 
-/// A user of the table.
+/// An entry of the user table.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct User {
     /// The name, the permissions and the tokens.
     pub account: Account,
-    /// The serial number.
+    /// A number that identifies this user, and is never reused.
     pub serial: u64,
-    /// The text that stands for this user in the names of sessions. No other user has had it.
+    /// The user's unique identifier in session names. It is never reused.
     pub owner: Arc<str>,
 }
 
@@ -56,13 +56,14 @@ pub struct Users {
     pub(super) enforced: bool,
     secret: Arc<str>,
     last_serial: u64,
-    /// In the order of their names.
+    /// The users, ordered by name.
     users: Vec<User>,
-    /// While there are no users: the last ones, so that their repeated writes are recognised.
+    /// The users that [`UserChange::RemoveAll`] removed, kept until a user is added so that their
+    /// retried writes are recognised.
     former: Vec<User>,
-    /// For each node, the number of the last first token that it has brought.
+    /// For each node, the [`FirstToken::number`] of the latest token that it has submitted.
     first_tokens: Vec<(u64, Arc<str>)>,
-    /// They are an item of their own, since the layout of this one is released.
+    /// Stored as a separate snapshot item, because this struct's released encoding cannot change.
     #[serde(skip)]
     pub(super) roles: Arc<Roles>,
 }
@@ -75,41 +76,42 @@ pub enum UserChange {
     Set {
         /// The user.
         name: Arc<str>,
-        /// The permissions from now on; `None` keeps those of a user that exists.
+        /// The new permissions. `None` keeps those of an existing user.
         permissions: Option<Vec<Permission>>,
-        /// What becomes of the tokens.
+        /// The change to the user's tokens.
         token: TokenChange,
     },
     /// Removes a user.
     Remove(Arc<str>),
     /// Removes all users. Then everybody may do everything.
     RemoveAll,
-    /// Begins or ends the enforcement of permissions. The users stay.
+    /// Turns the enforcement of permissions on or off. The users are kept.
     Enforce(bool),
 }
 
-/// What becomes of a user's tokens. The texts are hashes of new tokens.
+/// A change to a user's tokens. Each string is the hash of a new token.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum TokenChange {
-    /// They stay. A new user gets this one.
+    /// Keeps an existing user's tokens. A new user gets this token.
     KeepOr(Arc<str>),
-    /// This one replaces them.
+    /// Replaces all tokens with this one.
     Replace(Arc<str>),
-    /// Begins a rotation: this one counts beside the oldest one, which is the one in use.
+    /// Begins a rotation: this token becomes valid alongside the oldest one, which is still in use.
     Add(Arc<str>),
-    /// Ends a rotation: only the newest one stays.
+    /// Ends a rotation: keeps only the newest token.
     DropOld,
-    /// The user has none.
+    /// Removes all tokens.
     None,
 }
 
-/// An administrator's token that was made at a node, by somebody who can write its directory.
+/// An administrator's token that was created locally at a node with `node token`, by somebody who
+/// can write to its data directory.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct FirstToken {
-    /// The node.
+    /// The number of the node at which the token was created.
     pub node: u64,
-    /// Tells this token from the node's earlier ones, so that it counts once.
+    /// Distinguishes this token from the node's earlier ones, so that it is applied only once.
     pub number: Arc<str>,
     /// The user, who becomes an administrator and loses all other tokens.
     pub name: Arc<str>,
@@ -117,7 +119,7 @@ pub struct FirstToken {
     pub hash: Arc<str>,
     /// Random text, which becomes [`Users::secret`] if there is none.
     pub secret: Arc<str>,
-    /// Whether permissions are enforced from now on. If not, that stays as it is.
+    /// Whether to turn on the enforcement of permissions. If false, the setting is unchanged.
     pub enforce: bool,
 }
 
@@ -138,8 +140,8 @@ impl Account {
     }
 }
 
-/// The user among `users` that `caller` is.
-fn find<'a>(users: &'a [User], caller: &Caller) -> Option<&'a User> {
+/// Finds the user with the token or certificate of `caller`.
+fn find_user<'a>(users: &'a [User], caller: &Caller) -> Option<&'a User> {
     match caller {
         Caller::Token(hash) => users.iter().find(|user| user.tokens.contains(hash)),
         Caller::Certificate(name) => users.iter().find(|user| user.name == *name),
@@ -148,33 +150,37 @@ fn find<'a>(users: &'a [User], caller: &Caller) -> Option<&'a User> {
 }
 
 impl Users {
-    /// Rises with each change.
+    /// Returns the version of the table, which rises with each change.
     pub fn version(&self) -> u64 {
         self.version
     }
 
-    /// Whether callers need permissions.
+    /// Whether permissions are enforced.
     pub fn are_enforced(&self) -> bool {
         self.enforced
     }
 
-    /// Random text, by which nodes recognise each other's token and whose session is whose.
+    /// Returns the cluster's random secret. Nodes use it to recognise each other's token and the
+    /// owners of sessions.
     pub fn secret(&self) -> &str {
         &self.secret
     }
 
-    /// All users, in the order of their names.
+    /// Returns all users, ordered by name.
     pub fn all(&self) -> &[User] {
         &self.users
     }
 
-    /// The user that `caller` is.
+    /// Returns the user that the credentials of `caller` identify, if any.
     pub fn user_of(&self, caller: &Caller) -> Option<&User> {
-        let Caller::Login(name, serial) = caller else { return find(&self.users, caller) };
-        self.roles.holder(name).filter(|it| it.serial == *serial && it.password.is_some()).and(self.named(name))
+        let Caller::Login(name, serial) = caller else { return find_user(&self.users, caller) };
+        self.roles
+            .holder(name)
+            .filter(|holder| holder.serial == *serial && holder.password.is_some())
+            .and(self.named(name))
     }
 
-    /// The roles, and the users who have roles or passwords.
+    /// Returns the roles, and the users who have roles or passwords.
     #[doc(hidden)]
     pub fn roles(&self) -> &Arc<Roles> {
         &self.roles
@@ -188,34 +194,36 @@ impl Users {
         self.user_of(caller).and_then(|user| self.roles.holder(&user.name))
     }
 
-    /// Whether its permissions or its roles give `user` what is `required`.
+    /// Whether the permissions or the roles of `user` meet the requirement.
     #[doc(hidden)]
     pub fn allow(&self, user: &Account, required: &Required) -> bool {
         required.is_granted_by(&user.permissions) || self.roles.allow(&user.name, required)
     }
 
-    /// The user that `caller` was when all users were removed.
+    /// Returns the user that `caller` identified before all users were removed, if any.
     pub fn former_user_of(&self, caller: &Caller) -> Option<&User> {
-        find(&self.former, caller)
+        find_user(&self.former, caller)
     }
 
     pub(super) fn named(&self, name: &str) -> Option<&User> {
         self.users.binary_search_by(|user| (*user.name).cmp(name)).ok().map(|at| &self.users[at])
     }
 
-    /// The size in a message, in bytes, at most.
+    /// Returns an upper bound on the encoded size, in bytes.
     pub(super) fn size(&self) -> usize {
         let users = self.users.iter().chain(&self.former).map(|user| user.size() + user.owner.len() + 16);
         let first_tokens = self.first_tokens.iter().map(|(_, number)| number.len() + 16);
         self.secret.len() + 48 + users.chain(first_tokens).sum::<usize>()
     }
 
-    /// The next version of the table, with `change` made to it.
-    pub(super) fn with(&self, change: impl FnOnce(&mut Users) -> Result<(), Error>) -> Result<Users, Error> {
+    /// Returns the next version of the table, with `change` applied. Fails if the result exceeds a
+    /// limit.
+    pub(super) fn with_change(&self, change: impl FnOnce(&mut Users) -> Result<(), Error>) -> Result<Users, Error> {
         let mut next = Users { version: self.version.saturating_add(1), ..self.clone() };
         change(&mut next)?;
         let bytes = next.users.iter().map(|user| user.size()).sum::<usize>() + next.roles.size();
-        // Only their size limits the holders.
+        // Users of etcd's API do not count towards `USERS_MAX`. Only the size limit applies to
+        // them.
         if next.users.len() > USERS_MAX + next.roles.holders.len()
             || bytes > USERS_BYTES_MAX
             || next.secret.len() > NAME_BYTES_MAX
@@ -241,7 +249,7 @@ impl Users {
         Ok(())
     }
 
-    /// Adds or changes a user, whose name was checked.
+    /// Adds or changes a user. The caller must have validated the name.
     pub(super) fn insert(&mut self, account: Account) -> Result<(), Error> {
         if !account.is_within_limits() {
             return Err(Error::InvalidUser);
@@ -258,15 +266,16 @@ impl Users {
         Ok(())
     }
 
-    /// Refuses users among whom no administrator can authenticate.
+    /// Fails unless at least one administrator can authenticate.
     pub(super) fn check_administrator(&self, takes_certificates: bool) -> Result<(), Error> {
-        let has_password = |user: &User| self.roles.holder(&user.name).is_some_and(|it| it.password.is_some());
-        let can_enter = |user: &User| takes_certificates || !user.tokens.is_empty() || has_password(user);
-        let has_one = self.users.iter().any(|user| self.allow(user, &Required::Admin) && can_enter(user));
-        if has_one { Ok(()) } else { Err(Error::NoAdministrator) }
+        let has_password = |user: &User| self.roles.holder(&user.name).is_some_and(|holder| holder.password.is_some());
+        let can_authenticate = |user: &User| takes_certificates || !user.tokens.is_empty() || has_password(user);
+        let has_administrator =
+            self.users.iter().any(|user| self.allow(user, &Required::Admin) && can_authenticate(user));
+        if has_administrator { Ok(()) } else { Err(Error::NoAdministrator) }
     }
 
-    pub(super) fn change(&mut self, change: &UserChange, takes_certificates: bool) -> Result<(), Error> {
+    pub(super) fn apply_change(&mut self, change: &UserChange, takes_certificates: bool) -> Result<(), Error> {
         match change {
             UserChange::Set { name, permissions, token } => {
                 let before = self.named(name);
@@ -293,7 +302,7 @@ impl Users {
         self.check_administrator(takes_certificates)
     }
 
-    /// Whether this token has counted before.
+    /// Whether this token has already been applied.
     pub(super) fn has_had(&self, token: &FirstToken) -> bool {
         self.first_tokens.iter().any(|(node, number)| *node == token.node && *number == token.number)
     }
@@ -314,7 +323,7 @@ impl Users {
         self.set(Account { name: token.name.clone(), permissions, tokens: vec![token.hash.clone()] })
     }
 
-    /// Adds those of `accounts` whose names no user has.
+    /// Adds those `accounts` whose names are not in use.
     pub(super) fn restore(&mut self, accounts: &[Account], enforced: bool, secret: &Arc<str>) -> Result<(), Error> {
         for account in accounts {
             if self.named(&account.name).is_none() {
@@ -323,9 +332,9 @@ impl Users {
         }
         self.keep_secret_or(secret);
         self.enforced |= enforced;
-        // etcd lets users be prepared before any of them is an administrator.
-        let needs_none = !self.enforced && (self.users.is_empty() || *self.roles != Roles::default());
-        if needs_none { Ok(()) } else { self.check_administrator(true) }
+        // etcd allows users to be set up before any of them is an administrator.
+        let needs_no_administrator = !self.enforced && (self.users.is_empty() || *self.roles != Roles::default());
+        if needs_no_administrator { Ok(()) } else { self.check_administrator(true) }
     }
 
     pub(super) fn keep_secret_or(&mut self, secret: &Arc<str>) {
@@ -334,17 +343,19 @@ impl Users {
         }
     }
 
-    /// The table as JSON, which [`Users::parse`] reads. Roles are a second line, with the hashes
-    /// that their own JSON lacks.
+    /// Serializes the table as JSON for [`Users::parse`]. If there are roles, a second line holds
+    /// them and the password hashes, which the JSON of the roles omits.
     pub(super) fn record(&self) -> Arc<str> {
-        let users = serde_json::to_string(self).expect("users have a form in JSON");
+        let users = serde_json::to_string(self).expect("users can be serialized as JSON");
         if *self.roles == Roles::default() {
             return users.into();
         }
         let hashes = Vec::from_iter(self.roles.holders.iter().flat_map(|it| &it.password).map(|it| it.reveal()));
-        format!("{users}\n{}", serde_json::to_string(&(&self.roles, hashes)).expect("so have roles")).into()
+        format!("{users}\n{}", serde_json::to_string(&(&self.roles, hashes)).expect("roles can be serialized as JSON"))
+            .into()
     }
 
+    /// Parses the two-line form of [`Users::record`], which includes roles.
     fn with_roles(record: &str) -> Option<Users> {
         let (users, roles) = record.split_once('\n')?;
         let (mut roles, hashes): (Roles, Vec<Bytes>) = serde_json::from_str(roles).ok()?;
@@ -352,19 +363,19 @@ impl Users {
         Some(Users { roles: roles.into(), ..serde_json::from_str(users).ok()? })
     }
 
-    /// Reads [`Mvcc::permissions`](super::Mvcc::permissions), of any feature level. What cannot be
-    /// read lets nobody in.
+    /// Parses the result of [`Mvcc::permissions`](super::Mvcc::permissions), at any feature level.
+    /// Unreadable input yields a table that denies all access.
     pub fn parse(version: u64, record: &str) -> Users {
         if record.is_empty() {
             return Users { version, ..Users::default() };
         }
-        let released = |_| serde_json::from_str(record).map(|users: LegacyUsers| users.table(version));
-        let users = serde_json::from_str(record).or_else(released).ok().or_else(|| Users::with_roles(record));
+        let parse_legacy = |_| serde_json::from_str(record).map(|users: LegacyUsers| users.into_users(version));
+        let users = serde_json::from_str(record).or_else(parse_legacy).ok().or_else(|| Users::with_roles(record));
         users.unwrap_or(Users { version, enforced: true, ..Users::default() })
     }
 }
 
-/// The users below feature level 2, where they are the value of the empty key.
+/// The user table below feature level 2, where it is stored as the value of the empty key.
 #[derive(Deserialize)]
 struct LegacyUsers {
     users: BTreeMap<Arc<str>, LegacyUser>,
@@ -380,7 +391,8 @@ struct LegacyUser {
     token: Option<Arc<str>>,
 }
 
-/// They are JSON in `first_tokens`, under a number that no node has.
+/// The serial numbers of legacy users. They are stored as JSON in `first_tokens`, under the node
+/// number `u64::MAX`.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct LegacySerials {
@@ -390,7 +402,7 @@ struct LegacySerials {
 }
 
 impl LegacyUsers {
-    fn table(mut self, version: u64) -> Users {
+    fn into_users(mut self, version: u64) -> Users {
         let serials = self.first_tokens.remove(&u64::MAX).and_then(|text| serde_json::from_str(&text).ok());
         let LegacySerials { last: mut last_serial, by_name, former } = serials.unwrap_or_default();
         let mut user = |name: Arc<str>, permissions, token: Option<Arc<str>>, owner| {

@@ -1,27 +1,27 @@
-//! The watches that are up to date, and which of them a change wakes.
+//! Tracks the watches that are up to date, and finds those that a change must wake.
 //!
-//! A waiting watch does not poll. Its cursor moves on with [`Waiting::advance`], so that a
-//! compaction of events that it does not want cannot end it.
+//! A waiting watch does not poll. [`Waiting::advance`] moves its cursor forward, so that the watch
+//! is not cancelled when events for other keys are compacted.
 
 use super::record::{KeyRange, Position, Revision, end_of};
 use super::watch::Cursor;
 use super::{Bytes, Mvcc};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The waiting watches of a node, by numbers that the caller gives them.
+/// The waiting watches of a node. The caller identifies each watch by a number of its choice.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Waiting {
-    /// No waiting watch has an event to show up to this revision.
-    seen: Revision,
+    /// No waiting watch has an undelivered event up to this revision.
+    checked_revision: Revision,
     cursors: BTreeMap<u64, Cursor>,
-    /// The watches by their ranges, and those by a prefix that all keys of a range have. A change
-    /// looks only at the ranges under the prefixes of its key.
+    /// The watch numbers, grouped first by a common prefix of the watched range and then by the
+    /// range. For a changed key, only the ranges under that key's prefixes are examined.
     by_prefix: BTreeMap<Bytes, BTreeMap<KeyRange, BTreeSet<u64>>>,
-    /// How many watches have a prefix of each length.
+    /// For each prefix length, the number of watches whose prefix has that length.
     lengths: BTreeMap<usize, usize>,
 }
 
-/// A prefix of all keys in `range`.
+/// Returns a prefix that all keys in `range` share.
 fn prefix_of(range: &KeyRange) -> Bytes {
     let KeyRange { key, end } = range;
     if range.is_one() || end_of(key).is_some_and(|last| *last == **end) {
@@ -31,8 +31,9 @@ fn prefix_of(range: &KeyRange) -> Bytes {
     key[..shared.count()].into()
 }
 
-/// Changes the value of `key`, and removes it if nothing is left of it.
-fn shrink<K: Ord, V: Default + PartialEq>(map: &mut BTreeMap<K, V>, key: &K, change: impl FnOnce(&mut V)) {
+/// Applies `change` to the value of `key`, and removes the entry if the value becomes empty or
+/// zero.
+fn update_or_remove<K: Ord, V: Default + PartialEq>(map: &mut BTreeMap<K, V>, key: &K, change: impl FnOnce(&mut V)) {
     let Some(value) = map.get_mut(key) else { return };
     change(value);
     if *value == V::default() {
@@ -41,14 +42,15 @@ fn shrink<K: Ord, V: Default + PartialEq>(map: &mut BTreeMap<K, V>, key: &K, cha
 }
 
 impl Waiting {
-    /// The revision of the newest state that [`Waiting::advance`] was given.
+    /// Returns the revision of the newest state that was passed to [`Waiting::advance`].
     pub fn revision(&self) -> Revision {
-        self.seen
+        self.checked_revision
     }
 
-    /// Lets a watch wait. Gives the cursor back if it is behind: the watch must poll a newer state.
+    /// Adds a waiting watch. If its cursor is behind, returns the cursor as an error: the watch
+    /// must first poll a newer state.
     pub fn insert(&mut self, number: u64, cursor: Cursor) -> Result<(), Cursor> {
-        if cursor.next <= self.seen {
+        if cursor.next <= self.checked_revision {
             return Err(cursor);
         }
         self.remove(number);
@@ -64,34 +66,40 @@ impl Waiting {
         let cursor = self.cursors.remove(&number)?;
         let keys = &cursor.keys;
         let prefix = prefix_of(&cursor.keys);
-        shrink(&mut self.lengths, &prefix.len(), |count| *count -= 1);
-        shrink(&mut self.by_prefix, &prefix, |ranges| shrink(ranges, keys, |numbers| _ = numbers.remove(&number)));
-        Some(Cursor { next: cursor.next.max(self.seen + 1), ..cursor })
+        update_or_remove(&mut self.lengths, &prefix.len(), |count| *count -= 1);
+        update_or_remove(&mut self.by_prefix, &prefix, |ranges| {
+            update_or_remove(ranges, keys, |numbers| _ = numbers.remove(&number))
+        });
+        Some(Cursor { next: cursor.next.max(self.checked_revision + 1), ..cursor })
     }
 
-    /// Ends the wait of all watches, as is needed when the permissions have changed.
+    /// Ends the wait of all watches, for example because the permissions have changed.
     pub fn remove_all(&mut self) -> Vec<(u64, Cursor)> {
         let numbers: Vec<u64> = self.cursors.keys().copied().collect();
         numbers.into_iter().filter_map(|number| Some((number, self.remove(number)?))).collect()
     }
 
-    /// Moves on to `store`. Returns the watches that must poll it, which wait no longer: those
-    /// whose keys have changed, or all if changes were compacted before they were seen here.
+    /// Advances to `store`. Removes and returns the watches that must poll it: those whose keys
+    /// have changed, or all of them if unseen changes were already compacted.
     pub fn advance(&mut self, store: &Mvcc) -> Vec<(u64, Cursor)> {
-        let woken = if store.compacted() > self.seen + 1 {
+        let woken = if store.compacted() > self.checked_revision + 1 {
             self.remove_all()
         } else {
-            self.changed(store).into_iter().filter_map(|number| Some((number, self.remove(number)?))).collect()
+            self.watches_with_changes(store)
+                .into_iter()
+                .filter_map(|number| Some((number, self.remove(number)?)))
+                .collect()
         };
-        self.seen = self.seen.max(store.revision());
+        self.checked_revision = self.checked_revision.max(store.revision());
         woken
     }
 
-    fn changed(&self, store: &Mvcc) -> BTreeSet<u64> {
+    /// Returns the watches whose keys have changed since `checked_revision`.
+    fn watches_with_changes(&self, store: &Mvcc) -> BTreeSet<u64> {
         if self.cursors.is_empty() {
             return BTreeSet::new();
         }
-        let records = store.keyspace.history.since(Position::first_of(self.seen + 1));
+        let records = store.keyspace.history.since(Position::first_of(self.checked_revision + 1));
         let keys: BTreeSet<&Bytes> = records.map(|version| &version.record.key).collect();
         let prefixes = keys.iter().flat_map(|key| self.lengths.keys().map_while(|length| key.get(..*length)));
         let ranges: BTreeMap<_, _> = if keys.len() > self.cursors.len() {

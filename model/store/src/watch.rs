@@ -1,26 +1,28 @@
-//! Watches. A watch is a [`Cursor`]: keys, and the next revision to show.
+//! Watches. The whole state of a watch is a [`Cursor`]: a key range, and the next revision to
+//! deliver.
 //!
-//! [`Mvcc::poll`] gives the events that follow a cursor. Nothing is queued for a watcher, so one
-//! that does not read costs no memory, and is told if it has missed something. A cursor is valid at
-//! every node, and never goes back, although a node's applied state may.
+//! [`Mvcc::poll`] returns the events that follow a cursor. Nothing is queued, so a watcher that
+//! does not read costs no memory. It gets an error if it has missed events. A cursor is valid at
+//! every node. It never moves backwards, although a node's applied state may.
 
 use super::Mvcc;
 use super::error::Error;
 use super::permission::{Caller, Required};
 use super::record::{KeyRange, Position, Record, Revision};
 
-/// What looking at a record costs of a budget, in bytes, whether or not it is shown.
+/// The cost that each examined record adds to a poll's byte budget, whether or not it yields an
+/// event.
 const VISIT_BYTES: usize = 16;
 
-/// How far a watch has come.
+/// The position of a watch in the history.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub struct Cursor {
     /// The keys that are watched.
     pub keys: KeyRange,
-    /// All events below this revision were shown, or were not asked for.
+    /// The next revision to deliver. Earlier events were delivered or were not asked for.
     pub next: Revision,
-    /// Whether events have [`Event::previous`]. It is true at first.
+    /// Whether events include [`Event::previous`]. The default is true.
     pub wants_previous: bool,
 }
 
@@ -30,8 +32,8 @@ pub struct Cursor {
 pub struct Event {
     /// The new record. If it does not [exist](Record::exists), the key was deleted.
     pub record: Record,
-    /// The record at the revision before. `None` if this write created the key, or if a client has
-    /// compacted to the event's revision.
+    /// The key's record at the previous revision. `None` if this write created the key, or if a
+    /// client has compacted to the event's revision.
     pub previous: Option<Record>,
 }
 
@@ -39,35 +41,43 @@ pub struct Event {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub struct Batch {
-    /// The events of whole revisions, in order.
+    /// The events of complete revisions, in order.
     pub events: Vec<Event>,
-    /// The cursor after them.
+    /// The cursor for the next poll.
     pub cursor: Cursor,
-    /// If the watch is up to date with this state: its revision. With `events`, all up to that
-    /// revision is shown. `None` if more events may follow, or if the state is behind the cursor.
+    /// The store's revision, if `events` brings the watch up to date with it. `None` if more events
+    /// may follow, or if the store is behind the cursor.
     pub progress: Option<Revision>,
-    /// Where the last revision goes on, if `events` has only its beginning: see [`Mvcc::next_events_page`].
+    /// The position at which the last revision continues, if `events` holds only its beginning: see
+    /// [`Mvcc::next_events_page`].
     #[doc(hidden)]
     pub rest: Option<Position>,
 }
 
 impl Mvcc {
-    /// The cursor of a new watch from revision `start` on. With 0 or less, it begins after this
-    /// state.
+    /// Returns the cursor of a new watch that begins at revision `start`. If `start` is 0 or less,
+    /// the watch begins after the current revision.
     pub fn watch(&self, keys: KeyRange, start: Revision) -> Cursor {
         let next = if start > 0 { start } else { self.revision() + 1 };
         Cursor { keys, next, wants_previous: true }
     }
 
-    /// The events that follow `cursor`, if `caller` may read its keys in this state. The batch ends
-    /// with the revision in which it has reached `budget` bytes.
+    /// Returns the events that follow `cursor`, after checking that `caller` may read its keys in
+    /// this state. Once the batch reaches `budget` bytes, it ends with the revision in progress.
     pub fn poll(&self, caller: &Caller, cursor: &Cursor, budget: usize) -> Result<Batch, Error> {
-        self.poll_page(caller, cursor, (budget, usize::MAX))
+        self.poll_page(caller, cursor, budget, usize::MAX)
     }
 
-    /// The same, but with `most` events the batch has a [`Batch::rest`] in place of further ones.
+    /// Like [`Mvcc::poll`], but stops after `events_max` events, even within a revision.
+    /// [`Batch::rest`] then says where to continue.
     #[doc(hidden)]
-    pub fn poll_page(&self, caller: &Caller, cursor: &Cursor, (budget, most): (usize, usize)) -> Result<Batch, Error> {
+    pub fn poll_page(
+        &self,
+        caller: &Caller,
+        cursor: &Cursor,
+        budget: usize,
+        events_max: usize,
+    ) -> Result<Batch, Error> {
         self.check_level()?;
         self.authorize(caller, &Required::Read(cursor.keys.clone()))?;
         if cursor.next < self.compacted() {
@@ -79,22 +89,24 @@ impl Mvcc {
         let mut last = None;
         let mut rest = None;
         let mut next = cursor.next.max(self.revision() + 1);
-        // Thousands of watches of one key resume at once when a node is lost.
+        // For a watch of one key, follow the key's links instead of scanning the history. Thousands
+        // of such watches resume at once when a node fails.
         let first = Position::first_of(cursor.next);
         let keys = &cursor.keys;
-        let own = keys.is_one().then(|| self.keyspace.records_of_key_since(&keys.key, first)).flatten();
-        let all = own.is_none().then(|| self.keyspace.history.since(first));
-        for version in own.into_iter().flatten().chain(all.into_iter().flatten()) {
+        let of_one_key = keys.is_one().then(|| self.keyspace.records_of_key_since(&keys.key, first)).flatten();
+        let of_all_keys = of_one_key.is_none().then(|| self.keyspace.history.since(first));
+        for version in of_one_key.into_iter().flatten().chain(of_all_keys.into_iter().flatten()) {
             let position = &version.position();
             if bytes >= budget && last.is_some_and(|last| last != position.revision) {
                 next = position.revision;
                 break;
             }
-            if events.len() >= most {
+            if events.len() >= events_max {
                 (next, rest) = (position.revision + 1, Some(*position));
                 break;
             }
-            (last, bytes) = (Some(position.revision), bytes + VISIT_BYTES);
+            last = Some(position.revision);
+            bytes += VISIT_BYTES;
             if let Some(event) = self.event(cursor, *position, &version.record) {
                 bytes += event.record.size() + event.previous.as_ref().map_or(0, Record::size);
                 events.push(event);
@@ -104,16 +116,17 @@ impl Mvcc {
         Ok(Batch { events, cursor: Cursor { next, ..cursor.clone() }, progress, rest })
     }
 
-    /// Replaces the events of a `batch` of this state by those of the next `visits` records of its
-    /// [`Batch::rest`]. They may be none.
+    /// Replaces the events of `batch` with those of the next `visits` records from [`Batch::rest`].
+    /// The result may be empty. The batch must come from this state.
     #[doc(hidden)]
     pub fn next_events_page(&self, batch: &mut Batch, visits: usize) {
         batch.events.clear();
         let Some(first) = batch.rest else { return };
-        let mut records = self.keyspace.history.since(first).take_while(|it| it.position().revision == first.revision);
+        let mut records =
+            self.keyspace.history.since(first).take_while(|version| version.position().revision == first.revision);
         let page = records.by_ref().take(visits);
-        batch.events.extend(page.filter_map(|it| self.event(&batch.cursor, it.position(), &it.record)));
-        batch.rest = records.next().map(|it| it.position());
+        batch.events.extend(page.filter_map(|version| self.event(&batch.cursor, version.position(), &version.record)));
+        batch.rest = records.next().map(|version| version.position());
     }
 
     fn event(&self, cursor: &Cursor, position: Position, record: &Record) -> Option<Event> {
@@ -124,8 +137,8 @@ impl Mvcc {
         None
     }
 
-    /// Whether a client has compacted to a revision that put this record and then deleted its key.
-    /// etcd keeps only the deletion.
+    /// Whether this record's key was deleted again within the same revision, and a client has
+    /// compacted to that revision. etcd then keeps only the deletion.
     fn is_compacted_away(&self, record: &Record) -> bool {
         let revision = record.mod_revision;
         revision == self.keyspace.marks.compacted_by_client
@@ -137,6 +150,8 @@ impl Mvcc {
         let revision = record.mod_revision;
         let has_previous = record.create_revision != revision && revision > self.keyspace.marks.compacted_by_client;
         let until = Position::last_of(revision - 1);
-        has_previous.then(|| self.keyspace.earlier(&record.key, position, until, || ())).filter(Record::exists)
+        has_previous
+            .then(|| self.keyspace.older_record_as_of(&record.key, position, until, || ()))
+            .filter(Record::exists)
     }
 }

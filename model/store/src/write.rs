@@ -1,6 +1,7 @@
-//! The write of `/kvstore/`: one key, with the rules of [`paxos_consensus::kv`] for its `ver`.
+//! The single-key write of the HTTP API `/kvstore/`. Its `ver` follows the rules of
+//! [`paxos_consensus::kv`].
 
-use super::draft::{deletion, next_ver, written};
+use super::draft::{deletion, next_ver, put_record};
 use super::error::Error;
 use super::lease_owners::Origin;
 use super::record::{LeaseId, Record};
@@ -16,13 +17,14 @@ pub struct Write {
     pub key: Bytes,
     /// The value. The empty value deletes the key.
     pub value: Bytes,
-    /// The `ver` to write, which must be above the present one. `None` takes the next.
+    /// The `ver` to write, which must be higher than the current one. `None` increments the current
+    /// one.
     pub ver: Option<u64>,
-    /// The lease of the key from now on.
+    /// The lease to attach the key to.
     pub lease: WithLease,
-    /// The write is done only if the key has one of these.
+    /// If set, the write succeeds only if the key has one of these versions.
     pub one_of: Option<Versions>,
-    /// The write is done only if the key has none of these.
+    /// If set, the write succeeds only if the key has none of these versions.
     pub none_of: Option<Versions>,
 }
 
@@ -30,27 +32,27 @@ pub struct Write {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum WithLease {
-    /// None: the key stays until it is deleted.
+    /// No lease: the key stays until it is deleted.
     #[default]
     None,
-    /// This lease.
+    /// The existing lease with this ID.
     Existing(LeaseId),
     /// A new lease with this time to live, in seconds.
     New(i64),
 }
 
-/// Values that are not empty, by their `ver`.
+/// A set of `ver` numbers, for a conditional write. An absent key or an empty value matches no set.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Versions {
-    /// All.
+    /// Any version.
     Any,
-    /// These.
+    /// The listed versions.
     Listed(Vec<u64>),
 }
 
 impl Versions {
-    /// Whether `record` is among them.
+    /// Whether `record` has a non-empty value and one of these versions.
     pub fn include(&self, record: &Record) -> bool {
         let is_listed = match self {
             Versions::Any => true,
@@ -69,7 +71,8 @@ impl Write {
         self.key.len() + self.value.len() + listed[0] + listed[1]
     }
 
-    /// The `ver` that this write gives a key, or `None` if it conflicts with the `present` one.
+    /// Returns the key's `ver` after this write, or `None` if the write conflicts with the
+    /// `present` record.
     pub(super) fn ver_after(&self, present: &Record) -> Option<u64> {
         match self.ver {
             Some(ver) => (ver > present.ver && ver <= VERSION_MAX).then_some(ver),
@@ -101,10 +104,12 @@ impl Mvcc {
                 WithLease::Existing(lease) if lease == 0 || lease == present.lease => lease,
                 WithLease::Existing(lease) => self.check_lease_capacity(lease, 0).map(|()| lease)?,
                 WithLease::New(ttl) => {
-                    self.grant(0, ttl).inspect(|(id, _)| self.set_owner(*id, caller, Origin::Implicit))?.0
+                    let (id, _) = self.grant(0, ttl)?;
+                    self.set_owner(id, caller, Origin::Implicit);
+                    id
                 }
             };
-            written(&present, write.value.clone(), lease, revision, ver)
+            put_record(&present, write.value.clone(), lease, revision, ver)
         };
         self.commit(vec![record.clone()]);
         Ok(Response::Written(record))

@@ -6,7 +6,8 @@ use paxos_model::replica::Timer;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::Entry;
 
-/// Three nodes, of which `initial_members` have stores for a new cluster.
+/// Returns a cluster of three nodes, in which the disks of `initial_members` are marked for
+/// bootstrapping a new cluster.
 fn with_initial_members(initial_members: &[usize]) -> Cluster {
     let mut cluster = Cluster::new(3, options());
     for node in initial_members {

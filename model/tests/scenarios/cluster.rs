@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 pub(crate) type Msg = MessageOf<Kv>;
 
-/// The only client. Its requests differ by number.
+/// The ID of the only client. Its requests are distinguished by their numbers.
 pub(crate) const CLIENT: usize = 100;
 
 #[derive(Clone, Debug)]
@@ -33,7 +33,7 @@ pub(crate) struct Outputs {
 
 pub(crate) struct Cluster {
     pub(crate) replica: Replica<Kv>,
-    /// The replica of the nodes that the file of `replica` does not list.
+    /// The replica used by nodes that join later, and so are not in the initial configuration.
     pub(crate) joining: Replica<Kv>,
     pub(crate) nodes: Vec<State<Kv>>,
     pub(crate) disks: Vec<Option<Arc<Durable<Kv>>>>,
@@ -51,7 +51,7 @@ impl Cluster {
 
     pub(crate) fn of(configuration: Configuration, options: Options) -> Self {
         let count = configuration.members.len();
-        let mut this = Cluster {
+        let mut cluster = Cluster {
             joining: Replica::new(Configuration::of_voters(0), options.clone()),
             replica: Replica::new(configuration, options),
             nodes: Vec::new(),
@@ -61,8 +61,8 @@ impl Cluster {
             replies: Vec::new(),
             isolated: BTreeSet::new(),
         };
-        this.start_up_to(count);
-        this
+        cluster.start_up_to(count);
+        cluster
     }
 
     /// Starts nodes with empty disks until there are `count`.
@@ -108,7 +108,7 @@ impl Cluster {
                     outputs.saves += 1;
                 }
                 Command::Send(dst, msg) => outputs.sent.push(Envelope { src: node, dst: dst.into(), msg }),
-                Command::ChooseRandom(..) => unreachable!("a replica draws nothing"),
+                Command::ChooseRandom(..) => unreachable!("a replica never asks for a random choice"),
             }
         }
         assert!(outputs.saves <= 1, "a step saves at most once");
@@ -130,7 +130,7 @@ impl Cluster {
         self.run(node, Input::Timeout(timer))
     }
 
-    /// Lets a node crash and start again from what it has saved.
+    /// Crashes a node, and restarts it from its saved state.
     pub(crate) fn restart(&mut self, node: usize) {
         self.timers[node].clear();
         let started = step(self.replica_of(node), node.into(), None, &self.disks[node], &Input::Start);
@@ -138,21 +138,22 @@ impl Cluster {
         self.take_outputs(node, started.outputs);
     }
 
-    /// Takes messages out of the network, to deliver them later or to lose them.
-    pub(crate) fn take(&mut self, which: impl Fn(&Envelope) -> bool) -> Vec<Envelope> {
-        let (taken, kept) = std::mem::take(&mut self.in_flight).into_iter().partition(which);
+    /// Removes the matching messages from the network and returns them, so that the test can delay
+    /// or drop them.
+    pub(crate) fn take(&mut self, matches: impl Fn(&Envelope) -> bool) -> Vec<Envelope> {
+        let (taken, kept) = std::mem::take(&mut self.in_flight).into_iter().partition(matches);
         self.in_flight = kept;
         taken
     }
 
-    /// Settles the cluster, lets the resend timer of node 0 fire, and settles it again.
+    /// Delivers all messages, fires the resend timer of node 0, and delivers all messages again.
     pub(crate) fn settle_after_resend(&mut self) {
         self.settle();
         self.timeout(0, Timer::Resend);
         self.settle();
     }
 
-    /// Lets the resend timer of each node fire 20 times.
+    /// Fires the resend timer of each node 20 times, and delivers all messages after each firing.
     pub(crate) fn resend_for_long(&mut self) {
         for _ in 0..20 {
             for node in 0..self.nodes.len() {
@@ -168,7 +169,7 @@ impl Cluster {
         self.settle_losing(|_| false)
     }
 
-    /// Like [`Cluster::settle`], and the messages that `is_lost` names are lost, too.
+    /// Like [`Cluster::settle`], but also drops the messages for which `is_lost` is true.
     pub(crate) fn settle_losing(&mut self, is_lost: impl Fn(&Envelope) -> bool) -> Vec<Envelope> {
         let mut delivered = Vec::new();
         loop {
@@ -189,7 +190,7 @@ impl Cluster {
         }
     }
 
-    /// Lets the election timer of `node` fire, several times if need be, until it leads.
+    /// Fires the election timer of `node` until it becomes leader. Panics after five attempts.
     pub(crate) fn elect(&mut self, node: usize) {
         for _ in 0..5 {
             self.timeout(node, Timer::Election);
@@ -209,6 +210,7 @@ impl Cluster {
         self.deliver(CLIENT, node, Message::Request { number, timeout_ms: 1000, request })
     }
 
+    /// Returns the reply to request `number`, if any. Panics if there is more than one.
     pub(crate) fn reply(&self, number: u64) -> Option<&OutcomeOf<Kv>> {
         let mut replies = self.replies.iter().filter(|(n, _)| *n == number).map(|(_, outcome)| outcome);
         let reply = replies.next();
@@ -216,6 +218,7 @@ impl Cluster {
         reply
     }
 
+    /// Returns the entry in `slot` at `node`, if that node has decided it.
     pub(crate) fn entry(&self, node: usize, slot: Slot) -> Option<&Entry<KvCommand>> {
         let durable = &self.nodes[node].durable;
         durable.log.get(&slot).filter(|_| slot < durable.decided)
@@ -225,10 +228,11 @@ impl Cluster {
         self.nodes[node].executor.machine.get(&key.into()).val.to_string()
     }
 
+    /// Returns the deadline timer of the only request that is pending at `node`.
     pub(crate) fn deadline(&self, node: usize) -> Timer {
         let mut deadlines = self.timers[node].iter().filter(|timer| matches!(timer, Timer::Deadline(_)));
-        let deadline = deadlines.next().expect("a request waits").clone();
-        assert!(deadlines.next().is_none(), "several requests wait");
+        let deadline = deadlines.next().expect("a request is pending").clone();
+        assert!(deadlines.next().is_none(), "more than one request is pending");
         deadline
     }
 }

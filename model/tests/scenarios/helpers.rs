@@ -9,7 +9,7 @@ use paxos_model::replica::message::{
 };
 use std::sync::Arc;
 
-/// The default options without pre-votes, for tests that are not about them.
+/// Returns the default options with pre-votes turned off, for tests that are not about them.
 pub(crate) fn options() -> Options {
     Options { pre_vote: false, ..Options::default() }
 }
@@ -55,6 +55,7 @@ pub(crate) fn messages(outputs: &Outputs) -> Vec<&Msg> {
     outputs.sent.iter().map(|envelope| &envelope.msg).collect()
 }
 
+/// Whether `outcome` reports a write in which every put was applied.
 pub(crate) fn applied(outcome: Option<&OutcomeOf<Kv>>) -> bool {
     let Some(Outcome::Done(Done::Applied(Reply::Written(written)))) = outcome else {
         return false;
@@ -62,6 +63,7 @@ pub(crate) fn applied(outcome: Option<&OutcomeOf<Kv>>) -> bool {
     written.iter().all(|written| matches!(written, Written::Applied(_)))
 }
 
+/// Returns the ID of the session that `outcome` reports as opened. Panics for any other outcome.
 pub(crate) fn opened(outcome: Option<&OutcomeOf<Kv>>) -> SessionId {
     match outcome {
         Some(Outcome::Done(Done::Opened(session))) => *session,
@@ -69,8 +71,9 @@ pub(crate) fn opened(outcome: Option<&OutcomeOf<Kv>>) -> SessionId {
     }
 }
 
-pub(crate) fn deliver_where(cluster: &mut Cluster, which: impl Fn(&Envelope) -> bool) -> usize {
-    let taken = cluster.take(which);
+/// Delivers the matching messages that are in flight, and returns their number.
+pub(crate) fn deliver_where(cluster: &mut Cluster, matches: impl Fn(&Envelope) -> bool) -> usize {
+    let taken = cluster.take(matches);
     let count = taken.len();
     for envelope in taken {
         cluster.deliver(envelope.src, envelope.dst, envelope.msg);

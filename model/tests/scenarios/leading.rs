@@ -32,7 +32,7 @@ fn a_leader_that_lost_its_quorum_steps_down() {
     cluster.timeout(0, Timer::Resend);
     cluster.settle();
     cluster.timeout(0, Timer::Election);
-    assert!(cluster.leads(0), "it has heard a quorum");
+    assert!(cluster.leads(0), "the leader has heard from a quorum");
     cluster.isolated.insert(0);
     cluster.timeout(0, Timer::Resend);
     cluster.settle();
@@ -97,7 +97,7 @@ fn a_lagging_replica_catches_up_in_chunks() {
     assert_eq!(cluster.nodes[2].executor, cluster.nodes[0].executor);
 }
 
-/// The slots for which node 0 has accepts in the network, each with the voters that are asked.
+/// Returns the slots for which `Accept` messages are in flight, each with the recipients.
 fn proposed(cluster: &Cluster) -> BTreeMap<Slot, BTreeSet<usize>> {
     let mut proposed = BTreeMap::<_, BTreeSet<_>>::new();
     for envelope in &cluster.in_flight {
@@ -108,7 +108,7 @@ fn proposed(cluster: &Cluster) -> BTreeMap<Slot, BTreeSet<usize>> {
     proposed
 }
 
-/// A cluster of `count` nodes in which node 0 leads and has opened its session.
+/// Returns a cluster of `count` nodes in which node 0 leads and has opened its session.
 fn with_open_session(count: usize, options: Options) -> Cluster {
     let mut cluster = Cluster::new(count, options);
     cluster.elect(0);
@@ -119,7 +119,7 @@ fn with_open_session(count: usize, options: Options) -> Cluster {
 }
 
 #[test]
-fn a_batch_that_is_full_of_bytes_does_not_wait() {
+fn a_batch_that_reaches_the_byte_limit_is_proposed_at_once() {
     let mut cluster = with_open_session(3, Options { bytes_max: 500, ..options() });
     for number in 2..=9 {
         cluster.request(0, number, write("k", &"v".repeat(200)));

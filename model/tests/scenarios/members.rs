@@ -1,4 +1,5 @@
-//! Membership changes: nodes that missed them, nodes that join, and the promises that they void.
+//! Tests membership changes: nodes that missed a change, nodes that join, and promises that a
+//! change invalidates.
 
 use crate::cluster::Cluster;
 use crate::helpers::{applied, opened, put, write, write_in};
@@ -9,21 +10,22 @@ use paxos_model::replica::settings::Settings;
 use paxos_model::replica::{Options, Replica, Timer};
 use stateright::actor::Id;
 
-/// A short horizon, so that a change is complete after a few slots.
+/// Returns options with a short horizon, so that a membership change completes after a few slots.
 pub(crate) fn small_limits() -> Options {
     Options { window: 2, horizon: 2, ..Options::default() }
 }
 
 impl Cluster {
-    /// `count` nodes at level 0, of which node 0 leads. Those beyond `file` are no members yet.
-    pub(crate) fn with_leader(file: Configuration, count: usize, options: Options) -> Cluster {
-        let mut cluster = Cluster::of(file, options);
+    /// Starts `count` nodes at feature level 0, and elects node 0. Nodes that the configuration
+    /// does not list are not members yet.
+    pub(crate) fn with_leader(configuration: Configuration, count: usize, options: Options) -> Cluster {
+        let mut cluster = Cluster::of(configuration, options);
         cluster.start_up_to(count);
         cluster.elect(0);
         cluster
     }
 
-    /// The same with three voters, at level 1.
+    /// Starts `count` nodes at feature level 1. The first three are voters, and node 0 leads.
     pub(crate) fn at_level_1(count: usize) -> Cluster {
         let mut cluster = Cluster::with_leader(Configuration::of_voters(3), count, small_limits());
         cluster.raise_level();
@@ -37,7 +39,7 @@ impl Cluster {
         number
     }
 
-    /// Lets a timer fire at each node that is not cut off.
+    /// Fires `timer` at each node that is not isolated.
     fn timeout_everywhere(&mut self, timer: Timer) {
         for node in 0..self.nodes.len() {
             if !self.isolated.contains(&node) {
@@ -47,13 +49,17 @@ impl Cluster {
         }
     }
 
-    /// Performs `act` at `node`, while no other node has a request. Elections are held if need be.
+    /// Submits `act` at `node`, and fires resend and election timers until it is answered. Returns
+    /// the number of the request. No other node may have a pending request.
     pub(crate) fn perform(&mut self, node: usize, act: Act<KvCommand>) -> u64 {
         let number = self.submit(node, act);
         for tick in 1..40 {
             self.settle();
             if let Some(outcome) = self.reply(number) {
-                assert!(!matches!(outcome, Outcome::Done(Done::Set { allowed: false, .. })), "it is refused");
+                assert!(
+                    !matches!(outcome, Outcome::Done(Done::Set { allowed: false, .. })),
+                    "the change of settings was refused"
+                );
                 return number;
             }
             self.timeout_everywhere(if tick % 4 == 0 { Timer::Election } else { Timer::Resend });
@@ -61,7 +67,7 @@ impl Cluster {
         panic!("node {node} does not answer");
     }
 
-    /// Whether a write at `node` is applied.
+    /// Submits a write at `node`, and returns whether it was applied.
     pub(crate) fn writes_at(&mut self, node: usize) -> bool {
         let number = self.perform(node, put("k", "v"));
         applied(self.reply(number))
@@ -73,7 +79,7 @@ impl Cluster {
         self.perform(0, Act::RaiseLevel(settings.into()));
     }
 
-    /// The act that names these members, based on the settings of `node`.
+    /// Builds a change to these voters and learners, based on the current settings of `node`.
     pub(crate) fn membership_change(&self, node: usize, voters: &[usize], learners: &[usize]) -> Act<KvCommand> {
         let voters = voters.iter().map(|voter| (Id::from(*voter), Role::Voter));
         let members = voters.chain(learners.iter().map(|learner| (Id::from(*learner), Role::Learner))).collect();
@@ -81,14 +87,14 @@ impl Cluster {
         Act::ChangeMembers { based_on, members }
     }
 
-    /// Changes the members at `node`.
+    /// Submits a membership change at `node`, and waits for the answer.
     pub(crate) fn change_members(&mut self, node: usize, voters: &[usize], learners: &[usize]) {
         self.perform(node, self.membership_change(node, voters, learners));
     }
 }
 
-/// Node 3 takes the place of node 0 while node 2 is cut off. Then only these two are left, and
-/// node 2 has restarted.
+/// Replaces node 0 with node 3 while node 2 is isolated. Then restarts node 2, which comes back at
+/// level 0, and isolates all nodes except 2 and 3.
 fn leave_a_voter_at_level_0(cluster: &mut Cluster) {
     cluster.isolated.insert(2);
     cluster.change_members(0, &[0, 1, 2], &[3]);
@@ -100,7 +106,7 @@ fn leave_a_voter_at_level_0(cluster: &mut Cluster) {
 }
 
 #[test]
-fn a_voter_at_level_0_catches_up_from_a_member_that_its_file_lacks() {
+fn a_voter_at_level_0_catches_up_from_a_member_missing_from_its_initial_configuration() {
     for asked in [2, 3] {
         let mut cluster = Cluster::at_level_1(4);
         leave_a_voter_at_level_0(&mut cluster);
@@ -129,7 +135,7 @@ fn a_higher_promise_is_reported_to_a_candidate_that_is_known_as_a_learner() {
     cluster.isolated.insert(5);
     cluster.settle_after_resend();
     assert!(cluster.nodes[0].has_left(0.into()));
-    // Node 4 begins a ballot that only node 5 hears of, and fails.
+    // Node 4 begins a ballot that only node 5 promises. Then node 4 is cut off.
     cluster.isolated = [0, 1, 2].into();
     cluster.restart(3);
     cluster.timeout(5, Timer::Election);
@@ -173,9 +179,10 @@ fn a_learner_that_is_far_behind_is_not_promoted() {
     assert_eq!(cluster.reply(number), None);
 }
 
-/// Node 0 is the only voter of `slot`, so each of its votes there is a chosen value.
+/// After the removal, node 0 is the only voter for `slot`, so its vote alone chooses the value. A
+/// new leader with promises from the removed nodes only must not overwrite that value.
 #[test]
-fn a_removal_needs_new_promises() {
+fn a_leader_needs_new_promises_after_voters_are_removed() {
     let options = Options { pipeline: 2, batch_max: 1, pre_vote: false, ..small_limits() };
     let mut cluster = Cluster::with_leader(Configuration::of_voters(3), 3, options);
     cluster.raise_level();
@@ -213,7 +220,7 @@ fn a_candidate_does_not_lead_on_the_promise_of_a_lost_disk() {
         cluster.request(0, 1, write("answered", "v"));
         cluster.settle();
         assert!(applied(cluster.reply(1)));
-        // Node 3 gives the third promise, and lacks the write.
+        // Node 3 gives node 1 its third promise, but does not have the write.
         cluster.isolated = [0, 2, 4].into();
         cluster.timeout(1, Timer::Resend);
         cluster.settle();

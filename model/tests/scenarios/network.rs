@@ -37,22 +37,23 @@ fn ignores(src: usize, message: Msg) -> bool {
 }
 
 #[test]
-fn a_ballot_is_taken_from_its_owner_only() {
-    let ours = ballot(1, 1);
-    let of_a_leader: [fn(Ballot) -> Msg; 4] = [
+fn a_ballot_is_accepted_only_from_its_owner() {
+    let of_node_1 = ballot(1, 1);
+    let leader_messages: [fn(Ballot) -> Msg; 4] = [
         |ballot| Message::Prepare { ballot },
         |ballot| accept(ballot, 0, "a"),
         |ballot| Message::Heartbeat { ballot, decided: 0, round: 0 },
         |ballot| Message::PreVote { ballot, promised: Ballot::default() },
     ];
-    for message in of_a_leader {
-        assert!(!ignores(1, message(ours)), "{:?}", message(ours));
-        assert!(ignores(2, message(ours)), "{:?} of another", message(ours));
-        assert!(only_fetches(&mut Cluster::new(3, options()), 9, message(ballot(1, 9))), "{:?}", message(ours));
+    for message in leader_messages {
+        assert!(!ignores(1, message(of_node_1)), "{:?}", message(of_node_1));
+        assert!(ignores(2, message(of_node_1)), "{:?} from a node that does not own the ballot", message(of_node_1));
+        assert!(only_fetches(&mut Cluster::new(3, options()), 9, message(ballot(1, 9))), "{:?}", message(of_node_1));
     }
 }
 
-/// Whether node 0 stays as it is, and at most asks the sender of a message for the log.
+/// Delivers `message` to node 0. Returns whether its state is unchanged, and it has sent nothing
+/// except a `Fetch` to the sender.
 fn only_fetches(cluster: &mut Cluster, src: usize, message: Msg) -> bool {
     let before = cluster.nodes[0].clone();
     let outputs = cluster.deliver(src, 0, message);
@@ -131,7 +132,7 @@ fn the_default_options_are_the_documented_ones() {
 }
 
 #[test]
-fn a_learner_is_heard_and_does_not_count() {
+fn a_learner_serves_requests_but_takes_no_part_in_elections() {
     let mut configuration = Configuration::of_voters(3);
     configuration.members.insert(Id::from(2), Role::Learner);
     let mut cluster = Cluster::of(configuration, options());
@@ -143,7 +144,7 @@ fn a_learner_is_heard_and_does_not_count() {
         assert!(only_fetches(&mut cluster, 2, message));
     }
     cluster.timeout(2, Timer::Election);
-    assert!(cluster.in_flight.is_empty(), "a learner does not want to lead");
+    assert!(cluster.in_flight.is_empty(), "a learner does not start an election");
     cluster.timeout(0, Timer::Election);
     cluster.deliver(2, 0, Message::Promise { ballot: ballot(1, 0), first: 0, votes: vec![] });
     assert!(!cluster.leads(0), "a learner's promise does not count");
@@ -154,7 +155,7 @@ fn a_learner_is_heard_and_does_not_count() {
     cluster.settle();
     assert!(applied(cluster.reply(1)), "a learner takes requests: {:?}", cluster.reply(1));
     assert_eq!(cluster.value(2, "k"), "v");
-    // It also passes on the requests of a node that cannot reach the leader.
+    // The learner also relays the requests of a node that cannot reach the leader.
     cluster.request(1, 2, write("k", "w"));
     let asked = cluster.timeout(1, Timer::Resend).sent;
     assert!(

@@ -54,7 +54,7 @@ fn a_deposed_leader_serves_no_old_value() {
     cluster.request(1, 1, write("k", "new"));
     cluster.settle();
     assert!(applied(cluster.reply(1)));
-    assert!(cluster.leads(0), "it does not know yet that it was deposed");
+    assert!(cluster.leads(0), "node 0 does not know yet that it was deposed");
     cluster.request(0, 2, read("k"));
     cluster.settle();
     cluster.timeout(0, Timer::Resend);
@@ -62,7 +62,7 @@ fn a_deposed_leader_serves_no_old_value() {
     for heartbeat in cluster.take(|envelope| envelope.src == 0) {
         cluster.deliver(0, heartbeat.dst, heartbeat.msg);
     }
-    assert_eq!(cluster.reply(2), None, "it would show an old value");
+    assert_eq!(cluster.reply(2), None, "an answer now would have a stale value");
     cluster.settle();
     cluster.timeout(1, Timer::Resend);
     cluster.settle_after_resend();
@@ -76,7 +76,7 @@ fn a_deposed_leader_serves_no_old_value() {
 /// never fills that slot. The read must still be answered, using the lower read index that the new
 /// leader gives.
 #[test]
-fn a_confirmed_read_outlives_its_leader() {
+fn a_confirmed_read_is_answered_after_its_leader_is_deposed() {
     let mut cluster = Cluster::new(3, options());
     cluster.elect(0);
     cluster.request(0, 1, write("a", "1"));
@@ -94,5 +94,5 @@ fn a_confirmed_read_outlives_its_leader() {
             cluster.settle();
         }
     }
-    assert!(cluster.reply(3).is_some(), "it is not answered: {:?}", cluster.nodes[1].gateway.reads);
+    assert!(cluster.reply(3).is_some(), "the read was not answered: {:?}", cluster.nodes[1].gateway.reads);
 }

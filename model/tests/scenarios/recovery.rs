@@ -1,5 +1,5 @@
-//! A new cluster from the store of one node: who its members are, and which answers of the old
-//! cluster it contradicts.
+//! Tests recovery of a new cluster from one node's data: the members of the new cluster, and the
+//! answers of the old cluster that it may contradict.
 
 use crate::cluster::Cluster;
 use crate::helpers::applied;
@@ -12,7 +12,7 @@ use paxos_model::replica::{Options, Timer};
 
 /// Recovers a cluster from what `survivor` has saved. The other voters are lost.
 fn recover(cluster: &mut Cluster, survivor: usize) {
-    let stored = Durable::clone(cluster.disks[survivor].as_ref().expect("it has saved"));
+    let stored = Durable::clone(cluster.disks[survivor].as_ref().expect("the survivor has saved its state"));
     cluster.disks[survivor] = Some(cluster.replica.recover(survivor.into(), stored).into());
     cluster.in_flight.clear();
     cluster.isolated = (0..3).filter(|node| *node != survivor).collect();
@@ -28,7 +28,7 @@ fn a_node_that_joins_after_a_recovery_from_slot_0_gets_the_settings() {
 }
 
 #[test]
-fn a_recovery_amid_a_change_leaves_one_member() {
+fn a_recovery_during_a_membership_change_leaves_one_member() {
     let mut cluster = Cluster::at_level_1(3);
     let slot = cluster.nodes[0].durable.decided;
     cluster.submit(0, cluster.membership_change(0, &[0, 1], &[]));
@@ -37,7 +37,8 @@ fn a_recovery_amid_a_change_leaves_one_member() {
     assert!(cluster.writes_at(0));
 }
 
-/// Three nodes with a session each. Node 0 leads, and puts each write into a slot of its own.
+/// Returns three nodes that have each opened a session. Node 0 leads, and proposes each write in a
+/// separate slot.
 fn with_sessions(sessions_max: usize) -> Cluster {
     let options = Options { pipeline: 2, batch_max: 1, pre_vote: false, ..small_limits() };
     let mut cluster = Cluster::with_leader(Configuration { sessions_max, ..Configuration::of_voters(3) }, 3, options);
@@ -45,7 +46,7 @@ fn with_sessions(sessions_max: usize) -> Cluster {
     cluster
 }
 
-/// Request `number` at `node`: to take the lock, if nobody has it.
+/// Submits request `number` at `node`: a conditional write that takes the lock if it is free.
 fn take_lock(cluster: &mut Cluster, node: usize, number: u64, holder: &str) {
     let puts = vec![Put { key: "lock".into(), val: holder.into(), ver: Some(1) }];
     let act = Act::Apply(Command::Write { puts, atomic: false });
@@ -70,7 +71,8 @@ fn a_write_that_conflicted_is_applied_if_the_survivor_lacks_the_write_before_it(
     assert_eq!(cluster.value(2, "lock"), "loser");
 }
 
-/// Only node 0 votes for request 1 of node 2. Then node 1 leads without node 0.
+/// Lets only node 0 vote for request 1, which node 2 submits. Then isolates node 0 and elects node
+/// 1.
 fn overrule_a_vote(cluster: &mut Cluster) {
     take_lock(cluster, 2, 1, "loser");
     cluster.settle_losing(|sent| sent.dst != 0);

@@ -26,7 +26,7 @@ fn a_retry_through_another_node_is_answered_from_the_session() {
 }
 
 #[test]
-fn an_operation_may_have_the_highest_number() {
+fn an_operation_may_have_the_highest_sequence_number() {
     let mut cluster = Cluster::new(3, options());
     cluster.elect(0);
     cluster.request(0, 1, Request::Write { session: None, act: Act::OpenSession });
@@ -75,13 +75,14 @@ fn a_write_in_an_evicted_session_is_not_applied_and_its_outcome_is_unknown() {
     assert_eq!((cluster.value(0, "evicted"), cluster.value(0, "kept")), (String::new(), "v".into()));
 }
 
-/// A cluster whose configuration allows two open sessions.
+/// Returns a cluster whose configuration allows two open sessions.
 fn two_sessions() -> Cluster {
     let configuration = Configuration { sessions_max: 2, ..Configuration::of_voters(3) };
     Cluster::of(configuration, options())
 }
 
-/// An operation in the node's previous session expires when its next session is already open.
+/// An operation from the node's previous session is refused as expired after the node has already
+/// opened a new session.
 #[test]
 fn an_older_sessions_expiry_does_not_end_the_new_one() {
     let mut cluster = two_sessions();
@@ -90,15 +91,15 @@ fn an_older_sessions_expiry_does_not_end_the_new_one() {
     cluster.settle_after_resend();
     assert!(applied(cluster.reply(1)));
     let session = *cluster.nodes[1].executor.sessions.keys().next().expect("node 1 has a session");
-    // The second write is handed on, but its message is delayed.
+    // The second write is forwarded to the leader, but the message is delayed.
     cluster.request(1, 2, write("a", "2"));
     cluster.timeout(1, Timer::Flush);
     let late = cluster.take(|envelope| matches!(envelope.msg, Message::Forward { .. }));
     assert_eq!(late.len(), 1);
-    // Node 0 opens its session and then one for a client. The session of node 1 ends to make room.
+    // Node 0 opens its own session and then one for a client, which evicts the session of node 1.
     cluster.request(0, 3, Request::Write { session: None, act: Act::OpenSession });
     cluster.settle_after_resend();
-    assert!(!cluster.nodes[0].executor.sessions.contains_key(&session), "it ended to make room");
+    assert!(!cluster.nodes[0].executor.sessions.contains_key(&session), "the session of node 1 was evicted");
     // Node 1's third write is refused, which tells the node that its session has ended. For its
     // fourth write the node opens a new session, and that write is applied.
     cluster.request(1, 4, write("a", "3"));
@@ -116,7 +117,7 @@ fn an_older_sessions_expiry_does_not_end_the_new_one() {
     cluster.resend_for_long();
     assert!(
         applied(cluster.reply(6)),
-        "it is not answered: {:?} {:?}",
+        "the write was not applied: {:?} {:?}",
         cluster.reply(6),
         cluster.nodes[1].gateway.session
     );
@@ -126,7 +127,7 @@ fn an_older_sessions_expiry_does_not_end_the_new_one() {
 /// node's next write is refused because the session has expired, but the write after that must be
 /// applied.
 #[test]
-fn a_duplicate_opening_does_not_stop_the_node() {
+fn a_duplicate_message_that_opens_a_session_does_not_block_later_writes() {
     let mut cluster = two_sessions();
     cluster.elect(0);
     cluster.request(1, 1, write("a", "1"));
@@ -139,7 +140,7 @@ fn a_duplicate_opening_does_not_stop_the_node() {
     let session = *cluster.nodes[1].executor.sessions.keys().next().expect("node 1 has a session");
     cluster.request(0, 2, Request::Write { session: None, act: Act::OpenSession });
     cluster.settle();
-    assert!(!cluster.nodes[0].executor.sessions.contains_key(&session), "it ended to make room");
+    assert!(!cluster.nodes[0].executor.sessions.contains_key(&session), "the session of node 1 was evicted");
     cluster.in_flight.extend(opening);
     cluster.settle_after_resend();
     cluster.request(1, 3, write("a", "2"));
@@ -149,7 +150,7 @@ fn a_duplicate_opening_does_not_stop_the_node() {
     cluster.resend_for_long();
     assert!(
         applied(cluster.reply(4)),
-        "it is not answered: {:?} {:?}",
+        "the write was not applied: {:?} {:?}",
         cluster.reply(4),
         cluster.nodes[1].gateway.session
     );

@@ -18,7 +18,7 @@ fn write_many(cluster: &mut Cluster, from: u64, count: u64) {
 }
 
 #[test]
-fn the_log_holds_no_more_than_an_interval_and_a_tail() {
+fn the_log_holds_no_more_than_a_snapshot_interval_and_a_tail() {
     let mut cluster = Cluster::new(3, small_limits());
     cluster.timeout(0, Timer::Election);
     cluster.settle();
@@ -29,7 +29,7 @@ fn the_log_holds_no_more_than_an_interval_and_a_tail() {
         assert_eq!(durable.snapshot.applied, durable.decided / 8 * 8);
     }
     cluster.restart(2);
-    assert_eq!(cluster.value(2, "k1"), "91", "it starts from the snapshot");
+    assert_eq!(cluster.value(2, "k1"), "91", "node 2 restarts from its snapshot");
 }
 
 #[test]
@@ -47,5 +47,5 @@ fn a_replica_that_was_away_receives_a_snapshot_while_writes_go_on() {
     let leader = &cluster.nodes[0];
     let late = &cluster.nodes[2];
     assert_eq!((late.durable.decided, &late.executor), (leader.durable.decided, &leader.executor));
-    assert!(late.durable.first() > 90, "the log of the time when it was away was not sent");
+    assert!(late.durable.first() > 90, "node 2 has received a snapshot instead of the log that it missed");
 }

@@ -1,5 +1,5 @@
-//! Transfers to members that are far behind: what the sender keeps for them and for how long, and
-//! when it sends a chunk again.
+//! Tests transfers to members that are far behind: what the sender retains for them and for how
+//! long, and when it resends a chunk.
 
 use crate::cluster::{Cluster, Envelope, Msg, Outputs};
 use crate::helpers::{applied, deliver_where, fetch, opened, options, write, write_in};
@@ -15,8 +15,8 @@ fn small_limits() -> Options {
     Options { snapshot_every: 8, tail: 4, bytes_max: 600, patience: 3, ..options() }
 }
 
-/// A cluster of `count` nodes in which node 0 leads and has decided `writes` slots. The nodes in
-/// `away` are cut off and have heard nothing.
+/// Returns a cluster of `count` nodes in which node 0 leads and has decided `writes` slots. The
+/// nodes in `away` are isolated and have received nothing.
 fn with_leader(count: usize, away: &[usize], options: Options, writes: u64) -> Cluster {
     let mut cluster = Cluster::new(count, options);
     cluster.isolated.extend(away);
@@ -42,14 +42,14 @@ fn deliver_fetch(cluster: &mut Cluster, member: usize, message: Msg) -> Option<M
     sent.into_iter().map(|Envelope { msg, .. }| msg).next()
 }
 
-/// The fetch that a member sends after it has received `part`.
+/// Returns the `Fetch` that a member sends after it has received `part`.
 fn next_fetch(part: &Msg) -> Msg {
     let Message::Part { slot, pieces, .. } = part else { panic!("not a chunk: {part:?}") };
     let after = pieces.last().map(|(place, _)| place.clone());
     Message::Fetch { from: 0, arriving: Some(Arrived { slot: *slot, after }) }
 }
 
-fn first(cluster: &Cluster) -> Slot {
+fn first_log_slot(cluster: &Cluster) -> Slot {
     cluster.nodes[0].durable.first()
 }
 
@@ -60,13 +60,13 @@ fn the_log_is_kept_for_the_member_that_needs_most_of_it() {
     decide(&mut cluster, 48);
     assert!(matches!(deliver_fetch(&mut cluster, 4, fetch(0)), Some(Message::Part { slot: 48, .. })));
     decide(&mut cluster, 56);
-    assert_eq!(first(&cluster), 40, "node 3 will ask for it");
+    assert_eq!(first_log_slot(&cluster), 40, "node 3 still needs the log from slot 40");
     assert_eq!(deliver_fetch(&mut cluster, 4, fetch(56)), None);
     decide(&mut cluster, 64);
-    assert_eq!(first(&cluster), 40, "node 4 has caught up, but node 3 has not");
+    assert_eq!(first_log_slot(&cluster), 40, "node 4 has caught up, but node 3 has not");
     deliver_fetch(&mut cluster, 3, fetch(64));
     decide(&mut cluster, 72);
-    assert_eq!(first(&cluster), 68);
+    assert_eq!(first_log_slot(&cluster), 68);
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn the_tail_is_kept_although_a_member_needs_less() {
     let mut cluster = with_leader(5, &[3, 4], Options { tail: 20, ..small_limits() }, 40);
     assert!(matches!(deliver_fetch(&mut cluster, 3, fetch(0)), Some(Message::Part { slot: 40, .. })));
     decide(&mut cluster, 48);
-    assert_eq!(first(&cluster), 28);
+    assert_eq!(first_log_slot(&cluster), 28);
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn a_transfer_that_makes_progress_never_times_out() {
     while !matches!(part, Message::Part { last: true, .. }) {
         cluster.timeout(0, Timer::Resend);
         cluster.in_flight.clear();
-        assert!(cluster.nodes[0].serving.contains_key(&member), "it has received chunk {parts}");
+        assert!(cluster.nodes[0].serving.contains_key(&member), "node 2 has received chunk {parts}");
         part = deliver_fetch(&mut cluster, 2, next_fetch(&part)).expect("the next chunk");
         parts += 1;
     }
@@ -96,12 +96,12 @@ fn a_transfer_that_makes_progress_never_times_out() {
         assert!(matches!(deliver_fetch(&mut cluster, 2, fetch(from)), Some(Message::Decided { .. })), "{from}");
         cluster.timeout(0, Timer::Resend);
         cluster.in_flight.clear();
-        assert!(cluster.nodes[0].serving.contains_key(&member), "it has reached slot {from}");
+        assert!(cluster.nodes[0].serving.contains_key(&member), "node 2 has reached slot {from}");
     }
     for _ in 0..3 {
         cluster.timeout(0, Timer::Resend);
     }
-    assert!(!cluster.nodes[0].serving.contains_key(&member), "it makes no progress");
+    assert!(!cluster.nodes[0].serving.contains_key(&member), "a transfer without progress times out");
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn a_chunk_is_sent_again_after_pauses_that_double() {
 
 /// Returns the number of items in a snapshot chunk, and the total size of its values in bytes. The
 /// size includes the values inside the replies that sessions keep.
-fn contents(part: &Msg) -> (usize, usize) {
+fn chunk_contents(part: &Msg) -> (usize, usize) {
     let Message::Part { pieces, .. } = part else { return (0, 0) };
     let bytes = |piece: &SnapshotItemOf<Kv>| match piece {
         SnapshotItem::Item(item) => item.val.len(),
@@ -165,7 +165,7 @@ fn chunks_are_limited_in_bytes() {
     cluster.timeout(0, Timer::Resend);
     let delivered = cluster.settle();
     let parts: Vec<_> =
-        delivered.iter().map(|envelope| contents(&envelope.msg)).filter(|(pieces, _)| *pieces > 0).collect();
+        delivered.iter().map(|envelope| chunk_contents(&envelope.msg)).filter(|(pieces, _)| *pieces > 0).collect();
     assert!(
         parts.iter().map(|(_, bytes)| bytes).sum::<usize>() >= 8000,
         "the chunks have keys and kept replies: {parts:?}"
@@ -211,12 +211,12 @@ fn a_client_is_answered_although_an_installed_snapshot_lacks_its_session() {
     );
     cluster.request(2, 1001, write_in(session, 1, "k", "v"));
     cluster.timeout(2, Timer::Flush);
-    let handed_on = cluster.take(|envelope| matches!(envelope.msg, Message::Forward { .. }));
-    assert_eq!(handed_on.len(), 1);
+    let forwarded = cluster.take(|envelope| matches!(envelope.msg, Message::Forward { .. }));
+    assert_eq!(forwarded.len(), 1);
     cluster.settle();
-    assert!(cluster.nodes[2].durable.first() >= 36, "it was sent a snapshot");
+    assert!(cluster.nodes[2].durable.first() >= 36, "node 2 was sent a snapshot");
     assert_eq!(cluster.reply(1001), None);
-    cluster.in_flight.extend(handed_on);
+    cluster.in_flight.extend(forwarded);
     cluster.settle_after_resend();
     assert!(applied(cluster.reply(1001)), "{:?}", cluster.reply(1001));
 }

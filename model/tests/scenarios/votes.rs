@@ -1,4 +1,4 @@
-//! What an acceptor answers and keeps, and what a new leader must take up.
+//! Tests what an acceptor answers and saves, and which votes a new leader must adopt.
 
 use crate::cluster::Cluster;
 use crate::helpers::{accept, ballot, entry, messages, options};

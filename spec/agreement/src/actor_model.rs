@@ -1,11 +1,12 @@
 //! The core result: **at most one value is chosen in a slot, and replicas decide only that one.**
 //!
-//! This file puts the replica that nodes run into stateright's own [`ActorModel`]. It uses nothing
-//! else of `spec/`, so it can be audited alone. `cargo run --bin agreement` runs
+//! This file runs the production replica in stateright's own [`ActorModel`]. It uses nothing else
+//! from `spec/`, so it can be audited on its own. `cargo run --bin agreement` runs
 //! `model(bounds).checker().spawn_bfs()`, and `agreement explore` opens stateright's UI.
 //!
-//! The network reorders messages, and does not duplicate them. A message that is never delivered is
-//! as good as lost, so the search covers every loss. A node has one value for each slot.
+//! The network reorders messages, but does not duplicate them. A message that is never delivered is
+//! equivalent to a lost one, so the search covers every loss. Each node has its own value to
+//! propose in each slot.
 
 use paxos_consensus::kv::{Command, Kv, Put};
 use paxos_consensus::replica::ballot::{Ballot, Slot};
@@ -21,22 +22,24 @@ use std::collections::BTreeSet;
 pub const AGREEMENT: &str = "agreement";
 pub const DECIDED_IS_CHOSEN: &str = "what is decided is chosen";
 
-/// What makes the model finite.
+/// The limits that make the state space finite.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
     /// For each replica, how many ballots it may begin.
     pub elections: &'static [usize],
-    /// A leader proposes a value in each of so many slots.
+    /// The number of slots. A leader proposes a value in each of them.
     pub slots: Slot,
     /// How many replicas may be down at a time. They restart from what they have saved.
     pub crashes: usize,
-    /// Whether votes reach their leader, which then decides. A value is chosen in any case.
+    /// Whether votes are delivered to the leader, so that it can decide. Values are chosen either
+    /// way.
     pub decides: bool,
-    /// The replicas that get a leader's heartbeats and its own vote, and so decide, too.
+    /// The followers that receive the leader's heartbeats and the leader's own vote, and can
+    /// therefore decide as well.
     pub followers: &'static [usize],
 }
 
-/// The model, with its properties.
+/// Builds the model and its properties.
 pub fn model(bounds: Bounds) -> ActorModel<Bounded, Bounds, History> {
     let options = Options { pre_vote: false, pipeline: bounds.slots, ..Options::default() };
     let replica = Replica::new(Configuration::of_voters(bounds.elections.len()), options).in_mode(Mode::CURRENT);
@@ -46,8 +49,9 @@ pub fn model(bounds: Bounds) -> ActorModel<Bounded, Bounds, History> {
         .max_crashes(bounds.crashes)
         .record_msg_out(|_, history, sent| history.after(sent))
         .within_boundary(|bounds, state| {
-            let begun = |node| state.history.ballots.iter().filter(|ballot| ballot.node == Id::from(node)).count();
-            bounds.elections.iter().enumerate().all(|(node, most)| begun(node) <= *most)
+            let ballots_begun =
+                |node| state.history.ballots.iter().filter(|ballot| ballot.node == Id::from(node)).count();
+            bounds.elections.iter().enumerate().all(|(node, ballots_max)| ballots_begun(node) <= *ballots_max)
         })
         .property(Always, AGREEMENT, |model, state| {
             let chosen = state.history.chosen(model.actors.len());
@@ -58,7 +62,8 @@ pub fn model(bounds: Bounds) -> ActorModel<Bounded, Bounds, History> {
             let mut decided = state.actor_states.iter().flat_map(|it| it.durable.log.range(..it.durable.decided));
             decided.all(|(slot, value)| chosen.iter().any(|it| it.slot == *slot && it.value == *value))
         })
-        // Without the following, those two might hold only because nothing happens.
+        // Witnesses. Without them, the two invariants above could hold merely because nothing
+        // happens.
         .property(Sometimes, "rivals propose different values in a slot", |_, state| {
             let all = &state.history.proposals;
             all.iter().any(|one| all.iter().any(|other| one.slot == other.slot && one.value != other.value))
@@ -75,7 +80,7 @@ pub fn model(bounds: Bounds) -> ActorModel<Bounded, Bounds, History> {
     })
 }
 
-/// What an `Accept` message asks for.
+/// A value that a leader has proposed in an `Accept` message.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Proposal {
     pub slot: Slot,
@@ -83,16 +88,20 @@ pub struct Proposal {
     pub value: Entry<Command>,
 }
 
-/// What was ever sent. Only this says what is chosen, and no replica's state.
+/// The ballots, proposals and votes that were ever sent. This history alone defines which values
+/// are chosen, independently of the replicas' states.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct History {
     ballots: BTreeSet<Ballot>,
     proposals: BTreeSet<Proposal>,
-    /// A leader's own vote is a message, too.
+    /// The slot, the ballot and the sender of each vote. A leader also sends its own vote as a
+    /// message.
     votes: BTreeSet<(Slot, Ballot, Id)>,
 }
 
 impl History {
+    /// Returns the history with the message `sent` added, or `None` if that kind of message is not
+    /// recorded.
     fn after(&self, sent: Envelope<&Msg>) -> Option<History> {
         let mut next = self.clone();
         match sent.msg.0.clone() {
@@ -104,9 +113,11 @@ impl History {
         Some(next)
     }
 
-    /// The proposals for which a majority of the `replicas` has voted.
+    /// Returns the proposals for which a majority of the `replicas` has voted.
     pub fn chosen(&self, replicas: usize) -> Vec<&Proposal> {
-        let votes = |it: &Proposal| self.votes.iter().filter(|vote| (vote.0, vote.1) == (it.slot, it.ballot)).count();
+        let votes = |proposal: &Proposal| {
+            self.votes.iter().filter(|(slot, ballot, _)| *slot == proposal.slot && *ballot == proposal.ballot).count()
+        };
         self.proposals.iter().filter(|proposal| 2 * votes(proposal) > replicas).collect()
     }
 }
@@ -115,7 +126,8 @@ impl History {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Msg(pub MessageOf<Kv>);
 
-/// The replica without resends, and with a client that always has a value.
+/// The replica, with resends disabled and with a built-in client that always has a value to
+/// propose.
 pub struct Bounded {
     replica: Replica<Kv>,
     bounds: Bounds,
@@ -144,8 +156,8 @@ impl Actor for Bounded {
 
     fn on_timeout(&self, id: Id, state: &mut Cow<'_, State<Kv>>, timer: &Timer, out: &mut Out<Self>) {
         out.set_timer(Timer::Election, model_timeout());
-        // Without acknowledgements a leader would step down at any time. This model leaves that
-        // out.
+        // This model drops heartbeat acknowledgements, so a leader's timeout could make it step
+        // down at any time. Ignore that timeout.
         if matches!(state.role, Role::Leading(_)) {
             return;
         }
@@ -155,7 +167,8 @@ impl Actor for Bounded {
 }
 
 impl Bounded {
-    /// Hands a leader a value for each slot that it takes for free: A at node 0, B at node 1, ...
+    /// Gives a leader a value to propose in each slot that it considers free: A at node 0, B at
+    /// node 1, and so on.
     fn offer_values(&self, id: Id, state: &mut Cow<'_, State<Kv>>, out: &mut Out<Self>) {
         let Role::Leading(leader) = &state.role else { return };
         for slot in leader.next..self.bounds.slots {
@@ -173,16 +186,17 @@ impl Bounded {
         }
     }
 
-    /// Runs a handler, and drops its timers: an election may begin at any time anyway.
+    /// Runs a handler, and forwards its saves and the messages that the bounds allow. Its timers
+    /// are dropped, since an election may begin at any time anyway.
     fn filtered<T>(&self, id: Id, out: &mut Out<Self>, handler: impl FnOnce(&mut Out<Replica<Kv>>) -> T) -> T {
         let mut all = Out::new();
         let result = handler(&mut all);
-        let is_deaf = |dst: Id| dst != id && !self.bounds.followers.contains(&dst.into());
+        let is_excluded = |dst: Id| dst != id && !self.bounds.followers.contains(&dst.into());
         for output in all {
             match output {
                 Output::Send(_, Message::HeartbeatAck { .. }) => {}
                 Output::Send(dst, Message::Heartbeat { ballot, .. } | Message::Accepted { ballot, .. })
-                    if ballot.node == id && is_deaf(dst) => {}
+                    if ballot.node == id && is_excluded(dst) => {}
                 Output::Send(dst, message) => out.send(dst, Msg(message)),
                 Output::Save(durable) => out.save(durable),
                 _ => {}

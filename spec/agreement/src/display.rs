@@ -1,4 +1,4 @@
-//! Messages and steps in words, for counterexamples and for stateright's UI.
+//! Formats messages and steps as text, for counterexamples and for stateright's UI.
 
 use crate::actor_model::{Msg, Proposal};
 use paxos_consensus::kv::{Command, Kv};
@@ -8,7 +8,8 @@ use stateright::actor::{ActorModelAction, Id};
 use std::fmt::{self, Debug, Formatter};
 use std::sync::Arc;
 
-/// Stateright labels the arrows of its diagram with this, and clips a long label.
+/// Keeps the output short, because stateright uses it to label the arrows of its diagram, and clips
+/// long labels.
 impl Debug for Msg {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match &self.0 {
@@ -50,13 +51,14 @@ pub(crate) fn chosen(proposals: &[&Proposal]) -> String {
 pub(crate) fn decided(states: &[Arc<State<Kv>>]) -> String {
     let mut all = Vec::new();
     for (node, durable) in states.iter().map(|state| &state.durable).enumerate() {
-        let told = |(slot, entry)| format!("node {node} has decided `{}` in slot {slot}", value(entry));
-        all.extend(durable.log.range(..durable.decided).map(told));
+        let describe = |(slot, entry)| format!("node {node} has decided `{}` in slot {slot}", value(entry));
+        all.extend(durable.log.range(..durable.decided).map(describe));
     }
     all.join(", ")
 }
 
-/// Each value of the model writes a letter of its own.
+/// Formats an entry as the letter that it writes. Each value in the model writes a different
+/// letter.
 fn value(entry: &Entry<Command>) -> String {
     let Entry::Batch(operations) = entry else { return "no-op".into() };
     list(operations, |operation| match operation {

@@ -1,8 +1,9 @@
-//! Checks that at most one value is chosen in a slot, with only the replica and stateright.
+//! Checks that at most one value is chosen in a slot. The check depends only on the replica and on
+//! stateright.
 //!
 //! `actor_model.rs` has the model and its properties, and `search.rs` runs stateright's checker on
-//! it. The binaries `agreement` and `check` both call that search. `linearizable.rs` is a sibling
-//! with clients. Nothing here is a stable API.
+//! it. The binaries `agreement` and `check` both call that search. `linearizable.rs` is a similar
+//! model that adds clients. Nothing here is a stable API.
 
 #![forbid(unsafe_code)]
 

@@ -1,12 +1,14 @@
-//! What clients see: **reads and writes are linearizable**, while rivals compete to lead.
+//! Checks what clients see: **reads and writes are linearizable**, even while several replicas
+//! compete for the leadership.
 //!
-//! Like `actor_model.rs`, this file puts the replica that nodes run into stateright's own
-//! [`ActorModel`]. The clients and the judge are stateright's, too: each [`RegisterActor`] writes
-//! at one replica and then reads at the next, and the [`LinearizabilityTester`] sees only their
-//! requests and answers.
+//! Like `actor_model.rs`, this file runs the production replica in stateright's own [`ActorModel`].
+//! The clients and the checker also come from stateright: each [`RegisterActor`] writes at one
+//! replica and then reads at the next, and the [`LinearizabilityTester`] sees only their requests
+//! and responses.
 //!
-//! No script leads to the start: there is no leader, and the log has only opened the clients'
-//! session. The network reorders and loses messages, and does not duplicate them.
+//! The search starts without a scripted prefix: there is no leader, and the only applied entry has
+//! opened the clients' session. The network reorders and loses messages, but does not duplicate
+//! them.
 
 use crate::actor_model::Msg;
 use paxos_consensus::kv::{Answer, Command, Kv, Put, Query};
@@ -24,24 +26,24 @@ use std::borrow::Cow;
 
 /// The name of the property.
 pub const LINEARIZABLE: &str = "linearizable";
-/// What a read shows before the first write.
+/// The value that a read returns before the first write.
 const EMPTY: char = '-';
 const SESSION: SessionId = SessionId { slot: 0, position: 0 };
 
-/// What makes the model finite.
+/// The limits that make the state space finite.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
     /// For each replica, whether it may begin one ballot, at any time.
     pub rivals: &'static [bool],
     /// The number of clients.
     pub clients: usize,
-    /// The two replicas between which all messages are lost, if there are any.
+    /// Two replicas that cannot reach each other, if any. The lower ID comes first.
     pub apart: Option<[usize; 2]>,
 }
 
 pub type Cluster = ActorModel<RegisterActor<Server>, (), LinearizabilityTester<Id, Register<char>>>;
 
-/// The model, with its properties.
+/// Builds the model and its properties.
 #[inline]
 pub fn model(bounds: Bounds) -> Cluster {
     let options = Options { pre_vote: false, ..Options::default() };
@@ -54,7 +56,7 @@ pub fn model(bounds: Bounds) -> Cluster {
         .record_msg_out(RegisterMsg::record_invocations)
         .record_msg_in(RegisterMsg::record_returns)
         .property(Always, LINEARIZABLE, |_, state| state.history.is_consistent())
-        // Without these two, that might hold only because nothing happens.
+        // Witnesses. Without them, linearizability could hold merely because nothing happens.
         .property(Sometimes, "a read shows a write", |_, state| {
             state.network.iter_deliverable().any(|it| matches!(it.msg, RegisterMsg::GetOk(_, value) if *value != EMPTY))
         })
@@ -65,14 +67,15 @@ pub fn model(bounds: Bounds) -> Cluster {
                     .iter()
                     .filter_map(|it| if let RegisterActorState::Server(it) = &**it { Some(it) } else { None })
             };
-            let mut asked = replicas().filter(|it| matches!(it.role, Role::Leading(_)) && !it.gateway.reads.is_empty());
-            asked.any(|old| {
+            let mut leaders_with_reads =
+                replicas().filter(|it| matches!(it.role, Role::Leading(_)) && !it.gateway.reads.is_empty());
+            leaders_with_reads.any(|old| {
                 replicas().any(|new| new.following > old.following && new.durable.decided > old.durable.decided)
             })
         })
 }
 
-/// The replica behind the interface of a register, without resends and deadlines.
+/// Adapts the replica to stateright's register interface. Resends and deadlines are disabled.
 pub struct Server {
     replica: Replica<Kv>,
     bounds: Bounds,
@@ -123,9 +126,10 @@ impl Actor for Server {
 }
 
 impl Server {
-    /// Sends the messages of a step. A flush follows at once, and no other timer is set again.
+    /// Sends the messages of a step. A flush timer fires immediately, and all other timers are
+    /// ignored.
     fn carry_out(&self, id: Id, state: &mut Cow<'_, State<Kv>>, outputs: Out<Replica<Kv>>, out: &mut Out<Self>) {
-        let is_apart = |dst: Id| self.bounds.apart == Some([id.min(dst), id.max(dst)].map(usize::from));
+        let is_unreachable = |dst: Id| self.bounds.apart == Some([id.min(dst), id.max(dst)].map(usize::from));
         for output in outputs {
             match output {
                 Output::Send(dst, Message::Reply { number, outcome }) => match outcome {
@@ -136,9 +140,12 @@ impl Server {
                     // To the tester, an operation without an answer may or may not take effect.
                     _ => {}
                 },
-                // Round 0 confirms no read. It only keeps a leader from stepping down.
+                // Drop acknowledgements of round 0: they confirm no read, and only keep a leader
+                // from stepping down.
                 Output::Send(_, Message::HeartbeatAck { round: 0, .. }) => {}
-                Output::Send(dst, message) if !is_apart(dst) => out.send(dst, RegisterMsg::Internal(Msg(message))),
+                Output::Send(dst, message) if !is_unreachable(dst) => {
+                    out.send(dst, RegisterMsg::Internal(Msg(message)))
+                }
                 Output::SetTimer(Timer::Flush, _) => self.on_timeout(id, state, &Timer::Flush, out),
                 _ => {}
             }

@@ -1,19 +1,22 @@
-//! The bounds within which the model is searched.
+//! The scopes: the named sets of bounds within which the models are searched.
 
 use crate::actor_model::Bounds;
 use crate::linearizable;
 
-/// The model with one choice of bounds.
+/// A named set of bounds for a model.
 #[derive(Clone, Copy, Debug)]
 pub struct Scope<B = Bounds> {
     pub name: &'static str,
-    /// The bounds in words.
+    /// A description of the bounds, for reports.
     pub summary: &'static str,
-    /// Whether `agreement` and `check` search it. The others need `check --full`.
+    /// Whether `agreement` and `check` search this scope by default. Other scopes need
+    /// `check --full`.
     pub default: bool,
     pub bounds: B,
 }
 
+/// The scopes of the agreement model. In a summary, "2+1+0 ballots" means that node 0 may begin two
+/// ballots, node 1 one, and node 2 none.
 pub const SCOPES: [Scope; 5] = [
     Scope {
         name: "actor-model",

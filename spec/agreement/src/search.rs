@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 type Cluster = ActorModel<Bounded, Bounds, History>;
 type Path = stateright::Path<<Cluster as Model>::State, <Cluster as Model>::Action>;
 
+/// Options for a search.
 #[derive(Debug, Default)]
 pub struct Options {
     pub threads: usize,
@@ -25,6 +26,7 @@ pub struct Options {
     pub in_flight: Vec<Envelope<Msg>>,
 }
 
+/// The statistics and the verdict of a search.
 #[derive(Debug)]
 pub struct Outcome {
     pub unique_states: usize,
@@ -42,19 +44,20 @@ pub enum Verdict {
         steps: Vec<String>,
         reason: String,
     },
-    /// No run has this event, so agreement may hold only because nothing happens.
+    /// No run reaches this witness, so agreement may hold merely because nothing happens.
     NotWitnessed(&'static str),
     OutOfTime,
 }
 
-/// Visits every state within `bounds`, up to the first violation.
+/// Visits every state within `bounds`, and stops at the first violation.
 pub fn search(bounds: Bounds, options: &Options) -> Outcome {
     let began = Instant::now();
     let time_left = || options.time_limit.map(|limit| limit.saturating_sub(began.elapsed()));
     let cluster = || model(bounds).init_network(Network::new_unordered_nonduplicating(options.in_flight.clone()));
     let check = |depth: usize| {
         let builder = cluster().checker().finish_when(HasDiscoveries::AnyFailures).target_max_depth(depth);
-        // A single thread of stateright ignores the timeout.
+        // Use at least two threads, because stateright's single-threaded checker ignores the
+        // timeout.
         let builder = builder.threads(options.threads.max(2));
         let builder = if let Some(time) = time_left() { builder.timeout(time) } else { builder };
         catch_unwind(AssertUnwindSafe(|| builder.spawn_bfs().join())).ok()
@@ -62,7 +65,8 @@ pub fn search(bounds: Bounds, options: &Options) -> Outcome {
     let Some(checker) = check(usize::MAX) else {
         return panicked(steps_to_panic(&cluster, time_left()));
     };
-    // With several threads, stateright's first path need not be a shortest one.
+    // With several threads, stateright's first counterexample need not be the shortest. So search
+    // again with a lower depth limit until no shorter one is found.
     let violated = [AGREEMENT, DECIDED_IS_CHOSEN].into_iter().find(|name| checker.discovery(name).is_some());
     let shorter = |path: &Path| check(path.clone().into_vec().len())?.discovery(violated?);
     let verdict = if let Some(path) = successors(violated.and_then(|name| checker.discovery(name)), shorter).last() {
@@ -79,8 +83,10 @@ pub fn search(bounds: Bounds, options: &Options) -> Outcome {
     outcome(&checker, verdict)
 }
 
-/// The same for the model with clients. It goes depth first, since its states are large.
-// Inlined, so that `agreement` does not compile what only `check` runs.
+/// Like [`search`], for the model with clients. It searches depth first, because that model's
+/// states are large.
+// `#[inline]` defers code generation to the caller. Only `check` calls this function, so
+// `agreement` builds faster.
 #[inline]
 pub fn search_with_clients(bounds: linearizable::Bounds, options: &Options) -> Outcome {
     let began = Instant::now();
@@ -93,7 +99,7 @@ pub fn search_with_clients(bounds: linearizable::Bounds, options: &Options) -> O
     let verdict = match checker.discovery(LINEARIZABLE) {
         Some(path) => {
             let steps = path.into_actions().iter().map(display::step).collect();
-            Verdict::Violated { steps, reason: "no order of the operations explains these answers".into() }
+            Verdict::Violated { steps, reason: "no sequential order of the operations explains these answers".into() }
         }
         None if options.time_limit.is_some_and(|limit| began.elapsed() >= limit) => Verdict::OutOfTime,
         None => witnessed(&checker),
@@ -101,7 +107,8 @@ pub fn search_with_clients(bounds: linearizable::Bounds, options: &Options) -> O
     outcome(&checker, verdict)
 }
 
-/// The verdict of a search that has ended without a violation.
+/// Returns the verdict of a search that found no violation: it passes only if every witness was
+/// reached.
 fn witnessed<M: Model<State: Clone + PartialEq, Action: Clone + PartialEq>>(checker: &impl Checker<M>) -> Verdict {
     let found = checker.discoveries();
     let properties = checker.model().properties();
@@ -115,28 +122,31 @@ fn outcome<M: Model>(checker: &impl Checker<M>, verdict: Verdict) -> Outcome {
     Outcome { unique_states, generated_states, depth: checker.max_depth(), verdict }
 }
 
+/// Returns the outcome of a search in which the replica panicked after `steps`, if they are known.
 fn panicked(steps: Option<Vec<String>>) -> Outcome {
-    let steps = steps.unwrap_or_else(|| vec!["some run".into()]);
+    let steps = steps.unwrap_or_else(|| vec!["(the steps could not be determined)".into()]);
     let verdict = Verdict::Violated { steps, reason: "the replica panics".into() };
     Outcome { unique_states: 0, generated_states: 0, depth: 0, verdict }
 }
 
-/// A panic ends stateright's search without a path. So this repeats the search on one thread, and
-/// keeps the path to the state that it expands last. `None` if that finds no step that panics.
+/// Finds the steps that lead to a panic, which stateright does not report. Repeats the search on
+/// one thread, and keeps the path to the last state that it expands. Returns `None` if no step from
+/// that state panics.
 fn steps_to_panic(cluster: &dyn Fn() -> Cluster, time_limit: Option<Duration>) -> Option<Vec<String>> {
     let last = Arc::new(Mutex::new(None));
     let visited = Arc::clone(&last);
     let began = Instant::now();
     let visitor = move |path: Path| {
         if time_limit.is_some_and(|limit| began.elapsed() >= limit) {
-            resume_unwind(Box::new("nothing else stops a single thread"));
+            resume_unwind(Box::new("time limit reached; only unwinding stops a single-threaded checker"));
         }
-        *visited.lock().expect("no holder panics") = Some(path);
+        *visited.lock().expect("no thread panics while it holds the lock") = Some(path);
     };
-    // Stateright would stop before the panic if it had a discovery for every property.
+    // Stateright stops once every property has a discovery, which might be before the panic. An
+    // invariant that always holds prevents that.
     let endless = cluster().property(Expectation::Always, "true", |_, _| true);
     let _ = catch_unwind(AssertUnwindSafe(|| endless.checker().visitor(visitor).spawn_bfs().join()));
-    let path = last.lock().expect("no holder panics").take()?;
+    let path = last.lock().expect("no thread panics while it holds the lock").take()?;
     let cluster = cluster();
     let mut next = Vec::new();
     cluster.actions(path.last_state(), &mut next);

@@ -1,6 +1,6 @@
-//! The binary `agreement`, and each verdict of its search.
+//! Tests the `agreement` binary, and each verdict that its search can return.
 
-#![allow(clippy::disallowed_types, reason = "a test plays the browser")]
+#![allow(clippy::disallowed_types, reason = "a test connects to the UI as a browser would")]
 
 use paxos_agreement::actor_model::{Bounds, Msg};
 use paxos_agreement::scopes::SCOPES;
@@ -19,7 +19,7 @@ fn agreement(arguments: &[&str]) -> Command {
 }
 
 #[test]
-fn it_says_what_it_has_shown_and_what_check_adds() {
+fn the_binary_reports_its_result_and_what_check_adds() {
     let output = agreement(&[]).output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(output.status.success(), "{text}");
@@ -28,10 +28,12 @@ fn it_says_what_it_has_shown_and_what_check_adds() {
 }
 
 #[test]
-fn a_forged_promise_gives_a_counterexample_in_words() {
+fn a_forged_promise_gives_a_readable_counterexample() {
     let msg = Msg(Message::Promise { ballot: Ballot { round: 1, node: 1.into() }, first: 0, votes: Vec::new() });
     let options = Options { in_flight: vec![Envelope { src: 2.into(), dst: 1.into(), msg }], ..Options::default() };
-    let Verdict::Violated { steps, reason } = search(SCOPES[0].bounds, &options).verdict else { panic!("it passes") };
+    let Verdict::Violated { steps, reason } = search(SCOPES[0].bounds, &options).verdict else {
+        panic!("no violation was found")
+    };
     assert_eq!(reason, "in slot 0 `A` was chosen at ballot 1.0, in slot 0 `B` was chosen at ballot 1.1");
     assert!(steps.contains(&"node 1 receives promise(1.1, no votes) from node 2".into()), "{steps:#?}");
     assert!(steps.contains(&"node 2 receives accept(1.0, slot 0, A) from node 0".into()), "{steps:#?}");
@@ -41,7 +43,9 @@ fn a_forged_promise_gives_a_counterexample_in_words() {
 fn a_follower_that_decides_what_is_not_chosen_is_found() {
     let msg = Msg(Message::Accepted { ballot: Ballot { round: 1, node: 0.into() }, slot: 0 });
     let options = Options { in_flight: vec![Envelope { src: 0.into(), dst: 2.into(), msg }], ..Options::default() };
-    let Verdict::Violated { reason, .. } = search(SCOPES[0].bounds, &options).verdict else { panic!("it passes") };
+    let Verdict::Violated { reason, .. } = search(SCOPES[0].bounds, &options).verdict else {
+        panic!("no violation was found")
+    };
     assert_eq!(reason, "node 2 has decided `A` in slot 0, but nothing was chosen");
 }
 
@@ -62,12 +66,12 @@ fn a_panic_comes_with_the_steps_that_lead_to_it() {
 fn a_search_without_rivals_or_without_time_does_not_pass() {
     let alone = search(Bounds { elections: &[1, 0, 0], ..SCOPES[0].bounds }, &Options::default());
     assert_eq!(alone.verdict, Verdict::NotWitnessed("rivals propose different values in a slot"));
-    let hurried = Options { time_limit: Some(Duration::ZERO), ..Options::default() };
-    assert_eq!(search(SCOPES[4].bounds, &hurried).verdict, Verdict::OutOfTime);
+    let no_time = Options { time_limit: Some(Duration::ZERO), ..Options::default() };
+    assert_eq!(search(SCOPES[4].bounds, &no_time).verdict, Verdict::OutOfTime);
 }
 
 #[test]
-fn a_wrong_argument_is_named() {
+fn the_error_for_a_wrong_argument_quotes_it() {
     for arguments in [&["nonsense"][..], &["explore", "nonsense"]] {
         let output = agreement(arguments).output().unwrap();
         assert_eq!(output.status.code(), Some(2));
@@ -87,6 +91,6 @@ fn explore_serves_the_model_at_the_address_that_it_prints() {
     server.wait().unwrap();
     let status = status.unwrap();
     assert!(status.contains(r#"["Always","agreement""#), "{status}");
-    // The README's tour starts nodes while the page is still open.
+    // The README's tour starts nodes on these ports while the UI is still open.
     assert!(!line.contains(":3000/") && !line.contains(":4000/"), "{line}");
 }

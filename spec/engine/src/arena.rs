@@ -1,4 +1,4 @@
-//! Append-only stores that name each item by a number.
+//! An interner: an append-only table that identifies each distinct item by a number.
 
 use dashmap::DashMap;
 use rustc_hash::FxBuildHasher;
@@ -8,7 +8,7 @@ use std::hash::{BuildHasher, DefaultHasher, Hash, Hasher};
 /// A map that several threads share.
 pub(crate) type SharedMap<K, V> = DashMap<K, V, FxBuildHasher>;
 
-/// Stores each distinct item once and names it by a number, in the order of arrival.
+/// Stores each distinct item once, and numbers the items in the order of insertion.
 ///
 /// Two items have the same number exactly if they are equal. Hashes only speed up the search, so a
 /// poor `Hash` implementation cannot make two different items collide.
@@ -24,7 +24,7 @@ impl<T: Eq + Hash> Default for Arena<T> {
 }
 
 impl<T: Eq + Hash> Arena<T> {
-    /// An empty arena.
+    /// Creates an empty arena.
     pub fn new() -> Self {
         Arena::default()
     }
@@ -40,19 +40,19 @@ impl<T: Eq + Hash> Arena<T> {
         number
     }
 
-    /// The item with this number.
+    /// Returns the item with this number.
     #[inline]
     pub fn get(&self, number: u32) -> &T {
         &self.items[number as usize]
     }
 
-    /// How many distinct items are stored.
+    /// Returns the number of distinct items.
     pub(crate) fn len(&self) -> usize {
         self.items.count()
     }
 }
 
-/// A hash that is the same in every process.
+/// Returns a hash of `item` that is the same in every process.
 #[doc(hidden)]
 pub fn stable_hash(item: &impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
@@ -66,7 +66,7 @@ pub fn stable_hash(item: &impl Hash) -> u64 {
 ///
 /// If the index is 2^30 or more. The two high bits must stay free, because the input of a step is
 /// encoded in one `u32`, whose high bits say whether the input is a message, a timer or a restart.
-pub(crate) fn number(place: usize) -> u32 {
-    assert!(place < 1 << 30, "too many distinct components");
-    place as u32
+pub(crate) fn number(index: usize) -> u32 {
+    assert!(index < 1 << 30, "too many distinct items to intern");
+    index as u32
 }

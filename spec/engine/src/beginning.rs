@@ -1,4 +1,5 @@
-//! Systems that begin in a state which was reached outside of the engine.
+//! Lets the caller supply the initial state of a system, for example a state that was reached
+//! outside the engine.
 
 use crate::state::State;
 use crate::system::{System, insert};
@@ -7,14 +8,14 @@ use smallvec::SmallVec;
 use stateright::actor::{Actor, Id};
 use std::sync::Arc;
 
-/// A node of such a state: its actor's state, what it has stored, and the timers that are set.
+/// A node in a [`Beginning`]: its actor's state, its storage, and the timers that are set.
 pub type InitialNode<A> = (<A as Actor>::State, Option<<A as Actor>::Storage>, Vec<<A as Actor>::Timer>);
 
-/// The state in which a system begins.
+/// An initial state that the caller supplies: see [`System::beginning`].
 pub struct Beginning<A: Subject, R> {
-    /// The nodes, by number.
+    /// The nodes, indexed by node ID.
     pub locals: Vec<InitialNode<A>>,
-    /// The record of what has happened so far.
+    /// The recorded history that led to this state.
     pub record: R,
     /// The messages in flight, each with its source and its destination.
     pub network: Vec<(Id, Id, A::Msg)>,

@@ -8,12 +8,12 @@ use rustc_hash::FxHashMap;
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// A step, and what is known about it.
+/// A cached step, with its classification if it delivers a message.
 #[derive(Clone, Copy)]
 pub(crate) struct CachedStep {
     /// The number of the step.
     pub(crate) step: u32,
-    /// If the step is the delivery of a message: what that delivery does.
+    /// If the step delivers a message, whether that delivery has any effect.
     pub(crate) fate: Fate,
 }
 
@@ -22,7 +22,7 @@ pub(crate) struct CachedStep {
 /// the full definition.
 #[derive(Clone, Copy)]
 pub(crate) enum Fate {
-    /// This thread has not found out yet.
+    /// This thread has not classified the message yet.
     Unknown,
     /// The message is live.
     Live,
@@ -41,13 +41,13 @@ pub(crate) enum Fate {
 pub(crate) struct CachedPredicates {
     /// The local states and the record that they were evaluated on.
     pub(crate) key: Key,
-    /// A bit for each predicate that was evaluated.
+    /// A bit mask of the predicates that were evaluated.
     pub(crate) asked: u64,
-    /// A bit for each of them that holds.
+    /// A bit mask of the evaluated predicates that hold.
     pub(crate) truth: u64,
 }
 
-/// The entries of one universe. They are dropped when the thread turns to another universe.
+/// One thread's cache for one universe. It is cleared when the thread switches to another universe.
 #[derive(Default)]
 pub(crate) struct Cache {
     universe: u32,
@@ -55,34 +55,34 @@ pub(crate) struct Cache {
     /// state. Each local state has a small table of its own, because a search looks up many inputs
     /// of the same local state in a row.
     steps: Vec<FxHashMap<InputNumber, CachedStep>>,
-    /// Caches `Ghost::observe`, which judges a step and updates the record of the run. The key
-    /// packs two ids into one integer: of the record before the step, and of what the step did. The
-    /// value holds the id of the record after the step, and a bit mask of the rules that the step
-    /// breaks.
+    /// Caches `Ghost::observe`, which checks a step and updates the record of the run. The key
+    /// packs two numbers into one integer: that of the record before the step, and that of the
+    /// step's effect. The value holds the number of the record after the step, and a bit mask of
+    /// the rules that the step breaks.
     pub(crate) observed: FxHashMap<u64, (u32, u32)>,
-    /// For each local state, a bit for each single-node predicate that holds there.
+    /// For each local state, a bit mask of the single-node predicates that hold in it.
     pub(crate) truths: FxHashMap<u32, u64>,
     /// The last evaluation of the predicates that depend on local states and record.
     pub(crate) judged: Option<CachedPredicates>,
-    /// The data for the successors of the state that was expanded last.
+    /// The data shared by the successors of the most recently expanded state.
     pub(crate) expansion: Option<Rc<Expansion>>,
 }
 
 impl Cache {
-    /// The step of a node in this local state on this input, if this thread has seen it.
+    /// Returns the step for this local state and input, if this thread has cached it.
     #[inline]
     pub(crate) fn step(&self, local: u32, input: InputNumber) -> Option<CachedStep> {
         self.steps.get(local as usize)?.get(&input).copied()
     }
 
-    /// Remembers a step.
+    /// Caches a step.
     #[inline]
-    pub(crate) fn remember(&mut self, local: u32, input: InputNumber, known: CachedStep) {
+    pub(crate) fn remember(&mut self, local: u32, input: InputNumber, cached: CachedStep) {
         let local = local as usize;
         if self.steps.len() <= local {
             self.steps.resize_with(local + 1, FxHashMap::default);
         }
-        self.steps[local].insert(input, known);
+        self.steps[local].insert(input, cached);
     }
 }
 
@@ -102,7 +102,7 @@ pub(crate) fn with<T>(universe: u32, f: impl FnOnce(&mut Cache) -> T) -> T {
         }
         f(cache)
     });
-    result.expect("no search runs while its thread ends")
+    result.expect("the cache is not used while its thread is exiting")
 }
 
 #[cold]

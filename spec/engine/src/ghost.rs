@@ -24,7 +24,8 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
     /// necessary.
     type Effect: Eq + Hash + Send + Sync + 'static;
 
-    /// A subject on which facts are gathered, for the predicates that depend on [`Depends::Facts`].
+    /// A key by which facts are grouped, for the predicates that declare [`Depends::Facts`]. A
+    /// predicate compares only facts with the same topic.
     type Topic: Copy + Ord + Hash + Send + Sync + 'static;
 
     /// The data that predicates need from one node, one message or the recorded history, on one
@@ -32,7 +33,7 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
     /// hold no more data than necessary.
     type Facts: Eq + Hash + Send + Sync + 'static;
 
-    /// The record before any node has started.
+    /// Returns the record before any node has started.
     fn initial(&self) -> Self::Record;
 
     /// Extracts from a step the data that `observe` needs to update the recorded history. Returns
@@ -56,42 +57,45 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
         0
     }
 
-    /// The actors that may take any step of `node` in place of its own.
+    /// Returns alternative actors for `node`. The search tries each step of the node with each of
+    /// them, as well as with the node's own actor.
     #[doc(hidden)]
     fn variants(&self, node: usize) -> &[A] {
         &[]
     }
 
-    /// Like [`Self::breaks`], for a step that this one of the [`Self::variants`] has taken.
+    /// Like [`Self::breaks`], but also receives the index in [`Self::variants`] of the actor that
+    /// took the step. `None` means the node's own actor.
     #[doc(hidden)]
     fn breaks_as(&self, variant: Option<usize>, step: &StepView<'_, A>) -> u32 {
         self.breaks(step)
     }
 
-    /// What follows the name of a step of `node` to say which variant has taken it.
+    /// Returns the suffix for the description of a step of `node`, which says which variant took
+    /// it.
     #[doc(hidden)]
     fn tell_variant(&self, node: usize, variant: Option<usize>) -> String {
         String::new()
     }
 
-    /// Whether `message` may be removed if it is dead at `receiver`. `by_kind` is what
-    /// [`Settings::reducible`](crate::Settings::reducible) says, which knows no receiver.
+    /// Whether `message` may be removed if it is dead at `receiver`. `by_kind` is the result of
+    /// [`Settings::reducible`](crate::Settings::reducible), which does not consider the receiver.
     #[doc(hidden)]
     fn may_remove(&self, receiver: &Local<A>, message: &A::Msg, by_kind: bool) -> bool {
         by_kind
     }
 
-    /// Whether a step is within bounds, and which allowance it uses up.
+    /// Returns whether a step is within bounds, and which limit it counts against.
     fn cost(&self, step: &StepView<'_, A>) -> Cost {
         Cost::Free
     }
 
-    /// The rules that a step can break.
+    /// Returns the rules that a step can break.
     fn rules(&self) -> Vec<Rule> {
         Vec::new()
     }
 
-    /// The predicates on states.
+    /// Returns the predicates on states.
     fn predicates(&self) -> Vec<Predicate> {
         Vec::new()
     }
@@ -102,22 +106,24 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
         true
     }
 
-    /// Whether a predicate that depends on [`Depends::Each`] node by itself holds at this node.
+    /// Whether the predicate at `index` holds for one node's local state. Used for predicates that
+    /// declare [`Depends::Each`].
     fn evaluate_at(&self, index: usize, local: &Local<A>) -> bool {
         true
     }
 
-    /// The facts that a node shows.
+    /// Extracts the facts from a node's state and storage.
     fn facts_of_node(&self, node: usize, state: &A::State, stored: &Option<A::Storage>) -> Vec<TopicFactsOf<A, Self>> {
         Vec::new()
     }
 
-    /// The facts that a message in flight shows.
+    /// Extracts the facts from a message in flight.
     fn facts_of_message(&self, src: Id, message: &A::Msg) -> Vec<TopicFactsOf<A, Self>> {
         Vec::new()
     }
 
-    /// The facts that the record shows. On each topic, at most one of them may be [`Part::Given`].
+    /// Extracts the facts from the record. For each topic, at most one of them may be
+    /// [`Part::Given`].
     fn facts_of_record(&self, record: &Self::Record) -> Vec<TopicFactsOf<A, Self>> {
         Vec::new()
     }
@@ -157,29 +163,29 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
         true
     }
 
-    /// A message in a few words.
+    /// Returns a short description of a message, for counterexamples and the Explorer.
     fn tell_message(&self, message: &A::Msg) -> String {
         format!("{message:?}")
     }
 
-    /// A timer in a few words.
+    /// Returns a short description of a timer.
     fn tell_timer(&self, timer: &A::Timer) -> String {
         format!("{timer:?}")
     }
 
-    /// The local state of a node, as named fields.
+    /// Describes the local state of a node, as pairs of field name and value.
     fn tell_local(&self, local: &Local<A>) -> Vec<(String, String)> {
         let field = |name: &str, value: &dyn Debug| (name.to_string(), format!("{value:?}"));
         vec![field("state", &local.state), field("stored", &local.stored), field("timers", &local.timers)]
     }
 
-    /// The record, as named fields.
+    /// Describes the record, as pairs of field name and value.
     fn tell_record(&self, record: &Self::Record) -> Vec<(String, String)> {
         vec![("record".into(), format!("{record:?}"))]
     }
 }
 
-/// A judge that records nothing and has no rules.
+/// A [`Ghost`] that records nothing and has no rules.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoGhost;
 
@@ -200,7 +206,7 @@ impl<A: Subject> Ghost<A> for NoGhost {
     }
 }
 
-/// Facts that a node, a message or the record shows on one topic.
+/// The facts on one topic that were extracted from a node, a message or the record.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct TopicFacts<T, F> {
     /// The topic.
@@ -222,7 +228,7 @@ pub struct TopicFacts<T, F> {
     pub facts: F,
 }
 
-/// The [`TopicFacts`] of a judge.
+/// The [`TopicFacts`] type of the [`Ghost`] `G`.
 pub type TopicFactsOf<A, G> = TopicFacts<<G as Ghost<A>>::Topic, <G as Ghost<A>>::Facts>;
 
 /// How the facts on a topic are combined when a predicate is evaluated.
@@ -239,7 +245,7 @@ pub enum Part {
 pub struct Observed<R> {
     /// The record after the step, if the step changed it.
     pub record: Option<R>,
-    /// The bits of the rules that the step broke.
+    /// A bit mask of the rules that the step broke.
     pub broken: u32,
 }
 
@@ -254,7 +260,7 @@ impl<R> Default for Observed<R> {
 pub enum Cost {
     /// The step is out of bounds: it is not taken.
     Forbidden,
-    /// The step uses no allowance.
+    /// The step does not count against any limit.
     #[default]
     Free,
     /// The step counts against the limit with this index in
@@ -310,11 +316,11 @@ pub enum Depends {
     All,
 }
 
-/// A step of one node, as [`Ghost`] sees it.
+/// A step of one node, as passed to the methods of [`Ghost`].
 pub struct StepView<'a, A: Subject> {
-    /// The node.
+    /// The node that took the step.
     pub node: usize,
-    /// The input that the node took in.
+    /// The message, timeout or start that triggered the step.
     pub input: &'a Input<A::Msg, A::Timer>,
     /// The node's state before the step. At the node's first start this is the state after it.
     pub before: &'a A::State,
@@ -333,35 +339,35 @@ pub struct StepView<'a, A: Subject> {
     pub first: bool,
 }
 
-/// A state, as predicates see it.
+/// A read-only view of a state, on which predicates are evaluated.
 pub struct View<'a, A: Subject, G: Ghost<A>> {
     pub(crate) universe: &'a Universe<A, G>,
     pub(crate) state: &'a State,
 }
 
 impl<'a, A: Subject, G: Ghost<A>> View<'a, A, G> {
-    /// How many nodes there are, clients included.
+    /// Returns the number of nodes, including the clients.
     pub fn nodes(&self) -> usize {
         self.state.locals.len()
     }
 
-    /// The local state of a node.
+    /// Returns the local state of a node.
     pub fn local(&self, node: usize) -> &'a Local<A> {
         self.universe.local(self.state.locals[node])
     }
 
-    /// The number of a node's local state. Equal local states have equal numbers.
+    /// Returns the interned number of a node's local state. Equal local states have equal numbers.
     pub fn local_number(&self, node: usize) -> u32 {
         self.state.locals[node]
     }
 
-    /// The local states of all nodes, in order.
+    /// Returns the local states of all nodes, in the order of their IDs.
     pub fn locals(&self) -> impl Iterator<Item = &'a Local<A>> + use<'a, A, G> {
         let universe = self.universe;
         self.state.locals.iter().map(move |local| universe.local(*local))
     }
 
-    /// The record of history.
+    /// Returns the recorded history.
     pub fn record(&self) -> &'a G::Record {
         self.universe.record(self.state.ghost)
     }
@@ -377,7 +383,7 @@ impl<'a, A: Subject, G: Ghost<A>> View<'a, A, G> {
         all
     }
 
-    /// The messages in flight.
+    /// Returns the messages in flight.
     pub fn messages(&self) -> impl Iterator<Item = &'a Envelope<A::Msg>> + use<'a, A, G> {
         let universe = self.universe;
         self.state.network.iter().map(move |message| universe.envelope(*message))

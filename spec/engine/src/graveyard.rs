@@ -6,18 +6,18 @@
 //! in addition, the receiver's replies add nothing new to the network. Removing it is sound only if
 //! it stays dead in all later states.
 //!
-//! For each local state of a node, this module (the *graveyard*) keeps the messages that were dead
-//! there. A node may still reply to a dead message, as long as the reply adds nothing new to the
-//! network. So each dead message has a set of harmless replies, its *known outputs*. At first these
-//! are the messages that its delivery would send, all of which are in flight or dead. Any message
-//! that the node sends in a later step joins the set: the network can duplicate that message, so
-//! sending it again adds nothing. A message that is delivered at most once does not join the set.
+//! For each local state of a node, this module tracks the messages that were dead there. A node may
+//! still reply to a dead message, as long as the reply adds nothing new to the network. So each
+//! dead message has a set of harmless replies, its *known outputs*. At first these are the messages
+//! that its delivery would send, all of which are in flight or dead. Any message that the node
+//! sends in a later step joins the set: the network can duplicate that message, so sending it again
+//! adds nothing. A message that is delivered at most once does not join the set.
 //!
 //! Whenever the node steps from one local state to another, every message that was dead before the
 //! step must be quiet after it, and its delivery must send known outputs only. If several steps
 //! lead to the same local state, their sets of known outputs are intersected.
 //!
-//! The graveyard examines each node separately, so it may track a dead message along a sequence of
+//! This module examines each node separately, so it may track a dead message along a sequence of
 //! steps that occurs in no real run. The property may therefore reject a harmless reduction, but it
 //! never accepts a harmful one.
 
@@ -29,10 +29,10 @@ use actor_step::Input;
 use rustc_hash::FxHashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// How many violations are described in words.
+/// The maximum number of violations for which a description is stored.
 const DESCRIBED_MAX: usize = 16;
 
-/// The dead messages and the local steps of a check.
+/// The dropped messages and the local steps that a check has found so far, shared by all threads.
 pub(crate) type Graveyard = Mutex<Burials>;
 
 #[derive(Default)]
@@ -56,8 +56,8 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     pub(crate) fn bury(&self, local: u32, message: u32) -> bool {
         *self.step(self.step_of(local, message)).revives.get_or_init(|| {
             let Verdict::Quiet(outputs) = self.verdict(local, message) else { unreachable!("a dead message is quiet") };
-            let known = &mut *self.burials();
-            lay(known, local, message, outputs) && self.follow(known, vec![(local, message)])
+            let tables = &mut *self.burials();
+            lay(tables, local, message, outputs) && self.follow(tables, vec![(local, message)])
         })
     }
 
@@ -67,17 +67,17 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     #[inline]
     pub(crate) fn note_step(&self, step: u32) -> bool {
         *self.step(step).revives.get_or_init(|| {
-            let known = &mut *self.burials();
+            let tables = &mut *self.burials();
             let local = self.step(step).local;
-            known.edges.entry(local).or_default().push(step);
+            tables.edges.entry(local).or_default().push(step);
             let dead: Vec<u32> =
-                known.graves.get(&local).map(|graves| graves.keys().copied().collect()).unwrap_or_default();
-            let mut wrong = false;
+                tables.graves.get(&local).map(|graves| graves.keys().copied().collect()).unwrap_or_default();
+            let mut is_violated = false;
             let mut work = Vec::new();
             for message in dead {
-                wrong |= self.carry(known, step, message, &mut work);
+                is_violated |= self.carry(tables, step, message, &mut work);
             }
-            self.follow(known, work) || wrong
+            self.follow(tables, work) || is_violated
         })
     }
 
@@ -85,18 +85,20 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         self.graveyard.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Follows dead messages along all known steps. Returns whether one of them comes back to life.
+    /// Propagates dead messages along all known steps. `work` lists pairs of a local state and a
+    /// message that is dead in it. Returns true if one of the messages has an effect in a later
+    /// local state.
     #[inline]
-    fn follow(&self, known: &mut Burials, mut work: Vec<(u32, u32)>) -> bool {
-        let mut wrong = false;
+    fn follow(&self, tables: &mut Burials, mut work: Vec<(u32, u32)>) -> bool {
+        let mut is_violated = false;
         while let Some((local, message)) = work.pop() {
-            let count = known.edges.get(&local).map_or(0, Vec::len);
-            for place in 0..count {
-                let step = known.edges[&local][place];
-                wrong |= self.carry(known, step, message, &mut work);
+            let count = tables.edges.get(&local).map_or(0, Vec::len);
+            for index in 0..count {
+                let step = tables.edges[&local][index];
+                is_violated |= self.carry(tables, step, message, &mut work);
             }
         }
-        wrong
+        is_violated
     }
 
     /// Checks that `message`, which is dead before `step`, is still dead after it, and records it
@@ -104,10 +106,10 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// effect in that state. Otherwise, if its entry for that state is new or changed, adds it to
     /// `work`: that state's successors must be checked again.
     #[inline]
-    fn carry(&self, known: &mut Burials, step: u32, message: u32, work: &mut Vec<(u32, u32)>) -> bool {
+    fn carry(&self, tables: &mut Burials, step: u32, message: u32, work: &mut Vec<(u32, u32)>) -> bool {
         let taken = self.step(step);
         let verdict = self.verdict(taken.next, message);
-        let mut outputs = known.graves[&taken.local][&message].clone();
+        let mut outputs = tables.graves[&taken.local][&message].clone();
         outputs.extend(taken.sends.iter().copied().filter(|send| !self.envelope(*send).once));
         outputs.sort_unstable();
         outputs.dedup();
@@ -115,14 +117,14 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
             Verdict::Live => None,
             Verdict::Quiet(now) => match now.iter().find(|output| outputs.binary_search(output).is_err()) {
                 None => {
-                    work.extend(lay(known, taken.next, message, &outputs).then_some((taken.next, message)));
+                    work.extend(lay(tables, taken.next, message, &outputs).then_some((taken.next, message)));
                     return false;
                 }
                 Some(new) => Some(*new),
             },
         };
-        if known.violations.len() < DESCRIBED_MAX {
-            known.violations.push(self.revival_in_words(step, message, new_output));
+        if tables.violations.len() < DESCRIBED_MAX {
+            tables.violations.push(self.revival_in_words(step, message, new_output));
         }
         true
     }
@@ -132,26 +134,26 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// delivery changes the receiver, breaks a rule or panics.
     #[cold]
     fn revival_in_words(&self, step: u32, message: u32, new_output: Option<u32>) -> String {
-        let tell = |message: &A::Msg| self.ghost.tell_message(message);
+        let describe = |message: &A::Msg| self.ghost.tell_message(message);
         let cause = match self.input(self.step(step).input) {
             Input::Start => "restarts".to_string(),
-            Input::Timeout(timer) => format!("has its {} timer run out", self.ghost.tell_timer(&timer)),
-            Input::Deliver { src, msg } => format!("receives {} from {}", tell(&msg), who(self, src.into())),
+            Input::Timeout(timer) => format!("handles its {} timer", self.ghost.tell_timer(&timer)),
+            Input::Deliver { src, msg } => format!("receives {} from {}", describe(&msg), who(self, src.into())),
         };
         let effect = match new_output {
             None => "is not ignored".to_string(),
-            Some(new) => format!("is answered with {}, which is new", tell(&self.envelope(new).msg)),
+            Some(new) => format!("is answered with {}, which is new", describe(&self.envelope(new).msg)),
         };
         let envelope = self.envelope(message);
         format!(
             "The search dropped {} from {}, which had no effect on {receiver}. But after {receiver} {cause}, it {effect}.",
-            tell(&envelope.msg),
+            describe(&envelope.msg),
             who(self, envelope.src.into()),
             receiver = who(self, envelope.dst.into()),
         )
     }
 
-    /// Descriptions of the first violations of `dead-stays-dead`.
+    /// Returns descriptions of the first violations of `dead-stays-dead`.
     #[inline]
     pub fn revived(&self) -> Vec<String> {
         self.burials().violations.clone()
@@ -162,8 +164,8 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
 /// without harm. If the message already has an entry, the stored list is intersected with
 /// `outputs`. Returns whether the entry is new or changed.
 #[inline]
-fn lay(known: &mut Burials, local: u32, message: u32, outputs: &Numbers) -> bool {
-    let graves = known.graves.entry(local).or_default();
+fn lay(tables: &mut Burials, local: u32, message: u32, outputs: &Numbers) -> bool {
+    let graves = tables.graves.entry(local).or_default();
     match graves.get_mut(&message) {
         None => {
             graves.insert(message, outputs.clone());

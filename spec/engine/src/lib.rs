@@ -13,11 +13,13 @@
 //!
 //! - [`System`] is the model, and [`Settings`] are its bounds. [`State`] and [`Action`] are its
 //!   states and transitions.
-//! - [`Ghost`] records the history and judges it. The actors cannot see this record.
+//! - [`Ghost`] is the checker. It records the history of a run (the *record*, or ghost state) and
+//!   checks it against the rules. The actors cannot see the record.
 //! - [`run`] visits every state, [`seek`] looks for a violation of one property, [`shorten`] and
 //!   [`thin`] shorten a counterexample.
-//! - [`simulate`] follows random runs of systems that are too large to exhaust.
-//! - [`replay`] gives a path as data, and [`encode`] gives its address in stateright's Explorer.
+//! - [`simulate`] performs random runs of systems that are too large for an exhaustive search.
+//! - [`replay`] returns the details of each step of a path, and [`encode`] returns a link to the
+//!   path in stateright's web interface, the Explorer.
 
 #![forbid(unsafe_code)]
 

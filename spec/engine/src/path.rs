@@ -1,4 +1,5 @@
-//! Paths as data, for stories, diagrams and the addresses of the Explorer.
+//! Replays paths step by step, for counterexamples and diagrams, and converts paths to and from
+//! links to the Explorer.
 
 use crate::state::{Action, State};
 use crate::system::System;
@@ -14,7 +15,7 @@ pub struct StepRecord<A: Subject> {
     pub action: Action,
     /// The node that took the step.
     pub node: usize,
-    /// The input that the node took in; [`Input::Start`] for a restart.
+    /// The message or timeout that triggered the step, or [`Input::Start`] for a restart.
     pub input: Input<A::Msg, A::Timer>,
     /// Whether the step is a crash followed by a restart.
     pub restart: bool,
@@ -31,7 +32,7 @@ pub struct StepRecord<A: Subject> {
     pub timers_cancelled: Vec<A::Timer>,
     /// Whether the handler asked for mutable access to the actor's state.
     pub touched: bool,
-    /// Whether the handler saved something.
+    /// Whether the handler wrote to storage.
     pub saved: bool,
     /// Whether the step removed the delivered message from the network, because such a message is
     /// delivered at most once.
@@ -39,7 +40,7 @@ pub struct StepRecord<A: Subject> {
     /// The messages that the reduction removed because they are dead in the state after the step:
     /// source, destination, message.
     pub removed: Vec<(Id, Id, A::Msg)>,
-    /// The bits of the rules that the step broke.
+    /// A bit mask of the rules that the step broke.
     pub broken: u32,
     /// The text of the handler's panic, if it panicked.
     pub panicked: Option<String>,
@@ -66,7 +67,7 @@ pub fn walk<A: Subject, G: Ghost<A>>(system: &System<A, G>, actions: &[Action]) 
     states
 }
 
-/// One step as data.
+/// Builds the record of the step that `action` takes from `state` to `next`.
 pub(crate) fn record<A: Subject, G: Ghost<A>>(
     system: &System<A, G>,
     state: &State,
@@ -112,28 +113,30 @@ pub(crate) fn record<A: Subject, G: Ghost<A>>(
 ///
 /// If an action is not possible in its state.
 pub fn encode<A: Subject, G: Ghost<A>>(system: &System<A, G>, actions: &[Action]) -> String {
-    let mut places = vec!["0".to_string()];
+    let mut indexes = vec!["0".to_string()];
     let states = walk(system, actions);
     for (state, action) in states.iter().zip(actions) {
         let mut possible = Vec::new();
         system.list(state, &mut possible);
-        let place = possible.iter().position(|other| other == action).expect("an action that is possible");
-        places.push(place.to_string());
+        let index = possible.iter().position(|other| other == action).expect("the action is possible in its state");
+        indexes.push(index.to_string());
     }
-    places.join("/")
+    indexes.join("/")
 }
 
-/// The path that takes the action with each of these indexes in turn. `None` if one is impossible.
+/// Decodes a path from `indexes`, a list such as `2/1`. Each number selects one of the actions that
+/// are possible at that point. Returns `None` if a number is invalid or its action has no successor
+/// state.
 #[doc(hidden)]
-pub fn decode<A: Subject, G: Ghost<A>>(system: &System<A, G>, places: &str) -> Option<Vec<Action>> {
+pub fn decode<A: Subject, G: Ghost<A>>(system: &System<A, G>, indexes: &str) -> Option<Vec<Action>> {
     let mut state = system.start().clone();
-    let take = |place: &str| {
+    let take = |index: &str| {
         let mut possible = Vec::new();
         system.actions(&state, &mut possible);
-        // In a link of the Explorer, a checksum follows the index.
-        let action = *possible.get(place.split('.').next()?.parse::<usize>().ok()?)?;
+        // In a link to the Explorer, the index is followed by a dot and a checksum.
+        let action = *possible.get(index.split('.').next()?.parse::<usize>().ok()?)?;
         state = system.next_state(&state, action)?;
         Some(action)
     };
-    places.split('/').filter(|place| !place.is_empty()).map(take).collect()
+    indexes.split('/').filter(|index| !index.is_empty()).map(take).collect()
 }

@@ -17,14 +17,17 @@ use std::sync::atomic::Ordering;
 pub const DEAD_STAYS_DEAD: &str = "dead-stays-dead";
 /// The rule that no handler panics.
 pub const NO_PANIC: &str = "no-panic";
-/// The single property that stands for all rules while a scope is being exhausted.
+/// The name of the single property that combines all rules during an exhaustive search.
 pub(crate) const EVERY_RULE: &str = "every-rule";
-/// How many rules of its own a judge can have. They use the lowest bits.
+/// The maximum number of rules that a [`Ghost`] can define. They use the lowest bits of a mask of
+/// broken rules.
 pub const RULES_MAX: usize = 29;
-/// How many predicates a judge can have.
+/// The maximum number of predicates that a [`Ghost`] can define.
 pub const PREDICATES_MAX: usize = 48;
 
+/// The bit of `dead-stays-dead` in `State::broken`.
 pub(crate) const DEAD_BIT: u32 = 1 << 31;
+/// The bit of `no-panic` in `State::broken`.
 pub(crate) const PANIC_BIT: u32 = 1 << 30;
 /// A bit in `State::broken`, set if the step into the state exceeded the bounds of the search. The
 /// search takes such a step only to report a rule that the step breaks, so the state has no
@@ -34,7 +37,7 @@ pub(crate) const BEYOND_BIT: u32 = 1 << 29;
 type Condition<A, G> = fn(&System<A, G>, &State) -> bool;
 
 impl<A: Subject, G: Ghost<A>> System<A, G> {
-    /// All properties, each under its own name, for the Explorer.
+    /// Returns all properties, each under its own name, for the Explorer.
     #[inline]
     pub(crate) fn properties_named(&self) -> Vec<Property<Self>> {
         let rules = rule_conditions::<A, G>();
@@ -57,8 +60,9 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         properties
     }
 
-    /// The properties for an exhaustive run. All invariants are combined into one property. Each
-    /// `Sometimes` predicate adds another, until a state that satisfies it (a witness) is found.
+    /// Returns the properties for an exhaustive run. All invariants are combined into one property.
+    /// Each `Sometimes` predicate adds another, until a state that satisfies it (a witness) is
+    /// found.
     ///
     /// A short list makes the search faster: stateright's checkers evaluate every listed property
     /// in every state, and store a witness again each time they meet one. The checkers call this
@@ -85,10 +89,12 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         let truth = self.truth(state, asked(self));
         let found = &self.control.found;
         let witnessed = truth & !self.shared.always & !found.load(Ordering::Relaxed);
-        let first = if witnessed == 0 { 0 } else { witnessed & !found.fetch_or(witnessed, Ordering::Relaxed) };
-        (self.keeps_every_rule(state, truth), bits(first).map(|index| self.predicates()[index].name))
+        let new_witnesses = if witnessed == 0 { 0 } else { witnessed & !found.fetch_or(witnessed, Ordering::Relaxed) };
+        (self.keeps_every_rule(state, truth), bits(new_witnesses).map(|index| self.predicates()[index].name))
     }
 
+    /// Returns false if `state` is the first violation that this run finds. `truth` is a bit mask
+    /// of the predicates that hold in `state`.
     #[inline]
     fn keeps_every_rule(&self, state: &State, truth: u64) -> bool {
         let control = &self.control;
@@ -103,25 +109,26 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         holds || control.violated.swap(true, Ordering::Relaxed)
     }
 
-    /// A bit for each predicate in `asked` that holds in a state.
+    /// Evaluates the predicates in the bit mask `asked`, and returns a mask of those that hold in
+    /// `state`.
     #[inline]
     pub(crate) fn truth(&self, state: &State, asked: u64) -> u64 {
         let masks = &self.shared.masks;
-        let on = |depends: Depends| masks[depends as usize] & asked;
-        let mut truth = if on(Depends::Each) == 0 { 0 } else { self.truth_of_each(state) };
-        if on(Depends::Record) | on(Depends::Locals) | on(Depends::Both) != 0 {
+        let asked_with = |depends: Depends| masks[depends as usize] & asked;
+        let mut truth = if asked_with(Depends::Each) == 0 { 0 } else { self.truth_of_each(state) };
+        if asked_with(Depends::Record) | asked_with(Depends::Locals) | asked_with(Depends::Both) != 0 {
             truth |= self.truth_of_components(state, asked);
         }
-        if on(Depends::Facts) != 0 {
+        if asked_with(Depends::Facts) != 0 {
             truth |= self.truth_of_facts(state);
         }
-        if on(Depends::All) != 0 {
+        if asked_with(Depends::All) != 0 {
             truth |= self.evaluate(state, Depends::All);
         }
         truth & asked
     }
 
-    /// A bit for each single-node predicate that holds at every node.
+    /// Returns a bit mask of the single-node predicates that hold at every node.
     #[inline]
     fn truth_of_each(&self, state: &State) -> u64 {
         state.locals.iter().fold(self.shared.masks[Depends::Each as usize], |truth, local| {
@@ -141,6 +148,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         bits(self.shared.masks[Depends::Each as usize]).filter(holds).fold(0, |truth, index| truth | 1 << index)
     }
 
+    /// Returns a bit mask of the predicates on facts that hold for every topic of `state`.
     #[inline]
     fn truth_of_facts(&self, state: &State) -> u64 {
         let items = self.universe.facts_of_state(state);
@@ -160,7 +168,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         truth
     }
 
-    /// A bit for each predicate that holds for these facts on a topic.
+    /// Returns a bit mask of the predicates that hold for these facts on one topic.
     #[cold]
     #[inline]
     fn evaluate_facts(&self, topic: G::Topic, numbers: &[u32]) -> u64 {
@@ -170,15 +178,17 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         bits(self.shared.masks[Depends::Facts as usize]).filter(holds).fold(0, |truth, index| truth | 1 << index)
     }
 
+    /// Returns a bit mask of the predicates that hold among those that depend on the local states,
+    /// the record or both. Reuses this thread's last result if it applies.
     #[inline]
     fn truth_of_components(&self, state: &State, asked: u64) -> u64 {
-        let is_it = |((locals, ghost), known): (&Key, u64)| {
+        let matches_state = |((locals, ghost), known): (&Key, u64)| {
             *ghost == state.ghost && locals[..] == state.locals[..] && asked & !known == 0
         };
-        let remembered = cache::with(self.universe.number, |cache| {
-            cache.judged.as_ref().filter(|judged| is_it((&judged.key, judged.asked))).map(|judged| judged.truth)
+        let last_result = cache::with(self.universe.number, |cache| {
+            cache.judged.as_ref().filter(|judged| matches_state((&judged.key, judged.asked))).map(|judged| judged.truth)
         });
-        remembered.unwrap_or_else(|| {
+        last_result.unwrap_or_else(|| {
             let key: Key = (SmallVec::from_slice(&state.locals), state.ghost);
             let truth = self.look_up(state, &key, asked);
             cache::with(self.universe.number, |cache| cache.judged = Some(CachedPredicates { key, asked, truth }));
@@ -186,6 +196,8 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         })
     }
 
+    /// The slow path of `truth_of_components`: looks in the caches that all threads share, and
+    /// evaluates the predicates on a miss.
     #[inline]
     fn look_up(&self, state: &State, key: &Key, asked: u64) -> u64 {
         let mut truth = 0;
@@ -198,18 +210,19 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
                 Depends::Locals => (SmallVec::from_slice(&key.0), u32::MAX),
                 _ => (SmallVec::from_slice(&key.0), key.1),
             };
-            let memo = &self.shared.truths[depends as usize];
-            let known = memo.get(&part).map(|truth| *truth);
+            let shared_cache = &self.shared.truths[depends as usize];
+            let known = shared_cache.get(&part).map(|truth| *truth);
             truth |= known.unwrap_or_else(|| {
                 let truth = self.evaluate(state, depends);
-                memo.insert(part, truth);
+                shared_cache.insert(part, truth);
                 truth
             });
         }
         truth
     }
 
-    /// A bit for each predicate with exactly this `depends` that holds in a state.
+    /// Evaluates the predicates that declare exactly `depends`, and returns a bit mask of those
+    /// that hold in `state`.
     #[inline]
     fn evaluate(&self, state: &State, depends: Depends) -> u64 {
         let view = View { universe: &*self.universe, state };
@@ -217,28 +230,28 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         bits(self.shared.masks[depends as usize]).filter(holds).fold(0, |truth, index| truth | 1 << index)
     }
 
-    /// The names of the properties violated in a state: the rules broken by the step that led to
-    /// it, and the invariants that are false in it.
+    /// Returns the names of the properties violated in a state: the rules broken by the step that
+    /// led to it, and the invariants that are false in it.
     #[inline]
     pub fn violated(&self, state: &State) -> Vec<&'static str> {
         let truth = self.truth(state, u64::MAX);
         let rules = self.rules().iter().filter(|rule| state.broken & rule.bit != 0).map(|rule| rule.name);
         let predicates = self.predicates().iter().enumerate().filter_map(|(index, predicate)| {
-            let wrong = predicate.expectation == Expectation::Always && truth & 1 << index == 0;
-            wrong.then_some(predicate.name)
+            let is_violated = predicate.expectation == Expectation::Always && truth & 1 << index == 0;
+            is_violated.then_some(predicate.name)
         });
         rules.chain(predicates).collect()
     }
 }
 
-/// The indices of the bits that are set.
+/// Returns the indexes of the bits that are set in `mask`.
 #[inline]
 fn bits(mask: u64) -> impl Iterator<Item = usize> {
     (0..u64::BITS as usize).filter(move |index| mask & 1 << index != 0)
 }
 
-/// A bit mask of the predicates that the run still has to evaluate. A `Sometimes` predicate is
-/// dropped once some state has satisfied it. If the search targets a single property, the mask
+/// Returns a bit mask of the predicates that the run still has to evaluate. A `Sometimes` predicate
+/// is dropped once some state has satisfied it. If the search targets a single property, the mask
 /// holds no predicate other than that property.
 #[inline]
 fn asked<A: Subject, G: Ghost<A>>(system: &System<A, G>) -> u64 {
@@ -264,7 +277,7 @@ fn predicate_holds<A: Subject, G: Ghost<A>, const INDEX: usize>(system: &System<
     system.truth(state, 1 << INDEX) != 0
 }
 
-/// Whether this state is the first that is a witness for the predicate.
+/// Whether `state` is the first state found that satisfies the predicate `INDEX`.
 #[inline]
 fn is_first_witness<A: Subject, G: Ghost<A>, const INDEX: usize>(system: &System<A, G>, state: &State) -> bool {
     let found = &system.control.found;

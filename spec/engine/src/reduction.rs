@@ -38,9 +38,10 @@ use std::rc::Rc;
 
 /// The effect of delivering a message in a local state.
 pub(crate) enum Verdict {
-    /// It changes something or breaks a rule, now or after a restart.
+    /// The delivery changes the receiver or breaks a rule, now or after a restart.
     Live,
-    /// It changes nothing, and sends at most these messages, in order.
+    /// The delivery leaves the receiver unchanged, and sends at most these messages. The list is
+    /// sorted.
     Quiet(Numbers),
 }
 
@@ -50,7 +51,7 @@ pub(crate) struct Expansion {
     network: SmallVec<[u32; 24]>,
     /// For each message in flight, the number of the step that delivers it.
     deliveries: SmallVec<[u32; 24]>,
-    /// The live messages in flight, each after its destination.
+    /// The live messages in flight, as pairs of destination and message.
     live: SmallVec<[(usize, u32); 24]>,
 }
 
@@ -60,15 +61,16 @@ impl Expansion {
         self.locals[..] == state.locals[..] && self.network[..] == state.network[..]
     }
 
-    /// The number of the step that delivers a message, if the message is in flight.
+    /// Returns the number of the step that delivers a message, if the message is in flight.
     #[inline]
     pub(crate) fn delivery(&self, message: u32) -> Option<u32> {
-        let place = self.network.iter().position(|present| *present == message)?;
-        Some(self.deliveries[place])
+        let index = self.network.iter().position(|present| *present == message)?;
+        Some(self.deliveries[index])
     }
 
-    /// The live messages in flight (those whose delivery has an effect), except those addressed to
-    /// `node`. A step of `node` changes no other node, so these messages are still live after it.
+    /// Returns the live messages in flight (those whose delivery has an effect), except those
+    /// addressed to `node`. A step of `node` changes no other node, so these messages are still
+    /// live after it.
     #[inline]
     pub(crate) fn live_without(&self, node: Option<usize>) -> impl Iterator<Item = u32> {
         self.live.iter().filter(move |(dst, _)| Some(*dst) != node).map(|(_, message)| *message)
@@ -80,10 +82,10 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// state need this data, so the thread caches it until it expands another state.
     #[inline]
     pub(crate) fn expand(&self, state: &State) -> Rc<Expansion> {
-        let known = cache::with(self.number, |cache| {
+        let cached = cache::with(self.number, |cache| {
             cache.expansion.as_ref().filter(|expansion| expansion.is_of(state)).map(Rc::clone)
         });
-        known.unwrap_or_else(|| {
+        cached.unwrap_or_else(|| {
             let mut expansion = Expansion {
                 locals: SmallVec::from_slice(&state.locals),
                 network: SmallVec::from_slice(&state.network),
@@ -110,11 +112,11 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// rule).
     #[inline]
     fn delivery(&self, local: u32, message: u32) -> (u32, Option<&Numbers>) {
-        let known = cache::with(self.number, |cache| cache.step(local, message));
-        if let Some(CachedStep { step, fate: Fate::Live }) = known {
+        let cached = cache::with(self.number, |cache| cache.step(local, message));
+        if let Some(CachedStep { step, fate: Fate::Live }) = cached {
             return (step, None);
         }
-        let step = known.map_or_else(|| self.step_of(local, message), |known| known.step);
+        let step = cached.map_or_else(|| self.step_of(local, message), |cached| cached.step);
         match self.step(step).verdict.get_or_init(|| self.judge(local, message)) {
             Verdict::Quiet(outputs) => (step, Some(outputs)),
             Verdict::Live => {
@@ -130,7 +132,8 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         cache::with(self.number, |cache| cache.remember(local, message, CachedStep { step, fate }));
     }
 
-    /// Whether `message` is live or quiet in the local state `local`. It is found out once.
+    /// Returns whether `message` is live or quiet in the local state `local`. The result is
+    /// computed once and cached.
     #[inline]
     pub(crate) fn verdict(&self, local: u32, message: u32) -> &Verdict {
         let step = self.step(self.step_of(local, message));
@@ -160,11 +163,11 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         let mut outputs = now.sends.clone();
         if self.settings.may_restart(now.node) {
             let restart = self.step(self.step_of(local, RESTART));
-            let then = self.step(self.step_of(restart.next, message));
-            if restart.panicked.is_some() || !is_quiet(then) {
+            let after_restart = self.step(self.step_of(restart.next, message));
+            if restart.panicked.is_some() || !is_quiet(after_restart) {
                 return Verdict::Live;
             }
-            outputs.extend_from_slice(&then.sends);
+            outputs.extend_from_slice(&after_restart.sends);
         }
         outputs.sort_unstable();
         outputs.dedup();
@@ -225,8 +228,8 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
                 continue;
             }
             let local = state.locals[self.destination(*message)];
-            let known = cache::with(self.number, |cache| cache.step(local, *message));
-            match known.map_or(Fate::Unknown, |known| known.fate) {
+            let cached = cache::with(self.number, |cache| cache.step(local, *message));
+            match cached.map_or(Fate::Unknown, |cached| cached.fate) {
                 Fate::Live => kept.push(*message),
                 Fate::Buried(effect) if self.observe(state.ghost, effect) == (state.ghost, 0) => {}
                 Fate::Buried(_) => kept.push(*message),

@@ -9,7 +9,7 @@ pub use crate::beginning::InitialNode as Seat;
 pub use crate::ghost::{TopicFacts as Telling, TopicFactsOf as TellingOf};
 
 impl<'a, A: Subject, G: Ghost<A>> View<'a, A, G> {
-    /// Now [`View::facts_by_topic`].
+    /// The former name of [`View::facts_by_topic`].
     #[deprecated(note = "now `facts_by_topic`")]
     pub fn told(&self) -> Vec<(G::Topic, Vec<&'a G::Facts>)> {
         self.facts_by_topic()

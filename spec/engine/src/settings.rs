@@ -1,17 +1,19 @@
-//! The bounds of a system.
+//! The settings that bound a search: crashes, step limits, message loss and duplication, and
+//! timers.
 
 use stateright::actor::{Actor, Id};
 
-/// The bounds of a system, and whether it is reduced.
+/// The bounds of a system, and whether the search removes dead messages.
 pub struct Settings<A: Actor> {
     /// A number that is mixed into the hash of every state. Runs with different salts must find the
     /// same number of states, so a difference reveals a hash collision.
     pub salt: u64,
-    /// Whether dead messages are removed: see the module `reduction`.
+    /// Whether the search removes *dead* messages, which can no longer have any effect. See the
+    /// module `reduction`.
     pub reduce: bool,
     /// For each node, whether it may crash and restart, at any time.
     pub restarts: Vec<bool>,
-    /// How many restarts a run may have in all; `None` for any number.
+    /// The maximum total number of restarts in a run, or `None` for no limit.
     pub restarts_max: Option<u8>,
     /// Limits on the number of steps along any one path of the search. `caps[i]` limits the steps
     /// whose cost is [`Cost::Counter`](crate::Cost::Counter) with index `i`.
@@ -29,7 +31,8 @@ pub struct Settings<A: Actor> {
 }
 
 impl<A: Actor> Settings<A> {
-    /// No bounds: no reduction, no restarts, and the network may duplicate every message.
+    /// Returns the basic settings: no step limits, no removal of dead messages and no restarts. The
+    /// network may duplicate every message.
     pub fn plain() -> Self {
         Settings {
             salt: 0,

@@ -6,7 +6,7 @@ use std::fmt::{self, Debug, Formatter};
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, RwLock, Weak};
 
-/// The components that most predicates depend on: the local states and the record.
+/// A cache key for predicates: the numbers of the local states, and the number of the record.
 pub(crate) type Key = (SmallVec<[u32; 8]>, u32);
 
 /// A state of the whole system.
@@ -16,19 +16,20 @@ pub(crate) type Key = (SmallVec<[u32; 8]>, u32);
 /// get the same hash by accident, but a second run with another salt would expose that collision.
 #[derive(PartialEq, Eq)]
 pub struct State {
+    /// The number of the `Universe` that stores the values behind the numbers below.
     pub(crate) universe: u32,
     pub(crate) salt: u64,
-    /// The number of each node's local state.
+    /// For each node, the interned number of its local state.
     pub(crate) locals: SmallVec<[u32; 8]>,
-    /// The messages in flight, each once, in the order of [`Universe::order`](crate::Universe).
+    /// The messages in flight, without duplicates, sorted by [`Universe::order`](crate::Universe).
     pub(crate) network: SmallVec<[u32; 24]>,
-    /// The number of the record.
+    /// The interned number of the recorded history.
     pub(crate) ghost: u32,
-    /// How much of each allowance is used up.
+    /// For each limit in `Settings::caps`, how many steps have counted against it so far.
     pub(crate) counters: SmallVec<[u8; 8]>,
     /// The number of restarts so far, if the system bounds them.
     pub(crate) restarts: u8,
-    /// The bits of the rules that the step into this state broke.
+    /// A bit mask of the rules that the step into this state broke.
     pub(crate) broken: u32,
 }
 
@@ -42,7 +43,7 @@ impl State {
         self.broken
     }
 
-    /// How many messages are in flight.
+    /// Returns the number of messages in flight.
     #[inline]
     pub fn messages(&self) -> usize {
         self.network.len()
@@ -91,13 +92,13 @@ impl Debug for State {
 pub enum Action {
     /// The message with this number is delivered.
     Deliver(u32),
-    /// A timer runs out: the node, and the number of the timer.
+    /// A timer fires. The fields are the node and the number of the timer.
     Timeout(u32, u32),
     /// This node crashes and restarts from what it has stored.
     Restart(u32),
 }
 
-/// A universe that can print its states.
+/// Lets a `Universe` print states, without exposing its type parameters.
 pub(crate) trait Describe: Send + Sync {
     /// Prints a state of this universe.
     fn describe(&self, state: &State, f: &mut Formatter<'_>) -> fmt::Result;
@@ -115,6 +116,7 @@ pub(crate) fn register(universe: Weak<dyn Describe>) -> u32 {
     crate::arena::number(universes.len())
 }
 
+/// Returns the universe with this number, unless it has been dropped.
 #[inline]
 fn find(number: u32) -> Option<Arc<dyn Describe>> {
     let universes = UNIVERSES.read().unwrap_or_else(|e| e.into_inner());

@@ -25,41 +25,41 @@ pub(crate) struct Step {
     /// without duplicates. Messages to unknown nodes and messages that the network always loses are
     /// left out.
     pub(crate) sends: Numbers,
-    /// All messages that were sent, each once.
+    /// All messages that the step sends, including undeliverable ones, without duplicates.
     pub(crate) sends_all: Numbers,
     /// The timers that the step set, including those that were set already.
     pub(crate) timers_set: Numbers,
     /// The timers that the step cancelled.
     pub(crate) timers_cancelled: Numbers,
-    /// Whether the handler saved something.
+    /// Whether the handler wrote to storage.
     pub(crate) saved: bool,
     /// Whether the handler asked for mutable access to the actor's state.
     pub(crate) touched: bool,
     /// The number of the step's effect on the record. `None` if the step cannot affect any record.
     pub(crate) effect: Option<u32>,
-    /// The bits of the rules that the step breaks whatever happened before it.
+    /// A bit mask of the rules that the step breaks regardless of the history.
     pub(crate) breaks: u32,
-    /// The allowance that the step uses up.
+    /// The limit that the step counts against, if any.
     pub(crate) cost: Cost,
     /// The text of the handler's panic, if it panicked.
     pub(crate) panicked: Option<String>,
-    /// If the step is the delivery of a message: whether that message is live or quiet here.
+    /// If the step delivers a message, whether that message is live or quiet in this local state.
     pub(crate) verdict: OnceLock<crate::reduction::Verdict>,
-    /// Whether the [`graveyard`](crate::graveyard) saw a message come back to life when it first
-    /// met this step. It meets a step that changes its node, or one that delivers a dead message,
-    /// and no step is both.
+    /// Whether the check of `dead-stays-dead` found a violation when it first examined this step:
+    /// see [`graveyard`](crate::graveyard). It examines steps that change their node and steps that
+    /// deliver a dead message. No step does both, so one field serves for both cases.
     pub(crate) revives: OnceLock<bool>,
     /// See [`Universe::other_ways`].
     pub(crate) other_ways: OnceLock<Box<[InputNumber]>>,
 }
 
 impl<A: Subject, G: Ghost<A>> Universe<A, G> {
-    /// Takes the first start of a node and returns the number of the step.
+    /// Starts a node for the first time, and returns the number of that step.
     #[inline]
     pub(crate) fn first_start(&self, node: usize) -> u32 {
         let step = self.take(node, None, RESTART);
-        if let Some(said) = &step.panicked {
-            panic!("node {node} panics at its first start: {said}");
+        if let Some(message) = &step.panicked {
+            panic!("node {node} panics at its first start: {message}");
         }
         number(self.steps.push(step))
     }
@@ -73,24 +73,26 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         let running = before.filter(|_| !restart);
         let stored = before.map_or(&None, |before| &before.stored);
         let state = running.map(|running| &running.state);
-        let given = self.input(input);
+        let decoded_input = self.input(input);
         let mut step = Step { node, input, local: local.unwrap_or_default(), touched: restart, ..Step::default() };
         let variant = variant_of(input);
         let actor = variant.map_or(&self.actors[node], |variant| &self.ghost.variants(node)[variant]);
-        let run = || actor_step::step(actor, Id::from(node), state, stored, &given);
-        let taken = match catch_unwind(AssertUnwindSafe(run)) {
-            Ok(taken) => taken,
-            Err(said) => return Step { next: step.local, panicked: Some(panic_text(&*said)), ..step },
+        let run = || actor_step::step(actor, Id::from(node), state, stored, &decoded_input);
+        let result = match catch_unwind(AssertUnwindSafe(run)) {
+            Ok(result) => result,
+            Err(payload) => return Step { next: step.local, panicked: Some(panic_text(&*payload)), ..step },
         };
         let timers_before = running.map_or(&[][..], |running| &running.timer_numbers);
+        // A timer that has just fired is no longer set.
         let mut timers: Numbers =
             timers_before.iter().copied().filter(|timer| TIMER | timer != input & !VARIANT).collect();
-        let saved = self.sort_outputs(&mut step, &mut timers, taken.outputs);
-        (step.touched, step.saved) = (taken.state.is_some(), saved.is_some());
+        let saved = self.sort_outputs(&mut step, &mut timers, result.outputs);
+        step.touched = result.state.is_some();
+        step.saved = saved.is_some();
         step.next = if !step.touched && !step.saved && timers[..] == *timers_before {
             step.local
         } else {
-            let state = taken.state.or_else(|| state.cloned()).expect("a start yields a state");
+            let state = result.state.or_else(|| state.cloned()).expect("a start yields a state");
             self.intern_local(node, state, saved.or_else(|| stored.clone()), &timers)
         };
         step.local = local.unwrap_or(step.next);
@@ -100,7 +102,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         let sends: SmallVec<[(Id, &A::Msg); 8]> = sent.map(|envelope| (envelope.dst, &envelope.msg)).collect();
         let view = StepView {
             node,
-            input: &given,
+            input: &decoded_input,
             before: &before.unwrap_or(after).state,
             stored_before: stored,
             after: &after.state,
@@ -113,7 +115,8 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         Step { effect, breaks: self.ghost.breaks_as(variant, &view), cost: self.ghost.cost(&view), ..step }
     }
 
-    /// Notes the outputs of a handler in `step` and in the node's `timers`. Returns what it saved.
+    /// Records a handler's outputs in `step`, and applies its timer commands to `timers`. Returns
+    /// the storage that the handler saved, if any.
     #[inline]
     fn sort_outputs(&self, step: &mut Step, timers: &mut Numbers, outputs: Vec<OutputOf<A>>) -> Option<A::Storage> {
         let node = step.node;
@@ -146,7 +149,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
                 }
                 Command::Save(storage) => saved = Some(storage),
                 Command::ChooseRandom(_, choices) => {
-                    assert!(choices.is_empty(), "the engine gives no random choices to actors");
+                    assert!(choices.is_empty(), "the engine does not support actors that make random choices");
                 }
             }
         }
@@ -162,9 +165,10 @@ fn push_new(list: &mut Numbers, item: u32) {
     }
 }
 
-/// The text of a panic.
+/// Extracts the message from the payload of a panic.
 #[inline]
-pub fn panic_text(said: &(dyn std::any::Any + Send)) -> String {
-    let text = said.downcast_ref::<&str>().map(|text| (*text).to_string());
-    text.or_else(|| said.downcast_ref::<String>().cloned()).unwrap_or_else(|| "a panic without a text".to_string())
+pub fn panic_text(payload: &(dyn std::any::Any + Send)) -> String {
+    let text = payload.downcast_ref::<&str>().map(|text| (*text).to_string());
+    text.or_else(|| payload.downcast_ref::<String>().cloned())
+        .unwrap_or_else(|| "a panic without a message".to_string())
 }

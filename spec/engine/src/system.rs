@@ -1,4 +1,5 @@
-//! A system of actors as a model of `stateright`.
+//! Implements `stateright`'s `Model` for a system of actors: the initial state, the possible
+//! actions and the successor of each action.
 
 use crate::arena::SharedMap;
 use crate::path::StepRecord;
@@ -17,7 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 pub type Svg<A, G> = fn(&System<A, G>, &[StepRecord<A>]) -> Option<String>;
 
 /// The system to check, as a `stateright` model. It consists of actors that may crash, a network,
-/// and a judge (`G`) that checks the rules. The network loses, duplicates, delays and reorders
+/// and a [`Ghost`] (`G`) that checks the rules. The network loses, duplicates, delays and reorders
 /// messages.
 ///
 /// Clones share their caches, such as the results of handlers and predicates.
@@ -31,14 +32,15 @@ pub struct System<A: Subject, G: Ghost<A>> {
     svg: Option<Svg<A, G>>,
 }
 
-/// Data that all clones share.
+/// The properties of a system and the caches of their results. All clones of the system share them.
 #[derive(Default)]
 pub(crate) struct Shared {
     rules: Vec<Rule>,
     predicates: Vec<Predicate>,
-    /// A bit for each predicate that must always hold.
+    /// A bit mask of the invariants, the predicates that must hold in every state.
     pub(crate) always: u64,
-    /// For each [`Depends`](crate::Depends), a bit for each predicate that depends on it.
+    /// For each variant of [`Depends`](crate::Depends), a bit mask of the predicates that declare
+    /// it.
     pub(crate) masks: [u64; 6],
     /// Three caches of which predicates hold, each result a bit mask. They serve the predicates
     /// that read the recorded history, the nodes' local states, or both: `Record`, `Locals` and
@@ -57,22 +59,23 @@ pub(crate) struct Shared {
     pub(crate) truths_of_facts: SharedMap<Box<[u32]>, u64>,
 }
 
-/// Data that a run shares with the threads of its checker.
+/// The options and flags of one search, shared by all its threads.
 #[derive(Default)]
 pub(crate) struct Control {
     /// Whether all invariants are combined into one property, which makes a search faster. If
     /// false, each property is listed under its own name, as stateright's web interface (the
     /// Explorer) needs.
     pub(crate) lean: bool,
-    /// Set to end the run: states have no successors any more.
+    /// Set to end the search. From then on, states get no successors.
     pub(crate) stop: AtomicBool,
-    /// Whether some state was denied its successors. Then the run is not exhaustive.
+    /// Whether `stop` has kept some state from getting its successors. If so, the search is not
+    /// exhaustive.
     pub(crate) cut: AtomicBool,
-    /// A bit for each witness that was found.
+    /// A bit mask of the `Sometimes` predicates for which a witness was found.
     pub(crate) found: AtomicU64,
     /// Whether a violation was found.
     pub(crate) violated: AtomicBool,
-    /// The one property to look for. `None` for any violation.
+    /// The only property to check, or `None` to check all of them.
     pub(crate) focus: Option<Focus>,
 }
 
@@ -92,7 +95,7 @@ pub(crate) struct Focus {
 }
 
 impl Focus {
-    /// A search that no state ends.
+    /// A focus on no property, so that no violation ends the search.
     const NOTHING: Focus = Focus { name: "", broken: 0, always: 0, never: 0 };
 }
 
@@ -112,7 +115,7 @@ impl<A: Subject, G: Ghost<A>> Clone for System<A, G> {
 }
 
 impl<A: Subject, G: Ghost<A>> System<A, G> {
-    /// A system whose nodes have just started with empty storage.
+    /// Creates a system whose nodes have just started with empty storage.
     ///
     /// # Panics
     ///
@@ -124,8 +127,8 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     pub fn new(actors: Vec<A>, ghost: G, settings: Settings<A>) -> Self {
         let mut rules = ghost.rules();
         let used = rules.iter().fold(0u32, |used, rule| {
-            let own = rule.bit.is_power_of_two() && rule.bit.trailing_zeros() < RULES_MAX as u32;
-            assert!(own && used & rule.bit == 0, "the rule {} has no bit of its own", rule.name);
+            let is_valid_bit = rule.bit.is_power_of_two() && rule.bit.trailing_zeros() < RULES_MAX as u32;
+            assert!(is_valid_bit && used & rule.bit == 0, "the bit of rule {} is invalid or already in use", rule.name);
             used | rule.bit
         });
         assert!(used & (DEAD_BIT | PANIC_BIT | BEYOND_BIT) == 0);
@@ -138,7 +141,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         let mut names: Vec<_> =
             rules.iter().map(|rule| rule.name).chain(predicates.iter().map(|predicate| predicate.name)).collect();
         names.sort_unstable();
-        assert!(names.windows(2).all(|pair| pair[0] != pair[1]), "two properties have one name: {names:?}");
+        assert!(names.windows(2).all(|pair| pair[0] != pair[1]), "two properties have the same name: {names:?}");
         let mut always = 0;
         let mut masks = [0; 6];
         for (index, predicate) in predicates.iter().enumerate() {
@@ -146,7 +149,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             match predicate.expectation {
                 Expectation::Always => always |= 1 << index,
                 Expectation::Sometimes => {}
-                Expectation::Eventually => panic!("{}: eventually is not supported", predicate.name),
+                Expectation::Eventually => panic!("predicate {}: `Eventually` is not supported", predicate.name),
             }
         }
         let universe = Universe::new(actors, ghost, settings);
@@ -173,9 +176,9 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     #[inline]
     pub fn after(mut self, prefix: Vec<Action>) -> Self {
         let mut state = (*self.start).clone();
-        for (place, action) in prefix.iter().enumerate() {
+        for (index, action) in prefix.iter().enumerate() {
             let next = self.next_state(&state, *action);
-            state = next.unwrap_or_else(|| panic!("action {place} of the prefix does nothing: {}", self.name(action)));
+            state = next.unwrap_or_else(|| panic!("action {index} of the prefix does nothing: {}", self.name(action)));
         }
         Arc::make_mut(&mut self.prefix).extend(prefix);
         state.counters.iter_mut().for_each(|counter| *counter = 0);
@@ -191,7 +194,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         self
     }
 
-    /// The same system with other settings for one run.
+    /// Returns a clone of this system that uses `control` for one search.
     #[inline]
     pub(crate) fn controlled(&self, control: Control) -> Self {
         System { control: Arc::new(control), ..self.clone() }
@@ -204,68 +207,68 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         self.controlled(Control { focus: Some(Focus::NOTHING), ..Control::default() })
     }
 
-    /// The components of all states.
+    /// Returns the interner that holds the components of all states.
     #[inline]
     pub fn universe(&self) -> &Universe<A, G> {
         &self.universe
     }
 
-    /// The rules that steps can break, including the engine's own.
+    /// Returns the rules that steps can break, including the engine's own.
     #[inline]
     pub fn rules(&self) -> &[Rule] {
         &self.shared.rules
     }
 
-    /// The names of all rules, and of the predicates that must always hold.
+    /// Returns the names of all properties that can be violated: the rules and the invariants.
     #[inline]
     pub fn violations_named(&self) -> Vec<&'static str> {
         let always = self.shared.predicates.iter().filter(|predicate| predicate.expectation == Expectation::Always);
         self.shared.rules.iter().map(|rule| rule.name).chain(always.map(|predicate| predicate.name)).collect()
     }
 
-    /// The predicates on states.
+    /// Returns the predicates on states.
     #[inline]
     pub fn predicates(&self) -> &[Predicate] {
         &self.shared.predicates
     }
 
-    /// The state in which the scope begins.
+    /// Returns the state in which the search begins, after the prefix.
     #[inline]
     pub fn start(&self) -> &State {
         &self.start
     }
 
-    /// The state in which the nodes have just started. It comes before the prefix.
+    /// Returns the state in which the nodes have just started, before the prefix.
     #[inline]
     pub fn initial(&self) -> &State {
         &self.initial
     }
 
-    /// The actions between [`System::initial`] and [`System::start`].
+    /// Returns the actions that lead from [`System::initial`] to [`System::start`].
     #[inline]
     pub fn prefix(&self) -> &[Action] {
         &self.prefix
     }
 
-    /// A state, as predicates see it.
+    /// Returns the view of `state` on which predicates are evaluated.
     #[inline]
     pub fn view<'a>(&'a self, state: &'a State) -> crate::View<'a, A, G> {
         crate::View { universe: &*self.universe, state }
     }
 
-    /// A node in words: the name of its actor, and its number.
+    /// Returns the display name of a node: the name of its actor, followed by its ID.
     #[inline]
     pub fn who(&self, node: usize) -> String {
         text::who(&self.universe, node)
     }
 
-    /// An action in words.
+    /// Describes an action in one line.
     #[inline]
     pub fn name(&self, action: &Action) -> String {
         text::action(&self.universe, action)
     }
 
-    /// The number of the local step that an action amounts to.
+    /// Returns the number of the local step that `action` performs in `state`.
     #[inline]
     pub(crate) fn step_number(&self, state: &State, action: Action) -> u32 {
         let (node, input) = match action {
@@ -296,7 +299,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         }
     }
 
-    /// Whether [`System::list`] lists an action.
+    /// Whether `action` is possible in `state`, that is, whether [`System::list`] would list it.
     #[inline]
     pub(crate) fn possible(&self, state: &State, action: Action) -> bool {
         match action {
@@ -328,6 +331,8 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         }
     }
 
+    /// Returns the state that `action` leads to. Returns `None` if the action changes nothing, or
+    /// is out of bounds and breaks no rule.
     #[inline]
     fn successor(&self, state: &State, expansion: Option<&Expansion>, action: Action) -> Option<State> {
         if state.broken & BEYOND_BIT != 0 {
@@ -350,13 +355,13 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             Action::Deliver(message) => universe.envelope(message).once,
             _ => false,
         };
-        let moved = step.next != step.local;
-        let still = !moved && ghost == state.ghost && broken == 0 && !consumed;
-        if still && step.sends.iter().all(|send| state.network.contains(send)) {
+        let changes_node = step.next != step.local;
+        let changes_nothing = !changes_node && ghost == state.ghost && broken == 0 && !consumed;
+        if changes_nothing && step.sends.iter().all(|send| state.network.contains(send)) {
             return None;
         }
         let mut next = state.clone();
-        let mut beyond = match step.cost {
+        let mut is_out_of_bounds = match step.cost {
             Cost::Free => false,
             Cost::Forbidden => true,
             Cost::Counter(index) => {
@@ -366,9 +371,9 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         };
         if let (Action::Restart(_), Some(max)) = (action, universe.settings.restarts_max) {
             next.restarts += 1;
-            beyond |= next.restarts > max;
+            is_out_of_bounds |= next.restarts > max;
         }
-        if beyond {
+        if is_out_of_bounds {
             // Skip a step that exceeds the bounds, unless it also breaks a rule. The search takes
             // such a step anyway, so that the violation is reported.
             if broken == 0 {
@@ -385,12 +390,13 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             insert(universe, &mut next.network, *send);
         }
         if let Some(expansion) = expansion {
-            if moved && universe.note_step(number) {
+            if changes_node && universe.note_step(number) {
                 broken |= DEAD_BIT;
             }
-            broken |= universe.prune(&mut next, expansion.live_without((moved || consumed).then_some(step.node)));
+            broken |=
+                universe.prune(&mut next, expansion.live_without((changes_node || consumed).then_some(step.node)));
             // The step only sent dead messages, so it changed nothing.
-            if still && broken == 0 && next.network == state.network {
+            if changes_nothing && broken == 0 && next.network == state.network {
                 return None;
             }
         }
@@ -399,7 +405,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     }
 }
 
-/// Adds a message to the messages in flight, in its place in their order.
+/// Inserts a message into the sorted list of messages in flight, unless it is already there.
 #[inline]
 pub(crate) fn insert<A: Subject, G: Ghost<A>>(
     universe: &Universe<A, G>,
@@ -407,12 +413,12 @@ pub(crate) fn insert<A: Subject, G: Ghost<A>>(
     message: u32,
 ) {
     if !network.contains(&message) {
-        let place = network.partition_point(|present| universe.order(*present, message).is_lt());
-        network.insert(place, message);
+        let index = network.partition_point(|present| universe.order(*present, message).is_lt());
+        network.insert(index, message);
     }
 }
 
-/// The state in which each node has just started with empty storage.
+/// Builds the state in which each node has just started with empty storage.
 #[inline]
 fn first_state<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>) -> State {
     let mut state = State {
@@ -454,7 +460,7 @@ impl<A: Subject, G: Ghost<A>> Model for System<A, G> {
 
     #[inline]
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        // A violation has no successors, except in a search for another property.
+        // A state that breaks a rule has no successors, unless the search is for another property.
         if state.broken & self.control.focus.map_or(u32::MAX, |focus| focus.broken) != 0 {
             return;
         }

@@ -1,4 +1,4 @@
-//! States, actions and steps in words.
+//! Formats states, actions and steps as text, for counterexamples and the Explorer.
 
 use crate::path::StepRecord;
 use crate::properties::{DEAD_BIT, DEAD_STAYS_DEAD, NO_PANIC, PANIC_BIT};
@@ -31,7 +31,7 @@ pub(crate) fn state<A: Subject, G: Ghost<A>>(
     writeln!(f, "record")?;
     fields(f, &universe.ghost.tell_record(universe.record(state.ghost)))?;
     if !state.counters.is_empty() {
-        writeln!(f, "taken from the scope's allowances: {:?}", state.counters.as_slice())?;
+        writeln!(f, "steps counted against the scope's limits: {:?}", state.counters.as_slice())?;
     }
     if universe.settings.restarts_max.is_some() {
         writeln!(f, "restarts: {}", state.restarts)?;
@@ -43,7 +43,7 @@ fn fields(out: &mut impl Write, fields: &[(String, String)]) -> fmt::Result {
     fields.iter().try_for_each(|(name, value)| writeln!(out, "  {name}: {value}"))
 }
 
-/// A node in words: the name of its actor, and its number.
+/// Returns the display name of a node: the name of its actor, followed by its ID.
 pub(crate) fn who<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>, node: usize) -> String {
     match universe.actors.get(node).map(|actor| actor.name()).filter(|name| !name.is_empty()) {
         Some(name) => format!("{name} {node}"),
@@ -51,6 +51,7 @@ pub(crate) fn who<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>, node: usiz
     }
 }
 
+/// Describes a message in flight, with its source and its destination.
 fn flight<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>, message: u32) -> String {
     let envelope = universe.envelope(message);
     let src = who(universe, envelope.src.into());
@@ -58,7 +59,7 @@ fn flight<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>, message: u32) -> S
     format!("{src} → {dst}: {}", universe.ghost.tell_message(&envelope.msg))
 }
 
-/// An action in one line.
+/// Describes an action in one line.
 pub(crate) fn action<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>, action: &Action) -> String {
     let variant = |node: usize| universe.ghost.tell_variant(node, action.variant());
     match action.plain() {
@@ -71,7 +72,7 @@ pub(crate) fn action<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>, action:
     }
 }
 
-/// The changes that a step made, in a few lines.
+/// Describes the changes that a step made, in a few lines.
 pub(crate) fn step<A: Subject, G: Ghost<A>>(system: &System<A, G>, step: &StepRecord<A>) -> String {
     let universe = system.universe();
     let mut text = String::new();
@@ -80,8 +81,8 @@ pub(crate) fn step<A: Subject, G: Ghost<A>>(system: &System<A, G>, step: &StepRe
     for rule in system.rules().iter().filter(|rule| step.broken & rule.bit != 0) {
         let _ = writeln!(out, "BROKEN: {}", rule.name);
     }
-    if let Some(said) = &step.panicked {
-        let _ = writeln!(out, "PANIC: {said}");
+    if let Some(panic_message) = &step.panicked {
+        let _ = writeln!(out, "PANIC: {panic_message}");
     }
     let _ = writeln!(out, "{}", who(universe, step.node));
     for (name, before, after) in changes(&ghost.tell_local(&step.before), &ghost.tell_local(&step.after)) {
@@ -91,18 +92,19 @@ pub(crate) fn step<A: Subject, G: Ghost<A>>(system: &System<A, G>, step: &StepRe
         let _ = writeln!(out, "  saves");
     }
     for (dst, msg, new) in &step.sends {
-        let note = if *new { "" } else { " (in flight already, lost, or dead)" };
+        let note = if *new { "" } else { " (already in flight, lost, or without effect)" };
         let _ = writeln!(out, "  sends to {}: {}{note}", who(universe, (*dst).into()), ghost.tell_message(msg));
     }
     for (src, dst, msg) in &step.removed {
         let src = who(universe, (*src).into());
         let dst = who(universe, (*dst).into());
-        let _ = writeln!(out, "dead from here on: {src} → {dst}: {}", ghost.tell_message(msg));
+        let _ = writeln!(out, "dropped, as it can have no more effect: {src} → {dst}: {}", ghost.tell_message(msg));
     }
     text
 }
 
-/// The fields that differ: name, value before, value after.
+/// Compares two lists of named fields. Returns the name, the old value and the new value of each
+/// field that differs.
 pub fn changes(before: &[(String, String)], after: &[(String, String)]) -> Vec<(String, String, String)> {
     let value = |fields: &[(String, String)], name: &str| {
         fields.iter().find(|(other, _)| other == name).map_or_else(|| "nothing".into(), |(_, value)| value.clone())

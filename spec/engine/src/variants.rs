@@ -1,21 +1,26 @@
-//! Lets any one of several actors take each step of a node: see [`Ghost::variants`]. That is how a
-//! search varies an input which is neither a message nor a timer, without adding it to the state.
+//! Lets the search try each step of a node with several alternative actors, its *variants*: see
+//! [`Ghost::variants`]. In this way a search can vary an input that is neither a message nor a
+//! timer, without adding that input to the state.
 
 use crate::state::{Action, State};
 use crate::step::Step;
 use crate::universe::{InputNumber, RESTART, Universe};
 use crate::{Ghost, Subject, System};
 
-/// The number of a message or a timer has its variant in these bits; 0 is the node's own actor.
+/// The bits of a message or timer number that select the variant. The value 0 selects the node's
+/// own actor.
 pub(crate) const VARIANT: InputNumber = 0xf << SHIFT;
 const SHIFT: u32 = 27;
 
+/// Returns the index in [`Ghost::variants`] that `input` selects, or `None` for the node's own
+/// actor.
 pub(crate) fn variant_of(input: InputNumber) -> Option<usize> {
     if input == RESTART { None } else { (((input & VARIANT) >> SHIFT) as usize).checked_sub(1) }
 }
 
 impl Action {
-    /// The index in [`Ghost::variants`] of the actor that takes this step, if one of them does.
+    /// Returns the index in [`Ghost::variants`] of the actor that takes this step, or `None` for
+    /// the node's own actor.
     #[doc(hidden)]
     pub fn variant(self) -> Option<usize> {
         match self {
@@ -24,7 +29,7 @@ impl Action {
         }
     }
 
-    /// The same step, taken by the node's own actor.
+    /// Returns the same action, taken by the node's own actor instead of a variant.
     #[doc(hidden)]
     #[inline]
     pub fn plain(self) -> Action {
@@ -50,20 +55,22 @@ impl Step {
 }
 
 impl<A: Subject, G: Ghost<A>> Universe<A, G> {
-    /// The bits of the variants that take `step` in a way of their own.
+    /// Returns the variants that produce a result for `step` which differs from that of the node's
+    /// own actor and of all earlier variants. Each is returned as its `VARIANT` bits.
     pub(crate) fn other_ways<'a>(&'a self, step: &'a Step) -> &'a [InputNumber] {
         let count = if step.input == RESTART { 0 } else { self.ghost.variants(step.node).len() as u32 };
         assert!(count <= VARIANT >> SHIFT, "a node has at most 15 variants");
         step.other_ways.get_or_init(|| {
-            let by = |variant: u32| self.step(self.step_of(step.local, step.input | variant << SHIFT));
-            let is_new = |variant: &u32| (0..*variant).all(|earlier| !by(earlier).is_like(by(*variant)));
+            let step_by = |variant: u32| self.step(self.step_of(step.local, step.input | variant << SHIFT));
+            let is_new = |variant: &u32| (0..*variant).all(|earlier| !step_by(earlier).is_like(step_by(*variant)));
             (1..=count).filter(is_new).map(|variant| variant << SHIFT).collect()
         })
     }
 }
 
 impl<A: Subject, G: Ghost<A>> System<A, G> {
-    /// Adds the other ways to take the `actions` from index `first` on.
+    /// For each of `actions[first..]`, appends a copy for every variant that produces a different
+    /// result.
     pub(crate) fn list_variants(&self, state: &State, actions: &mut Vec<Action>, first: usize) {
         for index in first..actions.len() {
             let action = actions[index];

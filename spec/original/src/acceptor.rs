@@ -53,14 +53,13 @@ impl fmt::Display for Value {
     }
 }
 
-/// Selects the original or its repaired twin. They differ in nothing else.
+/// Selects the original or its repaired version. They differ only in this fix.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Repair {
     /// The Go code as it stands.
     None,
-    /// The fixed version of the Go original, called the *repaired twin*. The acceptor has a
-    /// separate field for the ballot at which it accepted a value. Phase 1 takes the value that was
-    /// accepted at the highest ballot.
+    /// The repaired version of the Go original. The acceptor has a separate field for the ballot at
+    /// which it accepted a value. Phase 1 takes the value that was accepted at the highest ballot.
     AcceptedBallotKeptApart,
 }
 

@@ -37,7 +37,7 @@ pub struct Tally {
     pub max_proposal: u64,
     /// Go `maxValuePtr`: the value that came with `max_proposal`. Used in phase 1 only.
     pub max_value: Option<Value>,
-    /// The ballot at which `max_value` was accepted. Used in phase 1 of the repaired twin only.
+    /// The ballot at which `max_value` was accepted. Used in phase 1 of the repaired version only.
     pub max_accepted: u64,
 }
 
@@ -110,7 +110,8 @@ pub enum Write {
     Returned(Option<Value>),
 }
 
-/// A record of the past that only properties and traces read. The node itself never does.
+/// Ghost state: a record of the past that only properties and traces read. The node itself never
+/// reads it.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub struct Ghost {
     /// Every vote that this acceptor has cast: ballot and value.
@@ -141,14 +142,14 @@ pub struct NodeState {
 pub enum Msg {
     /// Go `PrepareRequest`.
     Prepare {
-        /// The connection.
+        /// The proposer's attempt, which pairs the answer with its call.
         attempt: u8,
         /// Its ballot.
         proposal: u64,
     },
     /// Go `PrepareResponse`.
     Prepared {
-        /// The connection.
+        /// The proposer's attempt, which pairs the answer with its call.
         attempt: u8,
         /// The acceptor's record before the call.
         promise: Promise,
@@ -157,7 +158,7 @@ pub enum Msg {
     },
     /// Go `AcceptRequest`.
     Accept {
-        /// The connection.
+        /// The proposer's attempt, which pairs the answer with its call.
         attempt: u8,
         /// Its ballot.
         proposal: u64,
@@ -166,7 +167,7 @@ pub enum Msg {
     },
     /// Go `AcceptResponse`.
     Accepted {
-        /// The connection.
+        /// The proposer's attempt, which pairs the answer with its call.
         attempt: u8,
         /// The acceptor's record before the call.
         promise: Promise,
@@ -202,7 +203,7 @@ pub struct Node {
     pub writes: Option<Value>,
     /// The order of the calls in a broadcast.
     pub calls: Calls,
-    /// The original or its repaired twin.
+    /// The original or its repaired version.
     pub repair: Repair,
 }
 

@@ -6,22 +6,41 @@ use super::{COMMITTED, Event, INITIAL, Msg, NODES, Promise, Run, Timer, Value, W
 
 const NEEDED: usize = NODES / 2 + 1;
 
-/// The sentence for a step, and why the paper forbids the value that it proposes, if it does.
-pub(super) fn of(before: &Run, event: Event, after: &Run) -> (String, Option<String>) {
+/// The explanation of one step.
+pub(super) struct Lesson {
+    /// One sentence on why the step matters.
+    pub(super) lesson: String,
+    /// Why the paper forbids the value that the step proposes, if it does.
+    pub(super) departure: Option<String>,
+}
+
+impl Lesson {
+    /// Returns the explanation of a step that follows the paper.
+    fn conforming(lesson: String) -> Lesson {
+        Lesson { lesson, departure: None }
+    }
+}
+
+/// Explains the step that `event` takes from `before` to `after`.
+pub(super) fn of(before: &Run, event: Event, after: &Run) -> Lesson {
     let node = event.node();
     let was = before.node(node);
     let is = after.node(node);
-    let (lesson, departure) = match (event, was.write, is.write) {
+    let Lesson { lesson, departure } = match (event, was.write, is.write) {
         (_, Write::Preparing { .. }, Write::Accepting { value, .. }) => choice(node, after.answers(node), value),
-        (Event::Deliver(_, _, Msg::Prepare { proposal, .. }), ..) => (promise(node, was.log, proposal), None),
-        (Event::Deliver(_, _, Msg::Accept { proposal, value, .. }), ..) => {
-            (vote(before, node, (proposal, value), after), None)
+        (Event::Deliver(_, _, Msg::Prepare { proposal, .. }), ..) => {
+            Lesson::conforming(promise(node, was.log, proposal))
         }
-        (Event::Deliver(src, _, Msg::Commit { value }), ..) => (commit(src, node, was.log, value), None),
-        _ => (progress(before, event, after), None),
+        (Event::Deliver(_, _, Msg::Accept { proposal, value, .. }), ..) => {
+            Lesson::conforming(vote(before, node, proposal, value, after))
+        }
+        (Event::Deliver(src, _, Msg::Commit { value }), ..) => Lesson::conforming(commit(src, node, was.log, value)),
+        _ => Lesson::conforming(progress(before, event, after)),
     };
-    // The vote of a proposer's own acceptor is part of another step.
-    (newly_chosen(before, node, after).filter(|_| departure.is_none()).unwrap_or(lesson), departure)
+    // Any kind of step may choose a value, because a proposer's own acceptor votes within another
+    // step.
+    let lesson = newly_chosen(before, node, after).filter(|_| departure.is_none()).unwrap_or(lesson);
+    Lesson { lesson, departure }
 }
 
 /// Two or more nodes, as in `nodes 0 and 1`.
@@ -57,7 +76,7 @@ fn refusal(node: usize, held: Promise, proposal: u64) -> String {
     format!("Node {node} refuses ballot {}, because {why}.", ballot(proposal))
 }
 
-/// An acceptor that holds `held` handles `prepare`.
+/// Explains how an acceptor with the record `held` handles `prepare`.
 fn promise(node: usize, held: Promise, proposal: u64) -> String {
     let new = ballot(proposal);
     let old = ballot(held.proposal);
@@ -77,8 +96,8 @@ fn promise(node: usize, held: Promise, proposal: u64) -> String {
     }
 }
 
-/// An acceptor handles `accept`.
-fn vote(before: &Run, node: usize, (proposal, value): (u64, Value), after: &Run) -> String {
+/// Explains how an acceptor handles `accept`.
+fn vote(before: &Run, node: usize, proposal: u64, value: Value, after: &Run) -> String {
     let held = before.node(node).log;
     let chosen = after.chosen();
     let accepts = format!("Node {node} accepts {} at ballot {}", value.letter(), ballot(proposal));
@@ -102,8 +121,8 @@ fn commit(src: usize, node: usize, held: Promise, value: Value) -> String {
     }
 }
 
-/// A proposer ends phase 1 with `answers`, and proposes `value`.
-fn choice(node: usize, answers: &[Answer], value: Value) -> (String, Option<String>) {
+/// Explains why a proposer that ends phase 1 with `answers` proposes `value`.
+fn choice(node: usize, answers: &[Answer], value: Value) -> Lesson {
     let promises = || answers.iter().filter(|answer| answer.ok);
     let majority = nodes(promises().map(|answer| answer.acceptor));
     let own = Value(node as u8).letter();
@@ -117,7 +136,7 @@ fn choice(node: usize, answers: &[Answer], value: Value) -> (String, Option<Stri
             "A majority ({majority}) has promised, and none of them had accepted a value, so node {node} is free to \
              propose {what} {proposed} in phase 2."
         );
-        return (lesson, None);
+        return Lesson::conforming(lesson);
     };
     let at = ballot(at);
     let due = due.letter();
@@ -128,7 +147,7 @@ fn choice(node: usize, answers: &[Answer], value: Value) -> (String, Option<Stri
             "A majority ({majority}) has promised, and node {acceptor} had accepted {due}, which may be chosen, so \
              node {node} proposes {due}{instead}, as the paper demands."
         );
-        return (lesson, None);
+        return Lesson::conforming(lesson);
     }
     let rival = match winner.promise.value {
         None if winner.ok => format!("node {}'s mere promise of {}", winner.acceptor, ballot(winner.promise.proposal)),
@@ -142,10 +161,10 @@ fn choice(node: usize, answers: &[Answer], value: Value) -> (String, Option<Stri
     let why = format!("{how}, so node {node} proposes {proposed}");
     let lesson = format!("Here is the bug: {why}, where the paper compares only votes and demands {due}.");
     let departure = format!("{why} and not {due}");
-    (lesson, Some(departure))
+    Lesson { lesson, departure: Some(departure) }
 }
 
-/// A step of a proposer that does not lead from phase 1 to phase 2.
+/// Explains any step of a proposer other than the one from phase 1 to phase 2.
 fn progress(before: &Run, event: Event, after: &Run) -> String {
     let node = event.node();
     let was = before.node(node);

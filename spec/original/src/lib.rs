@@ -14,9 +14,9 @@
 //! answers. Paxos requires the value that was accepted at the highest ballot (Lamport, *Paxos Made
 //! Simple*, section 2.2, P2c). Two values can be chosen in two ways, one [`Mechanism`] each.
 //!
-//! A fixed version, the *repaired twin*, keeps the two ballots apart
-//! ([`Repair::AcceptedBallotKeptApart`]) and differs in nothing else. An exhaustive search of the
-//! twin within the same bounds finds no violation.
+//! The *repaired version* keeps the two ballots apart ([`Repair::AcceptedBallotKeptApart`]) and
+//! differs in nothing else. An exhaustive search of that version within the same bounds finds no
+//! violation.
 //!
 //! # The network
 //!
@@ -74,7 +74,7 @@ pub const NODES: usize = 3;
 /// At most one value is chosen. A value is chosen when a quorum has accepted it at one ballot.
 pub const AGREEMENT: &str = "agreement";
 /// All nodes commit the same value. The committed value is applied to the state machine, and
-/// clients are told of it.
+/// returned to clients.
 pub const ONE_COMMITTED: &str = "one-committed";
 
 /// The two ways in which the original chooses two values.
@@ -112,12 +112,12 @@ pub struct Scope {
     /// with the same ballot and different values. If false, any violation found is due to the other
     /// form of the bug, [`Mechanism::OverwrittenBallot`].
     pub ties: bool,
-    /// The original or its repaired twin.
+    /// The original or its repaired version.
     pub repair: Repair,
 }
 
 impl Scope {
-    /// The same scope of the repaired twin.
+    /// The same scope of the repaired version.
     pub fn repaired(self) -> Self {
         Self { repair: Repair::AcceptedBallotKeptApart, ..self }
     }
@@ -227,7 +227,8 @@ impl Model for Bounded {
         };
         let mut next = self.inner.next_state(state, action)?;
         if let (true, Network::UnorderedNonDuplicating(in_flight)) = (self.reduce, &mut next.network) {
-            // A step of a node can only end the effect of messages from or to that node.
+            // A step of a node can only make messages from or to that node useless, so only those
+            // are tested.
             in_flight.retain(|envelope, _| {
                 (envelope.src != node && envelope.dst != node) || !self.is_dead(&next.actor_states, envelope)
             });

@@ -1,10 +1,11 @@
-//! A run of the Go original that is taken one event at a time, as the Explorer takes it.
+//! Executes the Go original one event at a time, for the Explorer.
 
 use std::borrow::Cow;
 
 use stateright::Model;
 use stateright::actor::{Actor, ActorModelAction, Command, Out};
 
+use super::lesson::Lesson;
 use super::trace::{self, Answer, Answers};
 use super::{Action, Bounded, Msg, NodeState, Scope, State, Timer, Value, chosen, lesson, one_value};
 
@@ -132,7 +133,7 @@ impl Run {
         let mut next = Run { state, ..self.clone() };
         let node = event.node();
         next.answers.note(event, self.node(node), &next.state.actor_states[node], self.scope().calls);
-        let (lesson, departure) = lesson::of(self, event, &next);
+        let Lesson { lesson, departure } = lesson::of(self, event, &next);
         Some((Step { event, label: self.label(event), sends: self.sends(event), lesson, departure }, next))
     }
 
@@ -145,7 +146,8 @@ impl Run {
         self.answers.counted_by(node)
     }
 
-    /// Runs the handler again, since the network does not keep messages that have no effect.
+    /// Returns the messages that `event` sends. It runs the handler again, because the network
+    /// drops messages that have no effect.
     fn sends(&self, event: Event) -> Vec<(usize, String)> {
         let node = event.node();
         let actor = &self.model.inner.actors[node];

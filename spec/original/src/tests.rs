@@ -55,7 +55,7 @@ fn commit_overwrites_whatever_is_there() {
 }
 
 #[test]
-fn the_twin_keeps_the_accepted_ballot_through_a_promise() {
+fn the_repaired_version_keeps_the_accepted_ballot_through_a_promise() {
     let (accepted, _) = Promise::default().accept(1, V1, Repair::AcceptedBallotKeptApart);
     assert_eq!(accepted.prepare(2), (Promise { proposal: 2, value: Some(V1), accepted: 1 }, true));
 }
@@ -91,7 +91,7 @@ fn a_bare_promise_outranks_an_accepted_value() {
 }
 
 #[test]
-fn the_twin_takes_the_value_accepted_at_the_highest_ballot() {
+fn the_repaired_version_takes_the_value_accepted_at_the_highest_ballot() {
     let answer = |proposal, value, accepted| Promise { proposal, value, accepted };
     let low = answer(5, Some(V1), 1);
     let high = answer(3, Some(V2), 3);

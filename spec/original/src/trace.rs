@@ -1,5 +1,5 @@
-//! The words for the messages and states of the Go original, and the account of phase 1 that the
-//! original itself does not keep.
+//! Describes the messages and states of the Go original as text. Also records the answers of phase
+//! 1, which the original itself does not keep.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +9,14 @@ use super::{chosen, committed, decompose, one_value};
 /// The steps of a path, one line each.
 pub(super) fn story(scope: Scope, events: &[Event]) -> Vec<String> {
     let mut run = Run::new(scope);
-    let tell = |event: &Event| {
+    let describe = |event: &Event| {
         let step;
         (step, run) = run.after(*event)?;
         let from = event.sender().map(|src| format!(" from node {src}")).unwrap_or_default();
         let broken = step.departure.map(|why| format!(" RULE BROKEN: {why}.")).unwrap_or_default();
         Some(format!("Node {}: {}{from}. {}{broken}", event.node(), step.label, step.lesson))
     };
-    events.iter().map_while(tell).collect()
+    events.iter().map_while(describe).collect()
 }
 
 /// A sentence that says which values were chosen or committed in `state`.
@@ -113,7 +113,7 @@ pub(super) struct Answer {
     pub(super) vote: Option<(u64, Value)>,
 }
 
-/// What the answers to `prepare` have said, and what they should have said.
+/// The answers to `prepare`, with the votes that correct acceptors would have reported.
 #[derive(Clone, Default)]
 pub(super) struct Answers {
     /// The acceptor's last vote when it handled a `prepare`, by proposer, attempt and acceptor.
@@ -142,7 +142,8 @@ impl Answers {
             Event::Timeout(_, Timer::ClientWrites | Timer::Wake) => self.counted[node].clear(),
             _ => {}
         }
-        // The call that follows in turn. One to the node's own acceptor is part of this step.
+        // Find the next call of a broadcast that calls the nodes in turn. A call to the node's own
+        // acceptor happens within this step, so its answer is recorded here.
         let (proposal, callee) = match (was.write, is.write) {
             _ if calls == Calls::Together || was.write == is.write => return,
             (Write::Preparing { proposal, tally, .. }, _) => (proposal, tally.returned + 1),

@@ -1,12 +1,12 @@
 //! The rules that the replica must keep, the scopes in which they are checked, and the verdict.
 //!
-//! This crate has the lists of scopes and of cases. They are much code that runs briefly, so it is
-//! not optimised. It re-exports the properties and the searches from `paxos-rules-core`, in
-//! `core/`, whose modules have the same names.
+//! This crate has the lists of scopes and of cases. They are large but run only briefly, so the
+//! crate is not optimised. It re-exports the properties and the searches from `paxos-rules-core`,
+//! in `core/`, whose modules have the same names.
 //!
 //! Together with the model, the engine and `paxos-agreement`, these two crates decide whether a
-//! check passes, and `spec/record.json` covers all of them. They know nothing of the command line,
-//! reports, the Explorer, trace replay or mutants: those are `paxos-spec`.
+//! check passes, and `spec/record.json` covers all of them. The command line, reports, the
+//! Explorer, trace replay and mutants are in `paxos-spec`.
 //!
 //! The folder `store` has the scopes and properties of the store that nodes run, and `storage`
 //! those of the disk. All other files are about consensus, and use only the small state machine

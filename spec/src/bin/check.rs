@@ -1,4 +1,4 @@
-//! `check`: see [`paxos_spec::cli`].
+//! The `check` binary: model checks the key-value store. See [`paxos_spec::cli`].
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -22,7 +22,8 @@ impl<M> Default for ScopesOf<M> {
 }
 
 impl<M: Checkable> ScopesOf<M> {
-    /// The name that two scopes have, if there is one. Only the first of them would ever run.
+    /// Returns a name that two scopes share, if there is one. Only the first scope with that name
+    /// would ever run.
     pub fn name_of_two() -> Option<String> {
         let mut names = BTreeSet::new();
         Self::default().scopes().into_iter().map(|scope| scope.name).find(|name| !names.insert(name.clone()))
@@ -42,7 +43,8 @@ impl<M: Checkable> Collection for ScopesOf<M> {
         match own::scope::<M>(bounds, events)? {
             Own::Replicas(scope) => Ok(Box::new(Single { scope: scope.in_mode(Mode::CURRENT), search: |scope| scope })),
             Own::Identity(_) => {
-                Err("a wiped voter is checked with the key-value store, and not with this machine".into())
+                Err("--wipe of a voter can only be checked with the key-value store, not with this state machine"
+                    .into())
             }
         }
     }

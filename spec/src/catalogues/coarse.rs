@@ -1,4 +1,5 @@
-//! The catalogue of one scope with coarse steps.
+//! Implements [`Catalogue`] for a single scope with coarse steps. Each such step is a whole
+//! exchange of messages between hosts.
 
 use crate::cli::{Catalogue, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
 use crate::explorer::coarse::{Described, elaborate};
@@ -28,7 +29,7 @@ impl<W: Described> Catalogue for CoarseScope<W> {
         Some(run)
     }
 
-    /// These scopes have no random runs, so this searches for as long.
+    /// Runs an ordinary search with the same time limit, because these scopes have no random runs.
     fn simulate(&self, name: &str, options: &SimulateOptions, progress: Observer<'_>) -> ScopeRun {
         self.run(name, &RunOptions { seconds: Some(options.seconds), ..RunOptions::default() }, progress)
     }

@@ -1,4 +1,5 @@
-//! Makes one catalogue of many that have one scope each.
+//! Combines many single-scope catalogues into one [`Catalogue`], which forwards each call to the
+//! scope that it names.
 
 use crate::cli::{Bounds, Catalogue, Events, Exhibit, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
 use crate::explorer::original::{ORIGINALS, Original};
@@ -10,10 +11,11 @@ use std::time::Duration;
 
 /// The scopes of one state machine.
 pub(crate) trait Collection: Sync {
-    /// Only the key-value store has a record, coverage points, and the Go original beside it.
+    /// Whether these are the scopes of the key-value store. Only those come with a record of the
+    /// last successful check, coverage points, and the scopes of the Go original.
     const IS_OF_STORE: bool;
 
-    /// A catalogue for each scope, in the order in which they are listed.
+    /// Returns a catalogue for each scope, in the order of `check --list`.
     fn all() -> impl Iterator<Item = Box<dyn Catalogue>>;
 
     fn user_defined(bounds: &Bounds, events: &Events) -> Result<Box<dyn Catalogue>, String>;

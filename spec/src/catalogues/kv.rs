@@ -1,4 +1,4 @@
-//! The scopes of the key-value store.
+//! Lists the scopes of the key-value store, and builds its user-defined scopes.
 
 use super::collection::{Collection, boxed};
 use super::own::{self, Own};
@@ -9,7 +9,7 @@ use paxos_rules::scopes::run::compiled_in_mode;
 use paxos_rules::scopes::{catalogue, identity, level_2, standalone};
 use paxos_rules::store::messages;
 
-/// All scopes, and the Go original.
+/// The catalogue of all scopes of the key-value store, and of those of the Go original.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Scopes;
 
@@ -17,7 +17,7 @@ impl Collection for Scopes {
     const IS_OF_STORE: bool = true;
 
     fn all() -> impl Iterator<Item = Box<dyn Catalogue>> {
-        // The core result comes first.
+        // The scopes that show the core result are listed first.
         let mut core = standalone::all();
         let others = core.split_off(standalone::PLAIN_COUNT);
         boxed(core)

@@ -1,7 +1,7 @@
 //! Offers the scopes to the command line, by implementing [`Catalogue`](crate::cli::Catalogue).
 //!
-//! A catalogue finds a scope by its name and joins its search with the Explorer and the files of
-//! counterexamples. It judges nothing.
+//! A catalogue finds a scope by its name, and connects the scope's search to the Explorer and to
+//! the counterexample files. It checks no property itself.
 
 pub(crate) mod any_machine;
 mod coarse;

@@ -1,4 +1,5 @@
-//! The catalogue of one scope of the Go original.
+//! Implements [`Catalogue`] for a single scope of the Go original, the faulty Paxos that preceded
+//! this project.
 
 use crate::cli::{Catalogue, RunOptions, ScopeInfo, ScopeRun};
 use crate::explorer::original::Original;
@@ -38,7 +39,7 @@ impl Catalogue for Original {
     }
 
     fn source(&self, _: &str) -> Result<Box<dyn Source>, String> {
-        let (_, scope) = self.scope;
+        let scope = self.scope;
         let ui = std::sync::Arc::new(move |address| paxos_original::serve(scope, address));
         Ok(Box::new(BesideStateright { walk: Some(Box::new(*self)), ui, unexercised: Box::new(Vec::new) }))
     }

@@ -1,4 +1,4 @@
-//! Catalogues of one scope.
+//! Implements [`Catalogue`] for a single scope: one with replicas, or a standalone one.
 
 use crate::cli::{Catalogue, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
 use crate::explorer::stateright_page::BesideStateright;
@@ -17,7 +17,8 @@ use std::time::Duration;
 /// A catalogue of one scope with replicas.
 pub(super) struct Single<M: Specified> {
     pub(super) scope: ScopeInMode<M>,
-    /// Gives the searches of the scope. They must be compiled in an optimised crate.
+    /// Returns the scope's search. This is a function pointer because the generic search must be
+    /// compiled in an optimised crate.
     pub(super) search: fn(&ScopeInMode<M>) -> &dyn Search,
 }
 
@@ -54,7 +55,7 @@ impl<M: Specified> Catalogue for Single<M> {
 
     fn begin(&self, _: &str) -> Result<(), String> {
         let begun = self.scope.begin(Some(BEGINNING)).map(|_| ());
-        begun.map_err(|broken| format!("its beginning breaks {}", broken.why()))
+        begun.map_err(|broken| format!("its setup script violates {}", broken.why()))
     }
 
     fn source(&self, _: &str) -> Result<Box<dyn Source>, String> {
@@ -68,7 +69,8 @@ impl<M: Specified> Catalogue for Single<M> {
     fn hints(&self, _: &str) -> Vec<String> {
         let mut hints = self.scope.hints();
         if !self.scope.prefix.is_empty() {
-            // A script, such as that for a change of members, needs these.
+            // Drop the hints for options that a script depends on, as that of a membership change
+            // does.
             hints.retain(|hint| !["--slots", "--lose", "--values 0"].iter().any(|option| hint.contains(option)));
         }
         hints
@@ -104,7 +106,7 @@ impl Catalogue for Alone {
         let property = self.property;
         let what = self.description.trim_end_matches('.');
         let (ui, model) =
-            self.ui().ok_or(format!("it is no search, but checks `{property}` case by case (\"{what}\")"))?;
+            self.ui().ok_or(format!("it is not a state search, but checks `{property}` case by case (\"{what}\")"))?;
         let unexercised = Box::new(move || model.iter().flat_map(|model| model.unexercised()).collect());
         Ok(Box::new(BesideStateright { walk: None, ui, unexercised }))
     }
@@ -120,7 +122,7 @@ mod tests {
     use paxos_rules::scopes::standalone::{Alone, Found};
 
     #[test]
-    fn it_is_run_whole_where_others_are_walked_at_random_and_not_explored() {
+    fn a_list_of_cases_runs_in_full_when_simulated_and_cannot_be_explored() {
         let alone = Alone {
             name: "toy",
             description: "",

@@ -21,7 +21,7 @@ pub(super) struct Arguments {
 
 #[derive(Args, Clone, Debug, Default)]
 pub(super) struct CheckArguments {
-    /// Scopes to run; without any name all default scopes run
+    /// Scopes to run [default: all default scopes]
     #[arg(value_name = "SCOPE")]
     pub(super) scopes: Vec<String>,
     /// List the scopes and run nothing
@@ -34,7 +34,7 @@ pub(super) struct CheckArguments {
     /// scopes that matter most for the changed lines of the model come first
     #[arg(long, conflicts_with_all = ["record", "verify", "list"])]
     pub(super) first: bool,
-    /// With --first: how many seconds to search in all; each scope gets a share of them
+    /// With --first: the total search time in seconds, which is divided among the scopes
     #[arg(long, value_name = "N", requires = "first", overrides_with = "total_seconds")]
     #[arg(allow_negative_numbers = true, value_parser = at_least_one)]
     pub(super) total_seconds: Option<u64>,
@@ -47,11 +47,11 @@ pub(super) struct CheckArguments {
     /// Write the report to FILE as JSON; with `-`, print the JSON and nothing else
     #[arg(long, value_name = "FILE")]
     pub(super) json: Option<PathBuf>,
-    /// Write spec/record.json if every property holds in every scope; with names, add those larger
-    /// scopes to the record of these sources
+    /// Write spec/record.json if every property holds in every scope; if larger scopes are named,
+    /// add them to the existing record
     #[arg(long, conflicts_with_all = ["no_reductions", "salt", "list"])]
     pub(super) record: bool,
-    /// Fail unless the sources and the numbers of states are those of spec/record.json
+    /// Fail unless the sources and the state counts match spec/record.json
     #[arg(long, conflicts_with_all = ["no_reductions", "list", "record"])]
     pub(super) verify: bool,
     /// Time limit of each scope in seconds; a scope that reaches it is incomplete [default: 300, or
@@ -78,7 +78,8 @@ pub(super) struct CheckArguments {
     /// count equally many states, no state was lost to a hash collision
     #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = whole)]
     pub(super) salt: Option<u64>,
-    /// Set by `check run` for a machine other than the store: its catalogue of one scope can't tell
+    /// Whether the state machine is a user's own. `check run` sets this, because the single-scope
+    /// catalogue that it builds does not know
     #[arg(skip)]
     pub(super) is_other_machine: bool,
 }
@@ -133,7 +134,7 @@ pub(super) enum Command {
     },
     /// Follow long random runs of a scope, or of random combinations of features
     Simulate {
-        /// The scope to run; without one, each run draws its own nodes, options, changes and faults
+        /// The scope to run; without one, each run picks random nodes, options, changes and faults
         scope: Option<String>,
         /// How many seconds to run
         #[arg(long, value_name = "N", default_value_t = 60, allow_negative_numbers = true, value_parser = at_least_one)]
@@ -166,8 +167,8 @@ pub(super) enum Command {
     Original,
     /// Put each known bug of spec/mutants into a copy of the sources, and fail unless it is found
     Mutants {
-        /// Mutants to run, or paths of patches; without any, all mutants run. A patch without a
-        /// header is searched for in the default scopes
+        /// Names of mutants, or paths of patch files [default: all mutants]. A patch without a
+        /// header is checked in the default scopes
         #[arg(value_name = "NAME")]
         names: Vec<String>,
         /// Write the table of results to spec/tables/mutants.md
@@ -176,7 +177,8 @@ pub(super) enum Command {
         /// Search with random combinations of features, not in the scope that the mutant names
         #[arg(long, requires = "names")]
         simulate: bool,
-        /// Require that `agreement` is violated in this scope, whatever the mutant names
+        /// Require that `agreement` is violated in this scope, instead of the property and scope
+        /// that the mutant names
         #[arg(long, value_name = "SCOPE", requires = "names", conflicts_with = "simulate")]
         agreement_in: Option<String>,
     },

@@ -6,7 +6,7 @@ use paxos_rules::bounds::Bounds;
 use std::fs;
 use std::path::Path;
 
-/// A file with bounds is shorter than this, in bytes.
+/// The maximum size of a file with bounds, in bytes.
 const FILE_MAX: u64 = 64 << 10;
 
 /// The options that a file may have.
@@ -22,7 +22,7 @@ pub(crate) struct Line {
 pub(super) fn read(file: &Path) -> Result<(Bounds, Events), String> {
     let length = fs::metadata(file).map_err(|error| error.to_string())?.len();
     if length > FILE_MAX {
-        return Err(format!("it has {length} bytes, and bounds take at most {FILE_MAX}"));
+        return Err(format!("the file has {length} bytes, but the limit is {FILE_MAX}"));
     }
     let bounds = parse(&text_file::read(file)?)?;
     // A file that was saved empty by mistake must not pass as the default scope.
@@ -46,10 +46,10 @@ fn parse(text: &str) -> Result<(Bounds, Events), String> {
         let (name, value) = line.split_once('=').ok_or_else(|| wrong("it must be NAME = VALUE".into()))?;
         let name = name.trim().trim_start_matches('-').replace('_', "-");
         let option = format!("--{name}={}", value.trim().trim_matches('"'));
-        // Alone, so that the error is about this line.
+        // Parse the option by itself first, so that an error can name its line.
         Line::try_parse_from([&option]).map_err(|error| wrong(super::one_line(&error.to_string())))?;
         if options.iter().any(|other| other.split('=').next() == option.split('=').next()) {
-            return Err(wrong(format!("`{name}` is there twice")));
+            return Err(wrong(format!("`{name}` is given twice")));
         }
         options.push(option);
     }
@@ -139,7 +139,7 @@ mod tests {
             ("slots = 0", "line 1: "),
             ("#\r\n\rwindow = 0", "line 3: "),
             ("nodes = 3", "line 1: "),
-            ("slots = 1\nslots = 2", "line 2: `slots` is there twice"),
+            ("slots = 1\nslots = 2", "line 2: `slots` is given twice"),
         ] {
             assert!(parse(text).is_err_and(|error| error.starts_with(why)), "{text}");
         }

@@ -13,10 +13,10 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-/// The most scopes that an error names.
+/// The maximum number of scopes that an error message lists.
 const NAMED_MAX: usize = 5;
 
-/// A scope as it is listed.
+/// The entry of a scope in `check --list`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScopeInfo {
     /// Its name: lower-case words with hyphens, none of [`super::SUBCOMMANDS`].
@@ -60,8 +60,8 @@ pub trait Catalogue: Sync {
     }
 
     /// Follows random runs of scope `name`. A property that none of them breaks gets the verdict
-    /// [`crate::report::Verdict::Incomplete`], since an untried run might still break it. By
-    /// default, a scope has no random runs and is searched whole.
+    /// [`crate::report::Verdict::Incomplete`], since an untried run might still break it. The
+    /// default implementation runs a full search instead.
     fn simulate(&self, name: &str, _options: &SimulateOptions, progress: Observer<'_>) -> ScopeRun {
         self.run(name, &RunOptions::default(), progress)
     }
@@ -72,7 +72,8 @@ pub trait Catalogue: Sync {
         files::write_with_replay(directory, example, None::<()>)
     }
 
-    /// Like [`Self::write`], and also returns the counterexample as its text file tells it.
+    /// Like [`Self::write`], and also returns the counterexample in the form that its text file
+    /// has.
     #[doc(hidden)]
     fn violation(&self, directory: &Path, example: &Counterexample) -> Result<Violation, String> {
         Ok(Violation { files: self.write(directory, example)?, example: example.clone() })
@@ -86,26 +87,26 @@ pub trait Catalogue: Sync {
     /// Returns a one-line error unless scope `name` checks `property`. The error lists scopes that
     /// do check it or, if there are none, properties with similar names.
     fn ensure_judged(&self, property: &str, name: &str, reductions: bool) -> Result<(), String> {
-        if self.properties(name, reductions).iter().any(|judged| judged == property) {
+        if self.properties(name, reductions).iter().any(|checked| checked == property) {
             return Ok(());
         }
-        let mut judging = Vec::new();
+        let mut checking_scopes = Vec::new();
         let mut known = BTreeSet::new();
         for scope in self.scopes() {
-            let judged = self.properties(&scope.name, reductions);
-            if judged.iter().any(|judged| judged == property) {
-                judging.push(format!("`{}`", scope.name));
+            let checked = self.properties(&scope.name, reductions);
+            if checked.iter().any(|checked| checked == property) {
+                checking_scopes.push(format!("`{}`", scope.name));
             }
-            known.extend(judged);
+            known.extend(checked);
         }
-        if judging.is_empty() {
+        if checking_scopes.is_empty() {
             let known: Vec<&str> = known.iter().map(String::as_str).collect();
             return Err(unknown("property", property, &known, "spec/README.md"));
         }
-        let others = judging.len().saturating_sub(NAMED_MAX);
-        judging.truncate(NAMED_MAX);
+        let others = checking_scopes.len().saturating_sub(NAMED_MAX);
+        checking_scopes.truncate(NAMED_MAX);
         let others = if others > 0 { format!(" and {others} others") } else { String::new() };
-        Err(format!("scope `{name}` does not check `{property}`; these do: {}{others}", judging.join(", ")))
+        Err(format!("scope `{name}` does not check `{property}`; these do: {}{others}", checking_scopes.join(", ")))
     }
 
     /// Checks that scope `name` can be explored. If it cannot, returns the reason in one line: for
@@ -119,7 +120,8 @@ pub trait Catalogue: Sync {
         crate::explorer::server::serve_source(&*self.source(name)?, address)
     }
 
-    /// What the Explorer's page walks through in scope `name`. The error is one line.
+    /// Returns the data source of the Explorer's page for scope `name`. An error is a one-line
+    /// message.
     #[doc(hidden)]
     fn source(&self, _name: &str) -> Result<Box<dyn crate::explorer::source::Source>, String> {
         Err("it has no page in the Explorer".into())
@@ -140,13 +142,13 @@ pub trait Catalogue: Sync {
     /// Builds a catalogue whose only scope has the given bounds and is called
     /// [`OWN`](crate::report::OWN). An error is a one-line message.
     fn own(&self, _bounds: &Bounds) -> Result<Box<dyn Catalogue>, String> {
-        Err("there are no scopes but those that are listed".into())
+        Err("this catalogue does not support user-defined scopes".into())
     }
 
     /// Like [`Self::own`], for a scope in which the members change or a disk is wiped.
     fn own_with(&self, bounds: &Bounds, events: &Events) -> Result<Box<dyn Catalogue>, String> {
         if *events != Events::default() {
-            return Err("these scopes have no changes of members and no wiped disks".into());
+            return Err("this catalogue does not support membership changes or wiped disks".into());
         }
         self.own(bounds)
     }

@@ -33,7 +33,7 @@ const SECONDS: u64 = 300;
 /// The default time limit of a larger scope, in seconds.
 const SECONDS_LARGE: u64 = 1500;
 
-/// How long to search for a shorter counterexample if the search itself has a time limit in all.
+/// The time limit of the search for a shorter counterexample with `--total-seconds`, in seconds.
 const SHORTENING_SECONDS_QUICK: u64 = 2;
 
 /// Runs the scopes that `arguments` ask for, and returns the exit status. Fails with a one-line
@@ -54,8 +54,9 @@ pub(super) fn run(
         return Err("there is no scope to run; `check --list` shows all".into());
     }
     if let Some(property) = &arguments.property {
-        let judged = |scope: &&ScopeInfo| catalogue.ensure_judged(property, &scope.name, !arguments.no_reductions);
-        chosen.iter().try_for_each(judged)?;
+        let ensure_checked =
+            |scope: &&ScopeInfo| catalogue.ensure_judged(property, &scope.name, !arguments.no_reductions);
+        chosen.iter().try_for_each(ensure_checked)?;
     }
     files::prepare(console.directory)?;
     if let Some(file) = &arguments.json {
@@ -90,7 +91,7 @@ pub(super) fn run(
     let seconds = began.elapsed().as_secs_f64();
     let skipped = tasks.len() - reports.len();
 
-    // The marks and the record are about all default scopes together.
+    // Coverage and the record can only be evaluated after all default scopes have run in full.
     let is_whole = skipped == 0 && total.is_none();
     let marks = (every_default && is_whole).then(|| coverage(catalogue.marks()));
     let mut exit_status = match conclude(&reports, skipped, marks.as_ref()) {
@@ -103,7 +104,8 @@ pub(super) fn run(
         let is_default = |report: &ScopeReport| scopes.iter().any(|scope| scope.default && scope.name == report.name);
         let (default, larger) = reports.iter().cloned().partition(is_default);
         let all_larger = scopes.iter().filter(|scope| !scope.default).map(|scope| scope.name.clone()).collect();
-        let (text, fails) = compare(arguments, console.root, exit_status, default, larger, all_larger);
+        let RecordComparison { text, fails } =
+            compare(arguments, console.root, exit_status, default, larger, all_larger);
         if fails && exit_status == 0 {
             exit_status = 1;
         }
@@ -125,7 +127,7 @@ pub(super) fn run(
     if total.is_some() && exit_status != 1 {
         console.say(&extent(&tasks, &report.scopes));
     } else {
-        let context = context(catalogue, arguments, (&scopes, &chosen), &report);
+        let context = context(catalogue, arguments, &scopes, &chosen, &report);
         console.say(&summary(&report, &Context { coloured: console.out_is_terminal, ..context }));
     }
     if let Some(file) = &arguments.json {
@@ -134,11 +136,13 @@ pub(super) fn run(
     Ok(exit_status)
 }
 
-/// What the verdict needs to know beside the `report` on the `chosen` ones of all `scopes`.
+/// Collects what the summary needs besides the `report`. `chosen` are the `scopes` that were
+/// requested.
 fn context<'a>(
     catalogue: &dyn Catalogue,
     arguments: &'a CheckArguments,
-    (scopes, chosen): (&[ScopeInfo], &[&ScopeInfo]),
+    scopes: &[ScopeInfo],
+    chosen: &[&ScopeInfo],
     report: &'a RunReport,
 ) -> Context<'a> {
     let left_out = |default| scopes.iter().filter(|scope| scope.default == default && !chosen.contains(scope)).count();
@@ -159,23 +163,25 @@ fn context<'a>(
     }
 }
 
-/// The option that keeps the record at `root` current: `--verify` if it is that of this checker's
-/// sources, so that other counts are a failure, and otherwise `--record`.
+/// Returns the option that keeps the record at `root` current. That is `--verify` if the record
+/// matches this checker's sources, so that different state counts are a failure. Otherwise it is
+/// `--record`.
 pub(super) fn renewal(root: &Path) -> &'static str {
     let status = built::digests().and_then(|built| record::status(root, &built.fingerprint));
     if status == Ok(Status::Matches) { "--verify" } else { "--record" }
 }
 
-/// Says how much of the scopes was searched in a run that has found no violation.
+/// Describes how many scopes were searched fully, partly or not at all, in a run that found no
+/// violation.
 fn extent(tasks: &[Task], reports: &[ScopeReport]) -> String {
     let whole = reports.iter().filter(|report| report.exhausted).count();
     if whole == tasks.len() {
-        return format!("No property is violated. Scopes that were searched whole: all {whole}");
+        return format!("No property is violated. Scopes that were fully searched: all {whole}");
     }
     format!(
         "No violation was found in this time, but there may be one: not every state was searched.\n\
-         Scopes that were searched whole: {whole} of {}; in part: {}; not at all: {}\n\
-         `cargo run --bin check` searches all of them whole.",
+         Scopes that were fully searched: {whole} of {}; in part: {}; not at all: {}\n\
+         `cargo run --bin check` searches all of them fully.",
         tasks.len(),
         reports.len() - whole,
         tasks.len() - reports.len()
@@ -192,8 +198,16 @@ fn ensure_recordable(arguments: &CheckArguments, root: &Path) -> Result<(), Stri
     files::ensure_writable(&root.join(record::FILE))
 }
 
-/// Compares the run with the record, after writing or extending the record if `--record` was given
-/// and the run passed. Returns a description of the result, and whether it makes the run fail.
+/// The result of comparing a run with the record.
+struct RecordComparison {
+    /// A description for the user.
+    text: String,
+    /// Whether the comparison makes the run fail.
+    fails: bool,
+}
+
+/// Compares the run with the record. First writes or extends the record if `--record` was given and
+/// the run passed.
 fn compare(
     arguments: &CheckArguments,
     root: &Path,
@@ -201,7 +215,7 @@ fn compare(
     default: Vec<ScopeReport>,
     larger: Vec<ScopeReport>,
     all_larger: Vec<String>,
-) -> (String, bool) {
+) -> RecordComparison {
     let is_whole = arguments.scopes.is_empty();
     let larger = (arguments.full || !is_whole).then_some(&larger[..]);
     let status = built::digests_for(root, built::HAS_OVERFLOW_CHECKS).and_then(|built| {
@@ -216,8 +230,9 @@ fn compare(
     });
     let fails = (arguments.record || arguments.verify) && status != Ok(Status::Matches);
     let is_kept = arguments.record && (exit_status != 0 || fails);
-    let kept = if is_kept { "not written, since the run is not green; the old one " } else { "" };
-    (status.map_or_else(|error| error, |status| format!("{kept}{status}")), fails)
+    let kept = if is_kept { "not written, since the run did not pass; the old one " } else { "" };
+    let text = status.map_or_else(|error| error, |status| format!("{kept}{status}"));
+    RecordComparison { text, fails }
 }
 
 fn options(arguments: &CheckArguments, scope: &ScopeInfo) -> RunOptions {
@@ -249,7 +264,7 @@ fn choose<'a>(scopes: &'a [ScopeInfo], arguments: &CheckArguments) -> Result<Vec
         .collect())
 }
 
-/// The scope called `name`. The error names scopes and subcommands that are called nearly the same.
+/// Returns the scope called `name`. The error suggests scopes and subcommands with similar names.
 pub(crate) fn find<'a>(scopes: &'a [ScopeInfo], name: &str) -> Result<&'a ScopeInfo, String> {
     scopes.iter().find(|scope| scope.name == name).ok_or_else(|| {
         if SUBCOMMANDS.contains(&name) {

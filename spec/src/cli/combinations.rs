@@ -10,11 +10,11 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
 
-/// How many steps of a counterexample are printed. Its file has all.
+/// How many steps of a counterexample are printed. Its file has all steps.
 const STEPS_SHOWN: usize = 8;
 
-/// Walks runs until the time is up or one violates a property; with `only`, that run alone. The
-/// exit status is 2 if the runs have not shown every witness.
+/// Follows random runs until the time is up or a run violates a property. With `only`, follows just
+/// the run with that number. The exit status is 2 if some witness was not reached in any run.
 pub(super) fn run(options: &SimulateOptions, only: Option<u64>, console: &mut Console<'_>) -> Result<u8, String> {
     files::prepare(console.directory)?;
     let SimulateOptions { seconds, seed, threads } = *options;
@@ -57,7 +57,7 @@ pub(super) fn run(options: &SimulateOptions, only: Option<u64>, console: &mut Co
         console.say(&format!("{:>7} runs: {witness}", witnessed.get(witness).unwrap_or(&0)));
     }
     let is_incomplete = only.is_none() && witnesses().any(|witness| !witnessed.contains_key(witness));
-    let lack = if is_incomplete { ", but some witness was in no run (see --seconds)" } else { "" };
+    let lack = if is_incomplete { ", but a witness was not reached in any run (see --seconds)" } else { "" };
     console.say(&format!("{summary}: no violation{lack}\nRandom runs can find a violation, but not rule one out."));
     Ok(if is_incomplete { 2 } else { 0 })
 }

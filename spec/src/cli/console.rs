@@ -4,7 +4,7 @@
 use std::io::Write;
 use std::path::Path;
 
-/// The surroundings of one run of `check`. A test has its own directories and streams.
+/// The directories and streams of one run of `check`. Tests supply their own.
 pub(crate) struct Console<'a> {
     /// The root of the workspace from which `check` was built. Its sources are compared with the
     /// record of the last successful check, and mutants are built from copies of them.

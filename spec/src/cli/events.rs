@@ -2,8 +2,8 @@
 
 use clap::{Args, ValueEnum};
 
-/// What happens to the cluster of a user-defined scope, beside what its [`Bounds`](super::Bounds)
-/// allow. All changes of members together are one entry of the log.
+/// What happens to the cluster of a user-defined scope, in addition to what its
+/// [`Bounds`](super::Bounds) allow. All membership changes together form one log entry.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 #[command(about = None, long_about = None)]
 #[non_exhaustive]
@@ -11,10 +11,10 @@ pub struct Events {
     /// Add these nodes as learners; their numbers follow those of --replicas
     #[arg(long, value_name = "NODE,..", value_delimiter = ',', value_parser = node, help_heading = MEMBERS)]
     pub add: Vec<usize>,
-    /// Let these learners vote; the learners of --learners are the last nodes
+    /// Promote these learners to voters; --learners makes the highest-numbered nodes learners
     #[arg(long, value_name = "NODE,..", value_delimiter = ',', value_parser = node, help_heading = MEMBERS)]
     pub promote: Vec<usize>,
-    /// Make these voters learners
+    /// Demote these voters to learners
     #[arg(long, value_name = "NODE,..", value_delimiter = ',', value_parser = node, help_heading = MEMBERS)]
     pub demote: Vec<usize>,
     /// Remove these nodes; node 0 leads at first
@@ -31,7 +31,7 @@ pub struct Events {
 const MEMBERS: &str = "A change of members (then the defaults are --slots 6 --ballots 1 --clients 0)";
 const DISK: &str = "A wiped disk";
 
-/// How a voter comes back that has lost its disk.
+/// How a voter rejoins after it has lost its disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 #[non_exhaustive]
 pub enum Rejoin {
@@ -41,7 +41,7 @@ pub enum Rejoin {
     Replaced,
     /// Under a new number; the old one is removed
     NewNumber,
-    /// Under its old number, without the check that nodes make: this breaks agreement
+    /// Under its old number, without the disk ID check of deployed nodes: this breaks agreement
     Unchecked,
 }
 

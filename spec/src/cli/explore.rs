@@ -1,5 +1,5 @@
-//! The commands `check explore` and `check simulate`. The first shows a browser the gallery, or
-//! the states of a scope (a small, bounded cluster). The second follows random runs of a scope.
+//! The commands `check explore` and `check simulate`. The first serves the gallery, or the states
+//! of a scope (a small, bounded cluster), to a browser. The second follows random runs of a scope.
 
 use super::catalogue::{Catalogue, SimulateOptions};
 use super::check::find;
@@ -35,7 +35,8 @@ pub(super) fn write_gallery(
     Ok(0)
 }
 
-/// The address `usual`, or one with any free port if another program listens there.
+/// Returns the address `usual`. If that address is in use, returns the same host with port 0, which
+/// selects a free port.
 pub(super) fn usual_or_free(usual: &str, console: &mut Console<'_>) -> String {
     match (TcpListener::bind(usual), usual.rsplit_once(':')) {
         (Err(error), Some((host, _))) if error.kind() == ErrorKind::AddrInUse => {
@@ -58,7 +59,8 @@ pub(super) fn explore(
     // `Catalogue::explore` takes an address and binds it, so this listener is closed again.
     let (_, address) = listen(address)?;
     if let Err(broken) = catalogue.begin(name) {
-        let _ = writeln!(console.err, "check: `{name}` cannot be explored: {broken}; `check {name}` tells more");
+        let _ =
+            writeln!(console.err, "check: `{name}` cannot be explored: {broken}; `check {name}` prints the details");
         return Ok(1);
     }
     let page = if has_walk(name) { "walk" } else { "" };
@@ -103,7 +105,7 @@ pub(super) fn simulate(
     let scopes = catalogue.scopes();
     let name = &find(&scopes, scope)?.name;
     files::prepare(console.directory)?;
-    let run = with_progress(console, name, (1, 1), |progress| catalogue.simulate(name, options, progress));
+    let run = with_progress(console, name, 1, 1, |progress| catalogue.simulate(name, options, progress));
     let (report, violations) = write(catalogue, console, run)?;
     if !violations.is_empty() {
         console.say(&violations::text(&violations));
@@ -112,14 +114,15 @@ pub(super) fn simulate(
     Ok(u8::from(is_violated(&report)))
 }
 
-/// The result of random runs. They count no distinct states, since they keep none.
+/// Summarises random runs. It gives no count of distinct states, because random runs store no
+/// states.
 fn summary(scope: &ScopeReport) -> String {
     let named = |verdict| Vec::from_iter(having(scope, verdict));
     let list = |names: Vec<&str>| if names.is_empty() { "nothing".to_string() } else { names.join(", ") };
     format!(
         "{}: {}, {} steps, at most {} in a run, {}\nviolated: {}\nseen: {}\nRandom runs can find a violation, but not rule one out.",
         scope.name,
-        scope.why_incomplete.as_deref().unwrap_or("visited whole"),
+        scope.why_incomplete.as_deref().unwrap_or("fully searched"),
         table::thousands(scope.generated_states),
         scope.depth,
         table::duration(scope.seconds),

@@ -1,6 +1,6 @@
-//! The error for an unknown name, which suggests similar ones.
+//! Builds the error message for an unknown name, with suggestions of similar names.
 
-/// The least similarity of a name that is suggested. Equal names have similarity 1.
+/// The minimum similarity of a suggested name. Equal names have similarity 1.
 const SIMILARITY_MIN: f64 = 0.75;
 /// How much less similar than the nearest name another suggested name may be.
 const DISTANCE_MAX: f64 = 0.1;

@@ -9,12 +9,12 @@ use crate::report::{Verdict, files, story};
 pub(super) fn run(catalogue: &dyn Catalogue, console: &mut Console<'_>) -> Result<u8, String> {
     let exhibits = catalogue.exhibits();
     if exhibits.is_empty() {
-        return Err("there is no exhibit to refute".into());
+        return Err("this catalogue has no scopes of the Go original".into());
     }
     files::prepare(console.directory)?;
     let mut lines = Vec::new();
     for (index, exhibit) in exhibits.iter().enumerate() {
-        let mut run = with_progress(console, &exhibit.scope, (index + 1, exhibits.len()), |progress| {
+        let mut run = with_progress(console, &exhibit.scope, index + 1, exhibits.len(), |progress| {
             catalogue.run(&exhibit.scope, &RunOptions::default(), progress)
         });
         run.counterexamples.retain(|example| example.property == exhibit.property);

@@ -11,12 +11,15 @@ pub(super) fn run(catalogue: &dyn Catalogue, given: OwnArguments, console: &mut 
     // A search with the default bounds takes minutes, which is too long for a first try.
     if bounds == Bounds::default() && events == Events::default() {
         bounds.lose = Some("heartbeats".into());
-        let _ =
-            writeln!(console.err, "Without bounds, this is `run --lose heartbeats`; `run --help` lists the bounds.");
+        let _ = writeln!(
+            console.err,
+            "No bounds were given, so this runs `run --lose heartbeats`; `run --help` lists the bounds."
+        );
     }
     let own = catalogue.own_with(&bounds, &events)?;
     let is_unchecked = events.rejoin == Some(Rejoin::Unchecked);
-    // A counterexample does not describe its scope, and this one must not pass for a bug.
+    // This scope violates agreement on purpose. Print its description, which a counterexample
+    // lacks, so that the violation is not mistaken for a bug.
     for scope in own.scopes().iter().filter(|_| is_unchecked && json.as_ref().is_none_or(|json| json != "-")) {
         let _ = writeln!(console.err, "{}", scope.description);
     }
@@ -29,7 +32,8 @@ pub(super) fn run(catalogue: &dyn Catalogue, given: OwnArguments, console: &mut 
     {
         return Err(format!("a scope with these bounds does not check `{property}`: {remedy}"));
     }
-    // The loss of the disk itself breaks other properties, which would hide what it leads to.
+    // Check only agreement: losing the disk violates other properties at once, and those violations
+    // would hide the later one.
     let property = property.or_else(|| is_unchecked.then(|| "agreement".into()));
     let scopes = vec![OWN.to_owned()];
     let shown = CheckArguments { table: given.table, is_other_machine: !catalogue.is_recorded(), ..Default::default() };
@@ -38,10 +42,11 @@ pub(super) fn run(catalogue: &dyn Catalogue, given: OwnArguments, console: &mut 
 }
 
 fn judges(catalogue: &dyn Catalogue, scope: &str, property: &str) -> bool {
-    catalogue.properties(scope, true).iter().any(|judged| judged == property)
+    catalogue.properties(scope, true).iter().any(|checked| checked == property)
 }
 
-/// Names the option to add to `bounds`, or else a listed scope, with which `property` is judged.
+/// Returns advice on how to get `property` checked: an option to add to `bounds`, or else a
+/// built-in scope to run.
 fn remedy(catalogue: &dyn Catalogue, bounds: &Bounds, events: &Events, property: &str) -> Option<String> {
     let with_progress = Bounds { progress: Some(true), ..bounds.clone() };
     if catalogue.own_with(&with_progress, events).is_ok_and(|own| judges(&*own, OWN, property)) {

@@ -1,8 +1,9 @@
-//! Says how much each scope matters for the lines of the model that have changed, so that
-//! `check --first` searches there first and longest.
+//! Weights the scopes by their relevance to the changed lines of the model. `check --first`
+//! searches the most relevant scopes first and longest.
 //!
-//! Each mutant in `spec/mutants/` names a scope that finds a bug at its lines. A new bug near these
-//! lines is likely to show in the same scope. CI runs the mutants, so they do not go stale.
+//! Each mutant in `spec/mutants/` names a scope that detects a bug at the lines that it edits. A
+//! new bug near these lines is likely to show in the same scope. CI runs the mutants, so this
+//! information stays current.
 
 use crate::{mutants, record};
 use mutant_patch::table::{self, Edit};
@@ -10,7 +11,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// An edit is near a change if at most this many lines lie between their beginnings.
+/// A mutant's edit is near a change if their first lines are at most this many lines apart.
 const NEAR_LINES: usize = 20;
 /// The weight of a scope that finds a bug in the very code that has changed.
 const SAME_CODE: u32 = 200;
@@ -26,8 +27,9 @@ pub(super) const UNRELATED: u32 = 1;
 /// A file, and the line at which a hunk begins in it.
 type Hunk = (PathBuf, usize);
 
-/// The weights of those scopes that matter more than [`UNRELATED`]. Without git or without the
-/// tables there are none: the order of a search decides only how soon it finds a violation.
+/// Returns the weights of the scopes that are more relevant than [`UNRELATED`]. Returns none if git
+/// or the mutant tables are missing. That is harmless: the order of the scopes only affects how
+/// soon a violation is found.
 pub(super) fn weights(root: &Path) -> BTreeMap<String, u32> {
     let changed = changed(root).unwrap_or_default();
     let mut weights = BTreeMap::new();
@@ -46,13 +48,13 @@ fn weight(edit: &Edit, changed: &[Hunk], root: &Path) -> Option<u32> {
     if lines.peek().is_none() {
         return changed.iter().any(|(file, _)| file.parent() == edit.file.parent()).then_some(SAME_DIRECTORY);
     }
-    // An edit that does not apply quotes the very code that has changed.
+    // If the edit no longer applies, the code that it quotes has changed.
     let Ok(at) = edit.line(root) else { return Some(SAME_CODE) };
     Some(if lines.any(|line| at.abs_diff(*line) <= NEAR_LINES) { NEAR } else { SAME_FILE })
 }
 
-/// The changes of the model that are not committed. If there are none, those since the record of
-/// the last successful check was committed.
+/// Returns the uncommitted changes to the model. If there are none, returns the changes since the
+/// record of the last successful check was committed.
 fn changed(root: &Path) -> Option<Vec<Hunk>> {
     let git = |arguments: &[&str]| {
         let output = Command::new("git").current_dir(root).args(arguments).output().ok()?;
@@ -68,7 +70,7 @@ fn changed(root: &Path) -> Option<Vec<Hunk>> {
     }
 }
 
-/// The hunks of a unified diff, with their lines after the change.
+/// Returns the hunks of a unified diff, with their line numbers in the new files.
 fn hunks(diff: &str) -> Vec<Hunk> {
     let mut file = None;
     let mut hunks = Vec::new();

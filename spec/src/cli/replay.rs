@@ -1,4 +1,4 @@
-//! The command `check replay`: repeats and judges the steps that deployed nodes recorded.
+//! The command `check replay`: replays and checks the steps that deployed nodes recorded.
 
 use super::console::Console;
 use super::explore::listen;
@@ -30,7 +30,8 @@ pub(super) fn run(paths: &[PathBuf], address: Option<&str>, console: &mut Consol
             "The nodes were built from other sources of the protocol than this binary, or are of another release.{}",
             if replayed.broken.is_empty() { "" } else { " That may be why steps differ." }
         )),
-        Err(why) => console.say(&format!("Whether the nodes were built from the same protocol is not known: {why}.")),
+        Err(why) => console
+            .say(&format!("Cannot determine whether the nodes were built from the same protocol sources: {why}.")),
     }
     files::remove(console.directory, NAME)?;
     if let Some(example) = replayed.counterexample() {
@@ -47,10 +48,10 @@ pub(super) fn run(paths: &[PathBuf], address: Option<&str>, console: &mut Consol
     Ok(u8::from(!replayed.broken.is_empty()))
 }
 
-/// The extent of the replay, and the verdict on each rule.
+/// Formats the totals of the replay, its timeline, and the verdict on each rule.
 fn summary(replayed: &Replayed, seconds: f64) -> String {
     let mut lines = vec![format!(
-        "cluster {}: {} nodes, {} incarnations, {} steps taken again, {} commits, {} slots chosen, {}",
+        "cluster {}: {} nodes, {} incarnations, {} steps replayed, {} commits, {} slots chosen, {}",
         replayed.cluster,
         replayed.nodes,
         replayed.lives,
@@ -76,7 +77,7 @@ fn summary(replayed: &Replayed, seconds: f64) -> String {
         lines.push(format!("{verdict:<13}  {}{limited}", rule.name));
     }
     if !replayed.broken.is_empty() {
-        lines.push("The replay ended there.".into());
+        lines.push("The replay stopped at the violation.".into());
     }
     lines.join("\n")
 }

@@ -20,7 +20,7 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
 use std::time::Duration;
 
-/// The time that a scope gets even if the time of all scopes is up.
+/// The minimum time for a scope, even after the total time has run out.
 const SHARE_MIN: Duration = Duration::from_millis(10);
 
 /// A scope to be run.
@@ -31,7 +31,7 @@ pub(super) struct Task {
     pub(super) options: RunOptions,
     /// Whether it may run at the same time as others.
     pub(super) small: bool,
-    /// Its share of a time that is divided among the scopes, relative to the others.
+    /// Its share of `--total-seconds`, relative to the weights of the other scopes.
     pub(super) weight: u32,
 }
 
@@ -127,12 +127,12 @@ pub(super) fn write(catalogue: &dyn Catalogue, console: &Console<'_>, run: Scope
     Ok((run.report, written.collect::<Result<_, String>>()?))
 }
 
-/// Calls `work` with 0, 1, 2 and so on, on several `threads`, each until it gets `None`. Meanwhile
-/// `take` receives what the calls send.
+/// Calls `work` with 0, 1, 2 and so on, on several `threads`. A thread stops when `work` returns
+/// `None`. Meanwhile, `receive` runs on the calling thread and gets what the calls send.
 pub(crate) fn in_parallel<E: Send, T>(
     threads: usize,
     work: impl Fn(usize, &Sender<E>) -> Option<()> + Sync,
-    take: impl FnOnce(Receiver<E>) -> T,
+    receive: impl FnOnce(Receiver<E>) -> T,
 ) -> T {
     let next = &AtomicUsize::new(0);
     let work = &work;
@@ -141,7 +141,7 @@ pub(crate) fn in_parallel<E: Send, T>(
         for sender in vec![sender; threads] {
             scope.spawn(move || while work(next.fetch_add(1, Ordering::Relaxed), &sender).is_some() {});
         }
-        take(events)
+        receive(events)
     })
 }
 
@@ -156,7 +156,8 @@ fn outcome(run: &ScopeRun) -> String {
 pub(super) fn with_progress(
     console: &mut Console<'_>,
     name: &str,
-    (number, count): (usize, usize),
+    number: usize,
+    count: usize,
     work: impl FnOnce(&mut dyn FnMut(Progress)) -> ScopeRun,
 ) -> ScopeRun {
     let mut line = ProgressLine::new(&mut *console.err, console.err_is_terminal, name, number, count);

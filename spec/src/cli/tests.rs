@@ -1,3 +1,5 @@
+//! Tests the command line of `check` with a fake catalogue of scopes.
+
 use super::console::Console;
 use super::{Catalogue, Exhibit, RunOptions, SUBCOMMANDS, ScopeInfo, ScopeRun, SimulateOptions, run};
 use crate::report::{RunReport, Verdict, progress::Progress, samples};
@@ -18,7 +20,7 @@ pub(crate) struct Fake {
     is_cut_short: bool,
     misses_a_mark: bool,
     cannot_begin: bool,
-    /// A scope that can only run whole.
+    /// A scope whose search cannot be stopped early.
     runs_whole_only: Option<&'static str>,
     asked: Mutex<Vec<(String, RunOptions)>>,
 }
@@ -78,8 +80,8 @@ impl Catalogue for Fake {
     }
 
     fn properties(&self, scope: &str, reductions: bool) -> Vec<String> {
-        let judged = [("agreement", true), ("dead-stays-dead", reductions), ("progress", scope == "two-slots")];
-        judged.iter().filter(|(_, judged)| *judged).map(|(name, _)| (*name).into()).collect()
+        let checked = [("agreement", true), ("dead-stays-dead", reductions), ("progress", scope == "two-slots")];
+        checked.iter().filter(|(_, checked)| *checked).map(|(name, _)| (*name).into()).collect()
     }
 
     fn begin(&self, _: &str) -> Result<(), String> {
@@ -109,7 +111,7 @@ pub(crate) fn put(root: &Path, file: &str, content: impl AsRef<[u8]>) {
     fs::write(root.join(file), content).unwrap();
 }
 
-/// The result of `work`, and what it prints to each stream.
+/// Returns the result of `work`, and what it printed to standard output and standard error.
 fn captured<T>(root: &Path, directory: &Path, work: impl FnOnce(&mut Console<'_>) -> T) -> (T, String, String) {
     let out = &mut Vec::new();
     let err = &mut Vec::new();
@@ -126,7 +128,8 @@ fn check(fake: &Fake, arguments: &[&str]) -> (u8, String, String) {
     check_in(tempfile::tempdir().unwrap().path(), fake, arguments)
 }
 
-/// The arguments are refused with one line that says all of `expected`, and nothing runs.
+/// Asserts that the arguments are refused with one line that contains all of `expected`, and that
+/// no scope runs.
 #[track_caller]
 fn refused(arguments: &[&str], expected: &[&str]) {
     let fake = Fake::default();
@@ -190,14 +193,14 @@ fn options_reach_the_engine() {
 }
 
 #[test]
-fn options_count_more_than_the_lines_of_a_file() {
+fn options_override_the_lines_of_a_file() {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, "replicas = 4\nslots = 3").unwrap();
     refused(&["run", file.path().to_str().unwrap(), "--slots", "5"], &["replicas: Some(4)", "slots: Some(5)"]);
 }
 
 #[test]
-fn no_run_is_without_limits() {
+fn every_run_has_time_and_memory_limits() {
     let limits = |arguments: &[&str]| {
         let fake = Fake::default();
         check(&fake, arguments);
@@ -220,7 +223,7 @@ fn no_run_is_without_limits() {
 }
 
 #[test]
-fn the_exit_status_says_what_came_of_it() {
+fn the_exit_status_reflects_the_verdicts() {
     let status = |verdict, exhausted: bool, arguments: &[&str]| {
         check(&Fake { is_cut_short: !exhausted, ..Fake::finding(verdict) }, arguments).0
     };
@@ -238,7 +241,7 @@ fn the_exit_status_says_what_came_of_it() {
 }
 
 #[test]
-fn a_mark_that_no_default_scope_reached_fails_every_run_of_them_all() {
+fn an_unreached_coverage_point_fails_a_run_of_all_default_scopes() {
     let fake = Fake { misses_a_mark: true, ..Fake::default() };
     let (status, out, _) = check(&fake, &[]);
     assert_eq!(status, 1);
@@ -287,7 +290,7 @@ fn mistakes_are_answered_in_one_line() {
     refused(&["mutants"], &["spec/mutants"]);
 }
 
-/// A table of `model/src/a.rs` whose mutant has the name of its scope.
+/// Returns a mutant table for `model/src/a.rs` with one mutant, which is named after its scope.
 fn table_of_one_mutant(scope: &str, find: &str) -> String {
     format!(
         "file = 'model/src/a.rs'\n[[mutant]]\nname = '{scope}'\nbug = 'b'\nfrom = 'f'\nscope = '{scope}'\n\
@@ -296,7 +299,7 @@ fn table_of_one_mutant(scope: &str, find: &str) -> String {
 }
 
 #[test]
-fn a_mutant_that_cannot_be_meant_is_refused_before_anything_is_built() {
+fn an_invalid_mutant_is_refused_before_anything_is_built() {
     let root = tempfile::tempdir().unwrap();
     let directory = root.path().join("spec/mutants");
     fs::create_dir_all(&directory).unwrap();
@@ -323,7 +326,7 @@ fn a_mutant_that_cannot_be_meant_is_refused_before_anything_is_built() {
 }
 
 #[test]
-fn help_and_version_are_no_mistakes() {
+fn help_and_version_are_not_errors() {
     assert!(check(&Fake::default(), &["--help"]).1.contains("explore"));
     assert_eq!(check(&Fake::default(), &["--version"]).0, 0);
 }
@@ -356,7 +359,7 @@ fn a_port_in_use_is_refused_and_a_free_one_is_announced() {
 }
 
 #[test]
-fn a_usual_port_that_is_taken_gives_way_to_a_free_one() {
+fn a_free_port_is_used_if_the_default_port_is_taken() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = listener.local_addr().unwrap().to_string();
     let here = Path::new("");
@@ -403,7 +406,7 @@ fn the_report_as_json_agrees_with_the_table() {
 }
 
 #[test]
-fn a_violation_is_told_and_written_and_gone_once_it_is_fixed() {
+fn a_violation_is_printed_and_saved_and_its_file_is_removed_after_a_fix() {
     let root = tempfile::tempdir().unwrap();
     let fake = Fake::finding(Verdict::Violated);
     let (status, out, err) = check_in(root.path(), &fake, &["two-slots"]);
@@ -419,7 +422,7 @@ fn a_violation_is_told_and_written_and_gone_once_it_is_fixed() {
 }
 
 #[test]
-fn of_several_violations_one_is_told_and_each_other_takes_a_line() {
+fn one_violation_is_printed_in_full_and_each_other_in_one_line() {
     let root = tempfile::tempdir().unwrap();
     let fake = Fake::finding(Verdict::Violated);
     let (status, out, _) = check_in(root.path(), &fake, &["--full"]);
@@ -485,15 +488,15 @@ fn the_scope_that_finds_bugs_nearest_to_a_change_is_searched_first() {
 }
 
 #[test]
-fn scopes_that_share_a_time_say_what_was_not_searched() {
+fn a_run_with_a_total_time_limit_reports_what_was_not_searched() {
     let arguments = ["--first", "--total-seconds", "5"];
     let (status, out, _) = check(&Fake::default(), &arguments);
-    assert_eq!((status, out.as_str()), (0, "No property is violated. Scopes that were searched whole: all 2\n"));
+    assert_eq!((status, out.as_str()), (0, "No property is violated. Scopes that were fully searched: all 2\n"));
 
     let fake = Fake { runs_whole_only: Some("two-slots"), ..Fake::default() };
     let (status, out, _) = check(&fake, &arguments);
     assert_eq!((status, fake.names_run()), (2, vec!["one-slot".to_owned()]));
-    assert!(out.contains("searched whole: 1 of 2; in part: 0; not at all: 1\n"), "{out}");
+    assert!(out.contains("fully searched: 1 of 2; in part: 0; not at all: 1\n"), "{out}");
 
     let fake = Fake::finding(Verdict::Violated);
     let (status, out, _) = check(&fake, &arguments);
@@ -531,12 +534,12 @@ fn change_field(record: &Path, field: &str) -> String {
 }
 
 #[test]
-fn a_record_is_written_after_a_green_run_only_and_verified() {
+fn a_record_is_written_only_after_a_passing_run_and_then_verifies() {
     let copy = sources();
     let record = copy.path().join("spec/record.json");
     let fake = Fake { is_cut_short: true, ..Fake::default() };
     let (status, out, _) = check_in(copy.path(), &fake, &["--record"]);
-    assert!(status == 2 && !record.exists() && out.contains("not written, since the run is not green"), "{out}");
+    assert!(status == 2 && !record.exists() && out.contains("not written, since the run did not pass"), "{out}");
     let fake = Fake::default();
     assert_eq!(check_in(copy.path(), &fake, &["--verify"]).0, 1);
     let (status, out, _) = check_in(copy.path(), &fake, &["--record"]);
@@ -605,13 +608,13 @@ fn a_stale_checker_neither_records_nor_verifies() {
         [("--record", 2), ("--record two-slots-larger", 2), ("--verify", 1), ("--verify one-slot", 1), ("", 0)]
     {
         let (status, out, err) = check_in(root, &fake, &arguments.split_whitespace().collect::<Vec<_>>());
-        let said = out + &err;
-        assert!(status == expected && said.contains("built from other sources"), "{arguments}: {said}");
+        let output = out + &err;
+        assert!(status == expected && output.contains("built from other sources"), "{arguments}: {output}");
         assert_eq!(fs::read_to_string(&record).unwrap(), before);
     }
 }
 
 #[test]
-fn no_scope_is_taken_for_a_subcommand() {
+fn no_scope_has_the_name_of_a_subcommand() {
     assert!(Fake::default().scopes().iter().all(|scope| !SUBCOMMANDS.contains(&scope.name.as_str())));
 }

@@ -1,4 +1,5 @@
-//! The scopes with coarse steps in the Explorer, and in the steps of their counterexamples.
+//! Shows scopes with coarse steps in the Explorer, and describes the steps of their
+//! counterexamples. A coarse step is a whole exchange of messages between hosts.
 
 use super::stepwise::{self, BEYOND_THE_BOUNDS, Choice, NO_EFFECT, Stepwise};
 use crate::engine::{NO_PANIC, now};
@@ -13,18 +14,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long the search for a witness may take, so that the page gets an answer.
+/// The time limit of the search for a witness, so that the page always gets an answer.
 const SEARCH_TIME: Duration = Duration::from_secs(30);
 
-/// A world that the page can show.
+/// The state of a scope with coarse steps, with the descriptions that the Explorer's page needs.
 pub(crate) trait Described: Coarse + Send + Sync {
-    /// The host in whose lane an action stands, and what it does there.
+    /// Returns the host in whose lane of the sequence diagram an action appears, and the action's
+    /// label.
     fn headline(action: &Self::Action) -> (usize, String);
 
-    /// The parts of the page's moment that describe the last step: `step`, `meets` and `say`.
+    /// Returns the fields of the page's data that describe the last step: `step`, `meets` and
+    /// `say`.
     fn step(&self, scope: &CoarseScope<Self>, taken: &Taken<Self>) -> Value;
 
-    /// A node of the page.
+    /// Returns the data for the card that shows `host` on the page.
     fn card(&self, host: usize, seat: &Self::Seat) -> Value;
 }
 
@@ -39,7 +42,7 @@ pub(crate) struct Reached<W: Coarse> {
     by: Option<Taken<W>>,
     /// How many steps are left of each set of actions.
     left: Vec<u8>,
-    /// What has been violated so far, and why.
+    /// The properties violated so far, each with the reason.
     violated: BTreeMap<&'static str, String>,
     /// The properties that have had something to check so far.
     exercised: BTreeSet<&'static str>,
@@ -61,7 +64,7 @@ impl<W: Coarse> Reached<W> {
         let mut world = W::clone(&self.world);
         let findings = caught(|| world.apply(action));
         let mut next = self.clone();
-        // A panic leaves a host in the middle of a handler.
+        // Keep the old state after a panic, which leaves a host in the middle of a handler.
         if !findings.violated.contains_key(NO_PANIC) {
             next.world = Rc::new(world);
         }
@@ -88,13 +91,13 @@ impl<W: Coarse> Reached<W> {
 }
 
 impl<W: Described> Taken<W> {
-    /// The `fields` that the step changes in each of so many `hosts`.
+    /// Describes how the step changes the `fields` of each host. `hosts` is the number of hosts.
     pub(super) fn changes(&self, after: &W, hosts: usize, fields: impl Fn(&W, usize) -> Fields) -> Vec<String> {
         let of = |host| changes(&fields(&self.before, host), &fields(after, host));
         (0..hosts).flat_map(|host| of(host).into_iter().map(move |change| format!("host {host}, {change}"))).collect()
     }
 
-    /// The result of [`Described::step`].
+    /// Builds the JSON that [`Described::step`] returns.
     pub(super) fn told(&self, changes: Vec<String>, meets: Value, say: &str) -> Value {
         let (host, label) = W::headline(&self.action);
         let step = StoryStep {
@@ -109,15 +112,15 @@ impl<W: Described> Taken<W> {
         json!({"step": step, "meets": meets, "say": sentence(say)})
     }
 
-    /// Whether nothing at all has happened. A handshake that is refused changes no state either,
-    /// but is worth seeing.
+    /// Returns whether the step did nothing at all. A refused handshake changes no state either,
+    /// but is worth showing.
     fn is_idle(&self, after: &W) -> bool {
         let Findings { events, violated, .. } = &self.findings;
         events.is_empty() && violated.is_empty() && self.before.fingerprint() == after.fingerprint()
     }
 }
 
-/// Gives a counterexample of the search the steps of the page, and its address there.
+/// Replaces the steps of `example` by the Explorer's more detailed ones, and adds its Explorer URL.
 pub(crate) fn elaborate<W: Described>(scope: &CoarseScope<W>, example: &mut Counterexample) {
     let mut state = scope.beginning().1;
     let mut path = Vec::new();
@@ -205,8 +208,9 @@ impl<W: Described> Stepwise for CoarseScope<W> {
         moment
     }
 
-    /// As in the check, an event of the script is no witness. A fence lasts, so it may be there
-    /// from the first state on.
+    /// Searches for the witness `name`. As in the check, an event in the script does not count as a
+    /// witness. The exception is a fenced node: it stays fenced, so the first state of the search
+    /// may already show it.
     fn path_to(&self, name: &str) -> Result<Vec<usize>, String> {
         if !self.witnesses.contains(&name) {
             return Err(format!("The scope {} has no witness called {name}.", self.name));

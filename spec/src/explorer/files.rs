@@ -1,4 +1,5 @@
-//! Saves a counterexample with its page, and with a text and a diagram that have the page's words.
+//! Saves a counterexample with its Explorer page. The text and the diagram use the same short names
+//! for values as the page.
 
 use super::vocabulary::Vocabulary;
 use crate::properties::specified::Specified;
@@ -11,7 +12,8 @@ use serde::Serialize;
 use serde_json::Value;
 use std::path::Path;
 
-/// Saves a counterexample with replicas. The JSON has it as it is, so that it can be repeated.
+/// Saves a counterexample of a scope with replicas. The text file omits irrelevant details. The
+/// JSON keeps the exact steps, so that they can be replayed.
 pub(crate) fn write_folded<M: Specified>(
     directory: &Path,
     scope: &ScopeInMode<M>,
@@ -24,7 +26,7 @@ pub(crate) fn write_folded<M: Specified>(
     let mut example = exact.clone();
     example.explanation = words.explain(&exact.explanation);
     let is_exact = cause.needs_exact_messages() || words.needs_ids(&exact.explanation);
-    // The page has the steps of the script before these.
+    // Match the steps from the end, because the page's data begins with the steps of the script.
     let mut moments = data.iter().filter(|_| !is_exact).filter_map(|data| data["moments"].as_array()).flatten();
     for step in example.steps.iter_mut().rev() {
         let labels = step.sends.iter_mut().map(|(_, label)| label);
@@ -40,7 +42,7 @@ pub(crate) fn write_folded<M: Specified>(
     Ok(Violation { example, files })
 }
 
-/// Like [`files::write_with_replay`], with the page of `data` if there is any.
+/// Like [`files::write_with_replay`], and also writes an Explorer page if `data` is given.
 pub(crate) fn write(
     directory: &Path,
     example: &Counterexample,
@@ -59,8 +61,9 @@ pub(crate) fn write(
     Ok(written)
 }
 
-/// The sequence diagram of the page's `data`, with a lane for every node and an arrow for every
-/// two that meet. It shows the script if the violation lies there.
+/// Draws the sequence diagram of the page's `data`, with a lane for every node and an arrow for
+/// every pair of nodes that communicate. The script's steps are shown only if the violation occurs
+/// in the script.
 fn diagram(data: &Value) -> String {
     let lanes: Vec<String> = serde_json::from_value(data["about"]["nodes"].clone()).unwrap_or_default();
     let lane = |node: &Value| node.as_u64().and_then(|node| lanes.get(node as usize)).cloned().unwrap_or_default();

@@ -1,4 +1,5 @@
-//! The scopes of the store of feature level 2 in the Explorer.
+//! Shows the scopes of the key-value store at feature level 2 (revisions, leases and watches) in
+//! the Explorer.
 
 use super::coarse::{Described, Taken};
 use crate::display::listed;
@@ -17,7 +18,7 @@ fn role(world: &World, host: usize) -> &'static str {
     }
 }
 
-/// The fields of a host. A step lists those that it changes.
+/// Returns the name and value of each field of a host. A step lists the fields that it changes.
 fn fields(world: &World, host: usize) -> Vec<(String, String)> {
     let executor = &world.state(host).executor;
     let all = KeyRange::all();

@@ -1,20 +1,23 @@
-//! The Explorer: a page on which one walks through the states of a scope.
+//! The Explorer: a web page for stepping through the states of a scope.
 //!
 //! `check explore` serves the page at `/walk`, and stateright's own explorer at `/`. A
 //! counterexample is saved as a copy of our page with the steps embedded, so that a browser can
 //! show it without a server.
 //!
+//! The page gets its data as JSON. A *moment* is one state in that data, with the step that led to
+//! it. A *link* identifies a step in a URL.
+//!
 //! - `walk.rs` converts a path into the data that the page shows. For each state, these are each
 //!   node's log, the messages in flight, the possible next steps, and the rules.
-//! - `script.rs` makes such data for the scripted beginning of a scope, but without the messages in
-//!   flight. `moment.rs` has what the two share.
+//! - `script.rs` builds the same data for the script that sets up a scope, but without the messages
+//!   in flight. `moment.rs` has the code that both use.
 //! - `vocabulary.rs` has the short words for values and messages, and `properties.rs` a sentence
 //!   for each property.
 //! - `witnesses.rs` finds a shortest path to each witness.
 //! - `stateright_page.rs` links stateright's page with ours, and corrects its verdicts.
 //! - `stepwise.rs` makes the page's data for the models that the engine does not run: `original.rs`
 //!   and `identity/`.
-//! - `files.rs` saves a counterexample's page, and a diagram in the page's words.
+//! - `files.rs` saves a counterexample's page and its sequence diagram.
 //! - `server.rs` answers the browser.
 //! - `page/` has the page, its styles and its scripts, and the gallery's index. They need no build
 //!   step.
@@ -61,11 +64,11 @@ use std::sync::Arc;
 /// The page. In the file of a counterexample, the steps replace `DATA`.
 pub(crate) const PAGE: &str = include!("page/parts.rs");
 const DATA: &str = "/*DATA*/null";
-/// Where the Explorer listens by default. The nodes of `conf/kvstore.json` have the ports from 3000
-/// and from 4000 on.
+/// The Explorer's default address. It avoids the ports of the nodes in `conf/kvstore.json`, which
+/// start at 3000 and 4000.
 pub(crate) const ADDRESS: &str = "127.0.0.1:8300";
 
-/// The system in which the Explorer walks through `scope`. The error is one line.
+/// Builds the system that the Explorer steps through for `scope`. An error is a one-line message.
 pub(crate) fn system<M: Specified>(scope: &ScopeInMode<M>) -> Result<SystemOf<M>, String> {
     // The Explorer URL of a counterexample encodes a path of steps. That path may lead through
     // states that violate other properties, so the served system must not stop at a violation.
@@ -78,7 +81,8 @@ pub fn serve<M: Specified>(scope: &ScopeOf<M>, system: SystemOf<M>, address: Soc
     server::serve_source(&both_pages(scope, system), address)
 }
 
-/// The clones of `system` share its referee, which knows what the search has exercised.
+/// Returns the source for both our page and stateright's. The clones of `system` share one checker,
+/// which records the properties that stateright's search has exercised.
 pub(crate) fn both_pages<M: Specified>(scope: &ScopeOf<M>, system: SystemOf<M>) -> BesideStateright {
     let searched = system.clone();
     BesideStateright {
@@ -90,7 +94,8 @@ pub(crate) fn both_pages<M: Specified>(scope: &ScopeOf<M>, system: SystemOf<M>) 
     }
 }
 
-/// The page with the steps of a counterexample in it. `None` if they cannot be taken again.
+/// Returns the page with the steps of a counterexample embedded, or `None` if they cannot be
+/// replayed.
 pub fn page_of<M: Specified>(scope: &ScopeOf<M>, example: &Counterexample) -> Option<String> {
     // A counterexample does not say in which mode it was found.
     [Mode::V0_3, Mode::CURRENT]
@@ -100,7 +105,7 @@ pub fn page_of<M: Specified>(scope: &ScopeOf<M>, example: &Counterexample) -> Op
         .map(page_with)
 }
 
-/// The data of [`page_of`].
+/// Returns the data that [`page_of`] embeds.
 pub(crate) fn data_of<M: Specified>(scope: &ScopeInMode<M>, example: &Counterexample) -> Option<Value> {
     let walked = |reduce| {
         let variation = Variation { sought: Some(BEGINNING), reduce, ..Variation::default() };
@@ -115,14 +120,14 @@ pub(crate) fn data_of<M: Specified>(scope: &ScopeInMode<M>, example: &Counterexa
     Some(data)
 }
 
-/// The page with `data` in it.
+/// Returns the Explorer's page with `data` embedded.
 pub fn page_with(data: &Value) -> String {
     embed(PAGE, data)
 }
 
-/// `page` with `data` in it.
+/// Returns `page` with `data` embedded.
 pub(crate) fn embed(page: &str, data: &Value) -> String {
-    // Text in the data must not end the script.
+    // Escape `<`, so that text in the data cannot close the `<script>` element.
     page.replacen(DATA, &data.to_string().replace('<', "\\u003c"), 1)
 }
 

@@ -1,4 +1,5 @@
-//! The parts of the page's data that a scope's script and a path through its states have in common.
+//! Builds the parts of the Explorer's data that are the same for a scope's script and for a path
+//! through its states. A *moment* is one state, with the step that led to it.
 
 use super::vocabulary::Vocabulary;
 use crate::display;
@@ -17,7 +18,11 @@ use serde_json::{Value, json};
 use stateright::actor::Id;
 
 /// A replica or a client: its state in memory, what it has stored, and its timers.
-pub(super) type Party<'a, M> = (&'a ParticipantStateOf<M>, &'a Option<Stored<AuditOf<M>>>, Vec<&'a Timer>);
+pub(super) struct Party<'a, M: Specified> {
+    pub(super) state: &'a ParticipantStateOf<M>,
+    pub(super) stored: &'a Option<Stored<AuditOf<M>>>,
+    pub(super) timers: Vec<&'a Timer>,
+}
 
 /// The role of a replica in words, with its ballot.
 fn role<C: paxos_model::machine::Value>(role: &Role<C>) -> (&'static str, Option<Ballot>) {
@@ -54,14 +59,14 @@ pub(crate) fn replica<S: display::Words>(state: &Replica<S>) -> Value {
     })
 }
 
-/// The nodes of one state, and the values that are chosen in it.
+/// Returns the data of one state: its nodes, and the values that are chosen.
 pub(super) fn state<M: Specified>(
     scope: &ScopeInMode<M>,
     words: &Vocabulary<M>,
     parties: &[Party<'_, M>],
     record: &RecordOf<M>,
 ) -> Value {
-    let node = |(number, (state, stored, timers)): (usize, &Party<'_, M>)| {
+    let node = |(number, Party { state, stored, timers }): (usize, &Party<'_, M>)| {
         let mut node = state.replica().map_or_else(|| json!({"role": "client"}), replica);
         for (index, (slot, entry)) in state.replica().iter().flat_map(|state| &state.durable.log).enumerate() {
             let cell = &mut node["log"][index];
@@ -82,13 +87,15 @@ pub(super) fn state<M: Specified>(
     moment
 }
 
-/// What `node` is in the next slot of the replica that is furthest. The node itself may not know.
+/// Returns the membership role of `node` in the next slot of the most advanced replica. The node
+/// itself may not know that role yet.
 fn member<M: Specified>(scope: &ScopeInMode<M>, parties: &[Party<'_, M>], node: usize) -> &'static str {
-    let executors = parties.iter().filter_map(|(state, ..)| Some(&state.replica()?.executor));
+    let executors = parties.iter().filter_map(|party| Some(&party.state.replica()?.executor));
     let furthest = executors.max_by_key(|executor| executor.applied);
-    let ruling = furthest.and_then(|executor| Some(executor.settings.as_ref()?.configurations.at(executor.applied)));
-    membership(match ruling {
-        Some(ruling) => ruling.members.get(&Id::from(node)).copied(),
+    let configuration =
+        furthest.and_then(|executor| Some(executor.settings.as_ref()?.configurations.at(executor.applied)));
+    membership(match configuration {
+        Some(configuration) => configuration.members.get(&Id::from(node)).copied(),
         None if scope.joining.contains(&node) => None,
         None if scope.learners.contains(&node) => Some(Membership::Learner),
         None => Some(Membership::Voter),
@@ -103,13 +110,14 @@ pub(crate) fn membership(role: Option<Membership>) -> &'static str {
     }
 }
 
-/// Adds the step that leads to `moment`, in the page's words. `exact` is the step of `node` as
-/// reports tell it, and `sends` are the messages that it lists.
+/// Adds to `moment` the step that led to it, with the page's short names for values. `exact` is the
+/// step of `node` as reports describe it, and `sends` are the messages that it lists.
 pub(super) fn add_step<'a, M: Specified>(
     moment: &mut Value,
     words: &Vocabulary<M>,
     exact: &StoryStep,
-    (node, input): (usize, &Input<MsgOf<M>, Timer>),
+    node: usize,
+    input: &Input<MsgOf<M>, Timer>,
     sends: impl Iterator<Item = (Id, &'a MsgOf<M>)>,
 ) {
     let mut step = exact.clone();
@@ -128,7 +136,8 @@ pub(super) fn add_step<'a, M: Specified>(
 
 /// The name and the bounds of a scope, the names of its `nodes`, and the legend of its values.
 pub(super) fn about<M: Specified>(scope: &ScopeInMode<M>, words: &Vocabulary<M>, nodes: Vec<String>) -> Value {
-    // Systematic mutation writes thousands of pages that nobody reads, and saves the digest's time.
+    // Systematic mutation testing writes thousands of pages that nobody reads. It sets this
+    // variable to save the time for computing the digest.
     let built = std::env::var_os("CHECK_NO_PAGE_DIGEST").is_none().then(crate::record::built::digests);
     let sources = built.and_then(Result::ok).map(|built| built.fingerprint.digest[..12].to_owned());
     json!({

@@ -1,4 +1,4 @@
-//! The Go original in the Explorer, and in the steps of its counterexamples.
+//! Shows the Go original in the Explorer, and describes the steps of its counterexamples.
 
 use super::stepwise::{self, BEYOND_THE_BOUNDS, Choice, Stepwise};
 use crate::report::{Counterexample, StepKind, StoryStep};
@@ -14,7 +14,9 @@ pub(crate) struct Original {
     pub(crate) name: &'static str,
     /// What its violation shows.
     pub(crate) claim: &'static str,
-    pub(crate) scope: (Mechanism, Scope),
+    /// The way in which the bug shows in this scope.
+    mechanism: Mechanism,
+    pub(crate) scope: Scope,
 }
 
 /// The scopes that `check original` refutes.
@@ -22,12 +24,14 @@ pub(crate) const ORIGINALS: [Original; 2] = [
     Original {
         name: "original-tie",
         claim: "the Go original: a tie between two answers, two proposers",
-        scope: SCOPES[0],
+        mechanism: SCOPES[0].0,
+        scope: SCOPES[0].1,
     },
     Original {
         name: "original-overwritten",
         claim: "the Go original: a promise overwrites the accepted ballot, three ballots",
-        scope: SCOPES[1],
+        mechanism: SCOPES[1].0,
+        scope: SCOPES[1].1,
     },
 ];
 
@@ -81,8 +85,8 @@ impl Reached {
         Some(Reached { run, by: Some((step, lesson)) })
     }
 
-    /// A node as a replica with one slot. The cell has the true ballot of the vote, which the
-    /// original loses with its next promise.
+    /// Describes a node as a replica with one slot. The log cell shows the true ballot of the vote,
+    /// which the original overwrites with its next promise.
     fn node(&self, node: usize) -> Value {
         let state = self.run.node(node);
         let (role, own) = match state.write {
@@ -113,14 +117,15 @@ impl Reached {
 
 impl Original {
     pub(crate) fn bounds(&self) -> String {
-        let (_, Scope { attempts, ties, .. }) = self.scope;
+        let Scope { attempts, ties, .. } = self.scope;
         let ties = if ties { "" } else { ", no tie between answers" };
         format!("{NODES} nodes, one slot, {} ballots{ties}", attempts.iter().sum::<u8>())
     }
 
-    /// The checker's shortest run in which two values are chosen, with the index of each choice.
+    /// Finds the shortest run in which two values are chosen. Returns the result of the search, the
+    /// index of each choice on the path, and the steps.
     fn search(&self) -> Option<(Exhibit, Vec<usize>, Vec<StoryStep>)> {
-        let (exhibit, events) = find_run(self.scope.0, self.scope.1, AGREEMENT)?;
+        let (exhibit, events) = find_run(self.mechanism, self.scope, AGREEMENT)?;
         let mut state = self.beginning().1;
         let mut path = Vec::new();
         let mut steps = Vec::new();
@@ -151,7 +156,7 @@ impl Stepwise for Original {
     type State = Reached;
 
     fn about(&self) -> Value {
-        let writers = (0..NODES as u8).filter(|node| self.scope.1.attempts[usize::from(*node)] > 0);
+        let writers = (0..NODES as u8).filter(|node| self.scope.attempts[usize::from(*node)] > 0);
         let value = |node| {
             let letter = paxos_original::Value(node).letter();
             json!({"letter": letter, "meaning": format!("a client's write at node {node}")})
@@ -171,7 +176,7 @@ impl Stepwise for Original {
     }
 
     fn beginning(&self) -> (Vec<Reached>, Reached) {
-        (Vec::new(), Reached { run: Run::new(self.scope.1), by: None })
+        (Vec::new(), Reached { run: Run::new(self.scope), by: None })
     }
 
     fn choices(&self, state: &Reached) -> Vec<Choice<Reached>> {

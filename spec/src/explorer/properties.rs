@@ -1,4 +1,5 @@
-//! One plain sentence for each property and each witness, for readers who know only the paper.
+//! One plain sentence for each property and each witness, for readers who know only *Paxos Made
+//! Simple*.
 
 use crate::scopes::witness::Witness;
 use serde_json::Value;
@@ -67,9 +68,7 @@ pub(crate) fn meaning(name: &str) -> Option<&'static str> {
         "watches-show-history" => {
             "A watcher gets each change of its keys once, in order and in whole revisions, wherever it resumes."
         }
-        "watch-progress-is-true" => {
-            "A watcher is told of a revision as its progress only once it has all events up to there."
-        }
+        "watch-progress-is-true" => "A watcher gets a progress notification only after all events up to that revision.",
         "stream-progress-is-true" => "A stream reports a revision only if all its watches have come exactly that far.",
         "lock-has-one-holder" => "At most one client holds a lock, until it resigns or its lease ends.",
         "fencing-tokens-rise" => "Each holder of a lock has a greater fencing token than the one before.",
@@ -80,21 +79,23 @@ pub(crate) fn meaning(name: &str) -> Option<&'static str> {
             "Nothing is done or shown for a user whose permission was removed before the request began."
         }
         "outdated-write-is-void" => {
-            "A write of level 1 that comes after the raise changes nothing, and can be sent again."
+            "A level 1 write that arrives after the feature level was raised changes nothing, and can be resent."
         }
-        "raise-keeps-members" => "A raise above level 1 does not change the members.",
+        "raise-keeps-members" => "Raising the feature level above 1 does not change the members.",
         "raise-waits-for-all" => "The level is raised above 1 only if every member supports that.",
-        "commands-wait-for-level" => "No command is proposed before the raise to its level is decided.",
-        "minority-limits-nobody" => "Values are refused for want of memory only if no quorum can hold the data.",
+        "commands-wait-for-level" => "No command is proposed before the upgrade to its feature level is decided.",
+        "minority-limits-nobody" => "Values are refused for lack of memory only if no quorum can hold the data.",
         "login-lasts-its-ttl" => "A wrong wall clock neither ends nor prolongs a login at a node that runs.",
         "lease-stays-with-owner" => "No other user locks the owner of a lease out, or takes its empty lease.",
-        "rewrites-use-up-no-leases" => "Writes that each make a lease for one key keep nobody from a lease.",
+        "rewrites-use-up-no-leases" => {
+            "Rewriting one key with a new lease each time never prevents others from getting a lease."
+        }
         "remaining-time-is-true" => "A lease lasts about as long as any node says, and no timer runs ahead.",
         "founded-as-marked" => {
-            "A new cluster starts at the lowest level that the stores which elect its leader ask for."
+            "A new cluster starts at the lowest feature level requested by the nodes that elect its leader."
         }
         "one-committed" => "No two nodes commit different values in one slot.",
-        "identity-as-specified" => "Each rule of founding, admission and fencing decides as its listed cases say.",
+        "identity-as-specified" => "Each rule of bootstrap, admission and fencing decides as its listed cases say.",
         "repair-is-allowed" => "A damaged store is replaced only after its demotion, and only one at a time.",
         "commit-survives" => "A restart gives the last commit or the one in flight, unless a needed sector is damaged.",
         "delete-is-answered" => {
@@ -117,8 +118,8 @@ pub(crate) fn meaning(name: &str) -> Option<&'static str> {
         "store-as-specified" => "The store with revisions replies, reads and watches as a naive one does.",
         "runs-keep-all-rules" => "Long random runs with all features violate no property of replicas.",
         "same-when-wide" => "A node acts on numbers of 61 bits as it does on small ones.",
-        "same-as-released" => "Below feature level 2, the store is the released one to the byte.",
-        "differing-state-stops" => "Exactly those nodes stop whose state differs from that of a majority.",
+        "same-as-released" => "Below feature level 2, the store matches the released one byte for byte.",
+        "differing-state-stops" => "A node stops if and only if its state differs from that of a majority.",
         "machine-laws" => "The state machine is deterministic, and its snapshots and sizes are right.",
         "released-after-commit" => "No message leaves a node before all that the node saved until then is durable.",
         "starts-from-what-it-saved" => "After a crash, a node starts from what was durable or on its way to the disk.",
@@ -133,7 +134,7 @@ pub(crate) fn meanings<'a>(names: impl IntoIterator<Item = &'a str>) -> Value {
     Value::Object(names.into_iter().filter_map(|name| Some((name.to_owned(), meaning(name)?.into()))).collect())
 }
 
-/// The event of a witness, as the text of the button that shows it.
+/// Returns the text of the button that shows `witness`.
 pub(super) fn event(witness: Witness) -> &'static str {
     match witness {
         Witness::Chosen => "a value is chosen",
@@ -141,7 +142,7 @@ pub(super) fn event(witness: Witness) -> &'static str {
         Witness::HoleFilled => "a hole in the log is filled with a no-op",
         Witness::HoleProposed => "a new leader proposes a no-op for a hole",
         Witness::ThirdBallot => "a node leads in a third ballot",
-        Witness::CommandDone => "a client is told that its command is done",
+        Witness::CommandDone => "a client learns that its command is done",
         Witness::Conflict => "a write is answered with a conflict",
         Witness::ReadAnswered => "a read is answered",
         Witness::RetryAnswered => "a client tries again and is answered",

@@ -1,5 +1,5 @@
-//! The page's data for a scope's script: the fixed steps that set up the state from which the
-//! search starts.
+//! Builds the Explorer's data for a scope's script: the fixed steps that set up the state from
+//! which the search starts.
 //!
 //! The engine knows nothing of these steps, so they have no links and no messages in flight.
 
@@ -22,9 +22,9 @@ use stateright::actor::Actor;
 pub(super) struct Script<M: Specified> {
     /// The state before the first step, and the state after each step.
     pub(super) moments: Vec<Value>,
-    /// The bits of the rules that had something to judge in some step.
+    /// A bit for each rule that some step exercised.
     pub(super) asked: u32,
-    /// The scope's words, with all that the script has shown.
+    /// The short names of the scope's values, including the memberships seen in the script.
     pub(super) words: Vocabulary<M>,
 }
 
@@ -37,16 +37,21 @@ impl<M: Specified> Script<M> {
         script.unwrap_or_else(|| Script { moments: Vec::new(), asked: 0, words: Vocabulary::new(scope) })
     }
 
-    /// The steps of `played`, the last of which breaks its properties.
+    /// Builds the moments for the steps of `played`. The last step violates the properties that
+    /// `played` lists.
     fn played(scope: &ScopeInMode<M>, played: &Broken<M>, names: &[&str]) -> Option<Self> {
         let parties = scope.parties();
-        let judge = scope.judge();
-        let mut now = prefix::play(&parties, &judge, Some(BEGINNING), &[]).ok()?;
+        let checker = scope.judge();
+        let mut now = prefix::play(&parties, &checker, Some(BEGINNING), &[]).ok()?;
         let mut words = Vocabulary::new(scope);
         played.steps.iter().for_each(|step| words.note_state(&step.after.state));
         let moment = |now: &Beginning<M>, asked: u32, violated: &[(&str, String)]| {
-            let seats = now.seats.iter().map(|seat| (&seat.state, &seat.stored, seat.timers.iter().collect()));
-            let mut moment = moment::state(scope, &words, &seats.collect::<Vec<Party<'_, M>>>(), &now.record);
+            let participants = now.seats.iter().map(|node| Party {
+                state: &node.state,
+                stored: &node.stored,
+                timers: node.timers.iter().collect(),
+            });
+            let mut moment = moment::state(scope, &words, &participants.collect::<Vec<Party<'_, M>>>(), &now.record);
             moment["rules"] = badges(names, asked, violated, &words);
             moment
         };
@@ -62,38 +67,39 @@ impl<M: Specified> Script<M> {
             let mut violated = if moments.len() == played.steps.len() { played.properties.clone() } else { Vec::new() };
             let chosen = now.record.chosen.clone();
             let has_ended = violated.iter().all(|(name, _)| *name != NO_PANIC);
-            // The rules cannot judge a step that panicked.
+            // The rules cannot check a step that panicked.
             if let Some(seen) = step.seen().filter(|_| has_ended) {
                 let effect = Effect::of(&seen);
                 asked |= Rule::asked(&seen, &effect);
-                let (record, by_record) = judge.observe(&now.record, &effect);
+                let (record, by_record) = checker.observe(&now.record, &effect);
                 now.record = record;
                 // A search for one property goes on past the violations of others.
-                let found = judge.broken_anyway(&seen).into_iter().chain(by_record);
+                let found = checker.broken_anyway(&seen).into_iter().chain(by_record);
                 violated.extend(found.map(|(rule, why)| (rule.name(), why)));
             }
             let mut moment = moment(&now, asked, &violated);
             let sends = step.sends.iter().map(|(dst, message)| (*dst, message));
-            moment::add_step(&mut moment, &words, &exact, (step.node, &step.input), sends.clone());
-            let told = narrator::Step {
+            moment::add_step(&mut moment, &words, &exact, step.node, &step.input, sends.clone());
+            let narrated = narrator::Step {
                 node: step.node,
                 input: &step.input,
                 before: &step.before.state,
                 after: &step.after.state,
                 sends: sends.collect(),
-                chosen: (&chosen, &now.record.chosen),
+                chosen_before: &chosen,
+                chosen_after: &now.record.chosen,
                 words: &words,
             };
-            // The narrator would take a new disk for a restart.
-            moment["say"] = json!((has_ended && !has_new_disk).then(|| told.say()));
+            // The narrator would describe a start on a new disk as an ordinary restart.
+            moment["say"] = json!((has_ended && !has_new_disk).then(|| narrated.say()));
             moments.push(moment);
         }
         Some(Script { moments, asked, words })
     }
 }
 
-/// The data of a violation in the script, which comes before the first state of the search. `None`
-/// if playing the script of `scope` does not lead to it.
+/// Returns the page's data for a violation that occurs in the script, before the search starts.
+/// Returns `None` if playing the script of `scope` does not lead to that violation.
 pub(super) fn of_example<M: Specified>(scope: &ScopeInMode<M>, example: &Counterexample) -> Option<Value> {
     let parties = scope.parties();
     // The run that found the violation asked for all properties, or for this one alone.
@@ -112,13 +118,15 @@ pub(super) fn of_example<M: Specified>(scope: &ScopeInMode<M>, example: &Counter
     Some(json!({"about": about, "moments": moments, "broken": moment::violation(&words, example), "script": true}))
 }
 
-/// Whether the rule `name` is among the bits of `asked`. `None` for a property that is no rule.
+/// Returns whether the bit of the rule `name` is set in `asked`, or `None` if that property is not
+/// a rule.
 pub(super) fn is_among(name: &str, asked: u32) -> Option<bool> {
     Rule::ALL.into_iter().find(|rule| rule.name() == name).map(|rule| asked & rule.bit() != 0)
 }
 
-/// The badges of one state. `violated` has the name and the reason of each failure, and `asked` a
-/// bit for each rule that applied to some step so far. A script judges no property of states.
+/// Returns the status badges of one state. `violated` has the name and the reason of each failure,
+/// and `asked` a bit for each rule that applied to some step so far. Properties of states are not
+/// checked during a script.
 fn badges<M: Specified>(names: &[&str], asked: u32, violated: &[(&str, String)], words: &Vocabulary<M>) -> Value {
     let badge = |name: &&str| {
         let why = violated.iter().find(|(other, _)| other == name).map(|(_, why)| words.explain(why));

@@ -1,4 +1,5 @@
-//! Answers the browser. Requests for other paths than `/walk` go to stateright's own server.
+//! The Explorer's HTTP server. It serves the paths under `/walk`, and forwards all others to
+//! stateright's own server.
 
 #![allow(clippy::disallowed_types, reason = "a browser has sockets")]
 
@@ -23,20 +24,25 @@ pub(super) const HTML: &str = "text/html; charset=utf-8";
 pub(crate) enum Answer {
     Page(String),
     Data(Value),
-    /// A file or data of stateright's page, with its status and its type.
-    Passed(u16, &'static str, String),
-    /// The status, and one line that says why.
+    /// A response of stateright's server, which is forwarded to the browser.
+    Passed {
+        status: u16,
+        content_type: &'static str,
+        body: String,
+    },
+    /// An HTTP error status, with a one-line reason.
     Failure(u16, String),
 }
 
 /// Serves both pages of `source` until the process ends. The error is one line.
 pub(crate) fn serve_source(source: &dyn Source, address: SocketAddr) -> Result<(), String> {
     let listener = TcpListener::bind(address).map_err(|error| error.to_string())?;
-    let ui = source.ui().ok_or("it is no model of stateright")?;
+    let ui = source.ui().ok_or("this scope has no stateright model")?;
     serve_beside(listener, ui, |path, query| of_walk(source, path, query, |data| data))
 }
 
-/// The answer to a request for our page of `source`. `amend` may add to the data of a path.
+/// Answers a request for the Explorer's page of `source` or for its data. `amend` may add to the
+/// data of a path. Returns `None` for any other `path`.
 pub(crate) fn of_walk(source: &dyn Source, path: &str, query: &str, amend: impl Fn(Value) -> Value) -> Option<Answer> {
     Some(match path {
         "walk" => Answer::Page(super::PAGE.into()),
@@ -55,7 +61,7 @@ fn parameter(query: &str, name: &str) -> String {
     decode(&value.replace('+', " "))
 }
 
-/// A part of an address, without its percent-encoding.
+/// Decodes the percent-encoding in a part of a URL.
 pub(crate) fn decode(value: &str) -> String {
     let mut parts = value.split('%');
     let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
@@ -68,7 +74,8 @@ pub(crate) fn decode(value: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Serves what `ours` gives for a path and a query, and stateright's `ui` at all other paths.
+/// Serves the answers that `ours` returns for a path and a query. Forwards all other requests to
+/// stateright's `ui`.
 pub(crate) fn serve_beside(
     listener: TcpListener,
     ui: Ui,
@@ -89,7 +96,7 @@ pub(crate) fn serve(listener: TcpListener, answer: impl Fn(&Method, &str) -> Ans
         let (status, kind, body) = match answer(request.method(), request.url()) {
             Answer::Page(page) => (200, HTML, page),
             Answer::Data(data) => (200, "application/json", data.to_string()),
-            Answer::Passed(status, kind, body) => (status, kind, body),
+            Answer::Passed { status, content_type, body } => (status, content_type, body),
             Answer::Failure(status, why) => (status, "text/plain; charset=utf-8", why + "\n"),
         };
         let kind = Header::from_bytes("Content-Type", kind).expect("it is plain text");

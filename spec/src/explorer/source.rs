@@ -1,4 +1,4 @@
-//! What the Explorer's page can walk through.
+//! The interface through which the Explorer's page gets the states of a model.
 
 use paxos_rules::scopes::space::Ui;
 use serde_json::Value;

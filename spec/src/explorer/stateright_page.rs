@@ -17,7 +17,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::time::Duration;
 use tiny_http::Method;
 
-/// How long stateright's server may take. Some of its answers need much work.
+/// The timeout of a request to stateright's server. Some requests take long to compute.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Stateright's server for one model. It binds its own socket, and runs until the process ends.
@@ -32,21 +32,22 @@ impl StaterightServer {
         Ok(StaterightServer(address))
     }
 
-    /// Its answer, as the browser gets it. `path` has no leading slash.
+    /// Forwards a request to the server, and returns the answer for the browser. `path` has no
+    /// leading slash.
     pub(crate) fn answer(self, method: &Method, path: &str) -> Answer {
         let (status, mut body) = self.ask(method, path).unwrap_or_else(|error| (502, error.to_string()));
         if path == "app.js" {
-            // In the gallery, the page is not at the root.
+            // Make the script's URLs relative, because in the gallery the page is not at the root.
             body = body.replace("fetch('/.", "fetch('.").replace("fetch(`/.", "fetch(`.");
             body += include_str!("stateright_page.js");
         }
-        let kind = match path.rsplit('.').next() {
+        let content_type = match path.rsplit('.').next() {
             Some("") => HTML,
             Some("css") => "text/css",
             Some("js") => "text/javascript; charset=utf-8",
             _ => "application/json",
         };
-        Answer::Passed(status, kind, body)
+        Answer::Passed { status, content_type, body }
     }
 
     fn ask(self, method: &Method, path: &str) -> io::Result<(u16, String)> {
@@ -61,7 +62,7 @@ impl StaterightServer {
     }
 }
 
-/// A model that stateright's page shows, and perhaps ours.
+/// A model that stateright's page shows. Our page shows it too if `walk` is set.
 pub(crate) struct BesideStateright {
     pub(crate) walk: Option<Box<dyn Source>>,
     pub(crate) ui: Ui,

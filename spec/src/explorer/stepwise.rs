@@ -1,5 +1,6 @@
-//! The page's data for a model that the engine does not run: the Go original, and the scopes with
-//! coarse steps. Such a model says what can happen in a state, and this file follows links there.
+//! Builds the Explorer's data for models that the engine does not run: the Go original, and the
+//! scopes with coarse steps. Such a model lists the possible steps in each state, and this module
+//! follows the steps that a URL selects.
 
 use super::source::Source;
 use crate::properties::effect::digest;
@@ -7,10 +8,10 @@ use crate::report::Counterexample;
 use serde_json::{Value, json};
 use std::path::Path;
 
-/// How the address of a counterexample begins. The links of its steps follow.
+/// The prefix of a counterexample's Explorer URL. The links of its steps follow it.
 const ADDRESS: &str = "#/steps/0";
 
-/// Something that can happen in a state.
+/// A possible step in a state.
 pub(crate) struct Choice<S> {
     /// The node that takes the step.
     pub(super) node: usize,
@@ -33,7 +34,7 @@ pub(crate) trait Stepwise: Send + Sync {
     /// A state, with the step that has led to it.
     type State;
 
-    /// The page's `about`.
+    /// Returns the field `about` of the page's data, which describes the scope as a whole.
     fn about(&self) -> Value;
 
     /// The states of the scope's script, and the first state of the search, which follows them.
@@ -42,7 +43,7 @@ pub(crate) trait Stepwise: Send + Sync {
     /// What can happen in `state`, always in the same order.
     fn choices(&self, state: &Self::State) -> Vec<Choice<Self::State>>;
 
-    /// The page's moment, without its link and its actions.
+    /// Returns the page's data for `state`, without its link and its possible actions.
     fn moment(&self, state: &Self::State) -> Value;
 
     /// A shortest path to the witness `name`, as the index of each choice.
@@ -50,7 +51,7 @@ pub(crate) trait Stepwise: Send + Sync {
 }
 
 impl<S> Choice<S> {
-    /// A checksum, by which a link recognises the step if its index has changed.
+    /// Returns a checksum by which a link can find the step even if its index has changed.
     fn check(&self) -> String {
         format!("{:04x}", digest(&(self.node, self.src, &self.label)) as u16)
     }
@@ -73,9 +74,9 @@ impl<S> Choice<S> {
 }
 
 /// The index of the choice that `link` names.
-pub(super) fn named<C>(choices: &[C], link: &str, check_of: impl Fn(&C) -> String) -> Option<usize> {
+pub(super) fn named<C>(choices: &[C], link: &str, checksum_of: impl Fn(&C) -> String) -> Option<usize> {
     let (index, check) = link.split_once('.').map_or((link, None), |(index, check)| (index, Some(check)));
-    let is_wanted = |choice: &C| check.is_none_or(|check| check_of(choice) == check);
+    let is_wanted = |choice: &C| check.is_none_or(|check| checksum_of(choice) == check);
     let in_place = index.parse().ok().filter(|index: &usize| choices.get(*index).is_some_and(is_wanted));
     in_place.or_else(|| check.and_then(|_| choices.iter().position(is_wanted)))
 }
@@ -84,7 +85,7 @@ pub(super) fn lost_at(step: usize) -> String {
     format!("step {step} of this link is not possible any more: the sources or the scope have changed")
 }
 
-/// The links of `path`, as far as it can be taken.
+/// Returns the links of the steps of `path`, up to the first step that cannot be taken.
 fn links<M: Stepwise>(model: &M, path: &[usize]) -> String {
     let mut state = model.beginning().1;
     let link = |index: &usize| {
@@ -96,12 +97,12 @@ fn links<M: Stepwise>(model: &M, path: &[usize]) -> String {
     path.iter().map_while(link).collect::<Vec<_>>().join("/")
 }
 
-/// The address of the end of `path`, for [`Counterexample::explore`].
+/// Returns the Explorer URL of the state at the end of `path`, for [`Counterexample::explore`].
 pub(super) fn address(model: &impl Stepwise, path: &[usize]) -> String {
     format!("{ADDRESS}/{}", links(model, path)).trim_end_matches('/').to_owned()
 }
 
-/// Writes the files of a counterexample, with a page if its address leads somewhere.
+/// Writes the files of a counterexample. They include a page if its Explorer URL can be followed.
 pub(crate) fn write(source: &dyn Source, directory: &Path, example: &Counterexample) -> Result<Vec<String>, String> {
     let data = example.explore.strip_prefix(ADDRESS).map(|steps| source.along(steps));
     let data = data.filter(|data| data["lost"].is_null()).map(|mut data| {

@@ -40,7 +40,7 @@ fn the_original_chooses_two_values_step_by_step() {
 }
 
 #[test]
-fn a_link_finds_a_step_that_has_moved_and_tells_of_one_that_is_gone() {
+fn a_link_finds_a_step_that_has_moved_and_reports_one_that_is_gone() {
     let source = Scopes.source("original-tie").unwrap();
     let link = source.along("1")["moments"][1]["link"].as_str().unwrap().to_owned();
     assert_eq!(source.along(&link.replacen('1', "0", 1))["moments"][1]["link"], link.as_str());

@@ -1,7 +1,7 @@
-//! The short words of counterexamples and of the Explorer's page: values are A and B, and a change
-//! of members is "add node 3".
+//! Short names for use in counterexamples and in the Explorer: values are called A and B, and a
+//! membership change is "add node 3".
 //!
-//! JSON files and the checksums of links have the exact words of [`crate::display`].
+//! JSON files and the checksums of links use the exact texts of [`crate::display`] instead.
 
 use crate::display::{self, Words};
 use crate::properties::audit::{AuditOf, EntryOf, Tagged};
@@ -118,8 +118,10 @@ impl<M: Specified> Vocabulary<M> {
     /// The page's `about.values`: each letter with its command.
     pub(super) fn legend(&self) -> Value {
         let value = |(index, value): (usize, &Lettered<M>)| {
-            let twin = self.values[..index].iter().position(|other| other.command.command == value.command.command);
-            let note = twin.map(|twin| format!(" (like {}, but another request)", letter(twin)));
+            let same_command =
+                self.values[..index].iter().position(|other| other.command.command == value.command.command);
+            let note =
+                same_command.map(|same_command| format!(" (like {}, but another request)", letter(same_command)));
             json!({"letter": letter(index), "meaning": value.words.clone() + &note.unwrap_or_default()})
         };
         self.values.iter().enumerate().map(value).collect()
@@ -134,15 +136,16 @@ impl<M: Specified> Vocabulary<M> {
         if used.is_empty() { String::new() } else { format!("\nEach letter is a request of its own: {meanings}.") }
     }
 
-    /// Notes the members that a state has, so that a change of them can be named.
+    /// Records the membership in `state`, so that later changes can be described relative to it.
     pub(super) fn note_state(&mut self, state: &ParticipantStateOf<M>) {
         let Some(settings) = state.replica().and_then(|state| state.executor.settings.as_ref()) else { return };
         let members = || settings.latest().members.iter().map(|(node, role)| (*node, *role)).collect();
         self.members.entry(settings.since).or_insert_with(members);
     }
 
-    /// A text of [`crate::display`] with letters. The rules write their reasons as text, so this
-    /// goes by the words of each operation. One whose words fit several letters stays as it is.
+    /// Replaces the commands in a text of [`crate::display`] by their letters. The rules give their
+    /// reasons as text, so commands are recognised by their descriptions. A description that
+    /// matches several letters is left unchanged.
     pub(super) fn with_letters(&self, text: &str, keeps_ids: bool) -> String {
         let mut result = String::new();
         for (before, id) in display::split_at_ids(text) {
@@ -166,7 +169,8 @@ impl<M: Specified> Vocabulary<M> {
         self.with_letters(reason, self.needs_ids(reason))
     }
 
-    /// Whether `reason` is about sessions, or only their ids tell the values in it apart.
+    /// Returns whether `reason` must keep its operation IDs: it is about sessions, or its values
+    /// differ only in their IDs.
     pub(super) fn needs_ids(&self, reason: &str) -> bool {
         let values = |text: &str| text.split('`').skip(1).step_by(2).collect::<BTreeSet<_>>().len();
         let short = self.with_letters(reason, false);
@@ -175,7 +179,8 @@ impl<M: Specified> Vocabulary<M> {
             || display::split_at_ids(&short).len() > 1
     }
 
-    /// A field of a state, or its change, with letters. The id stays if it is all that changes.
+    /// Replaces the commands in a state field, or in a change of one, by letters. Keeps the ID if
+    /// nothing else changes.
     pub(super) fn shorten(&self, text: &str) -> String {
         let short = self.with_letters(text, false);
         let hides_change =
@@ -219,7 +224,8 @@ impl<M: Specified> Vocabulary<M> {
         place(id).or_else(|| place(None)).map_or_else(|| AuditOf::<M>::command(command), letter)
     }
 
-    /// A change of members. If no node has had the members that it is based on, all new members.
+    /// Describes a membership change. If the membership that it is based on is unknown, lists all
+    /// new members instead.
     fn change(&self, based_on: Slot, members: &Members) -> String {
         let changes = self.members.get(&based_on).map(|before| difference(before, members)).unwrap_or_default();
         if !changes.is_empty() {

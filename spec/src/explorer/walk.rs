@@ -1,4 +1,4 @@
-//! A path through a scope as the data that the page shows.
+//! Converts a path through a scope with replicas into the data that the Explorer's page shows.
 
 use super::moment::{self, Party};
 use super::properties::meanings;
@@ -25,12 +25,13 @@ use serde_json::{Value, json};
 use stateright::Model;
 use stateright::actor::Command;
 
-/// The most steps of a path. The page would show no more.
+/// The maximum number of steps in a path. The page would not show more.
 const STEPS_MAX: usize = 2000;
 
 /// Walks through the states of one scope.
 pub struct Walk<M: Specified = Kv> {
-    /// Boxed, as is `script`, so that a `Walk` is `Unpin` for every machine, as released.
+    /// Boxed, like `script`, so that `Walk` is `Unpin` for every state machine. The released API
+    /// promises that.
     scope: Box<ScopeInMode<M>>,
     system: SystemOf<M>,
     /// What the page shows of the scope as a whole.
@@ -44,7 +45,7 @@ fn check(name: &str) -> String {
     format!("{:04x}", digest(&name) as u16)
 }
 
-/// The bits of the rules that a step gives something to judge.
+/// Returns a bit for each rule that `step` exercises.
 fn asked_by<M: Specified>(step: &StepRecord<ParticipantOf<M>>) -> u32 {
     let sends: Vec<_> = step.sends.iter().map(|(dst, message, _)| (*dst, message.clone())).collect();
     let seen = Referee::seen_of_path(step, &sends).filter(|_| step.panicked.is_none());
@@ -92,7 +93,8 @@ impl<M: Specified> Walk<M> {
         Some(data)
     }
 
-    /// The actions that `steps` names, and a sentence if one of them is not possible.
+    /// Returns the actions that `steps` selects. If one is not possible, stops there and also
+    /// returns an error message.
     fn follow(&self, steps: &str) -> (Vec<Action>, Option<String>) {
         let mut state = self.system.start().clone();
         let mut path = Vec::new();
@@ -144,18 +146,19 @@ impl<M: Specified> Walk<M> {
             asked |= asked_by(record);
             let mut moment = self.moment(&states[before + 1], &path[..=before], asked, &words);
             let sends = record.sends.iter().filter(|(.., is_new)| *is_new).map(|(dst, message, _)| (*dst, message));
-            moment::add_step(&mut moment, &words, &exact, (record.node, &record.input), sends);
+            moment::add_step(&mut moment, &words, &exact, record.node, &record.input, sends);
             let chosen = |state| &self.system.view(state).record().chosen;
-            let told = narrator::Step {
+            let narrated = narrator::Step {
                 node: record.node,
                 input: &record.input,
                 before: &record.before.state,
                 after: &record.after.state,
                 sends: record.sends.iter().map(|(dst, message, _)| (*dst, message)).collect(),
-                chosen: (chosen(&states[before]), chosen(&states[before + 1])),
+                chosen_before: chosen(&states[before]),
+                chosen_after: chosen(&states[before + 1]),
                 words: &words,
             };
-            moment["say"] = json!(record.panicked.is_none().then(|| told.say()));
+            moment["say"] = json!(record.panicked.is_none().then(|| narrated.say()));
             moment["link"] = self.link(&states[before], &record.action).into();
             moments.push(moment);
         }
@@ -168,8 +171,8 @@ impl<M: Specified> Walk<M> {
     /// bit for each rule that has applied to a step of the script or of `path`.
     fn moment(&self, state: &State, path: &[Action], asked: u32, words: &Vocabulary<M>) -> Value {
         let view = self.system.view(state);
-        // The actions have the messages in their order, and the timers in theirs.
-        // Those with other measurements follow at the end.
+        // The actions list the messages in order, and then the timers in order. Variants with
+        // different measurements come last.
         let timers = || view.locals().flat_map(|local| &local.timers);
         let actions = self.possible(state);
         let actions = actions.iter().enumerate().map(|(place, action)| {
@@ -205,21 +208,27 @@ impl<M: Specified> Walk<M> {
         let violated = self.system.violated(state);
         let rules = self.system.violations_named().into_iter().map(|name| {
             let why = violated.contains(&name).then(|| story::why(&self.system, path, name));
-            // The properties that are no rules are judged in every state.
+            // Properties that are not rules are checked in every state.
             let asked = why.is_some() || is_among(name, asked).unwrap_or(true);
             json!({"name": name, "broken": why.map(|why| words.explain(&why)), "asked": asked})
         });
-        let parties = view.locals().map(|local| (&local.state, &local.stored, local.timers.iter().collect()));
+        let parties = view.locals().map(|local| Party {
+            state: &local.state,
+            stored: &local.stored,
+            timers: local.timers.iter().collect(),
+        });
         let mut moment = moment::state(&self.scope, words, &parties.collect::<Vec<Party<'_, M>>>(), view.record());
         moment["actions"] = actions.collect();
         moment["rules"] = rules.collect();
         moment
     }
 
-    /// Whether it is for the scope's bounds that the engine does not take a step. Its only other
-    /// reason is that the step changes nothing. This asks the referee what the engine asks it.
+    /// Returns whether the engine skips a step because the step exceeds the scope's bounds. The
+    /// only other reason to skip a step is that it changes nothing. This calls the same cost
+    /// function as the engine.
     fn is_beyond_bounds(&self, state: &State, node: usize, input: &Input<MsgOf<M>, Timer>) -> bool {
-        // The engine marks a state beyond the bounds with a bit of no rule. Nothing follows it.
+        // The engine marks a state beyond the bounds with a bit that belongs to no rule. Such a
+        // state has no successors.
         if self.system.rules().iter().fold(state.broken(), |bits, rule| bits & !rule.bit) != 0 {
             return true;
         }

@@ -1,4 +1,4 @@
-//! What the page is told of scopes with replicas.
+//! Tests the Explorer's data for scopes with replicas.
 
 use super::Walk;
 use super::source::Source;
@@ -61,7 +61,7 @@ fn a_rule_is_exercised_from_its_first_step_on_this_path_whatever_was_seen_elsewh
 }
 
 #[test]
-fn a_step_without_effect_is_told_from_one_beyond_the_bounds() {
+fn a_step_without_effect_is_distinguished_from_one_beyond_the_bounds() {
     let data = walk("one-slot-two-ballots").along("");
     let idle = |node: usize, label: &str| {
         let is_it = |action: &&Value| action["label"] == label && (action["node"] == node || action["dst"] == node);
@@ -101,7 +101,7 @@ fn example(scope: &Scope) -> Counterexample {
 }
 
 #[test]
-fn sessions_and_timers_are_told_only_if_they_bear_on_the_violation() {
+fn sessions_and_timers_are_shown_only_if_relevant_to_the_violation() {
     let scope = catalogue::find("one-slot-two-ballots").unwrap();
     let root = tempfile::tempdir().unwrap();
     files::prepare(root.path()).unwrap();

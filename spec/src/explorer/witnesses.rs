@@ -1,4 +1,5 @@
-//! The witnesses that the page offers to show, and a shortest path to each.
+//! Lists the witnesses that the Explorer offers, and finds a shortest path to each. A witness is a
+//! situation that the scope must reach.
 
 use super::properties::event;
 use crate::engine::{self, Limits, Stop};
@@ -19,7 +20,7 @@ const TIME_MAX: Duration = Duration::from_secs(30);
 /// How much memory one search may add to that of the process, in MiB.
 const MEMORY_MAX: u64 = 1024;
 
-/// Held during a search, so that the limit on memory holds however many are asked for.
+/// Held during a search, so that concurrent requests together stay within the memory limit.
 static SEARCHING: Mutex<()> = Mutex::new(());
 
 /// The index of each action of a path among those that are possible in its state.

@@ -22,8 +22,8 @@ impl Gallery<'_> {
             fs::write(&path, page).map_err(|error| failed(&path, error)).map(|()| path)
         };
         for (index, (story, _)) in self.stories.iter().enumerate() {
-            let told = self.story(index)?;
-            let data = self.with_next(index, told.along(&told.steps()), Layout::Files);
+            let walk = self.story(index)?;
+            let data = self.with_next(index, walk.along(&walk.steps()), Layout::Files);
             write(&Layout::Files.story(story.name), page_with(&data))?;
         }
         write("index.html", self.index(Layout::Files))

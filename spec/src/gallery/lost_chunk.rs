@@ -1,11 +1,12 @@
-//! Puts a bug of release 0.2.0 back from outside: a leader that had lost a chunk of a snapshot
-//! never asked for it again. The mutant `leader-waits-for-lost-chunk` is the same bug in the sources.
+//! Reproduces a bug of release 0.2.0 without changing the replica: a leader that had lost a chunk
+//! of a snapshot never asked for it again. The mutant `leader-waits-for-lost-chunk` is the same bug
+//! in the sources.
 //!
-//! The fix is that a leader which gets a chunk out of turn asks for the one that it lacks. Keeping
-//! such chunks from the leader undoes that. The fix acts only after the leader's resend timer has
-//! fired, which on the story's path it never does. So these steps are those of both releases, and
-//! the filter is needed only in the schedules of the property `progress`. A reader who fires that
-//! timer sees the fixed replica.
+//! The fixed leader asks for the missing chunk when it gets a chunk out of order. This module
+//! undoes the fix by filtering out such chunks. The fix acts only after the leader's resend timer
+//! has fired, which never happens on the story's path. So the story's steps are the same in both
+//! releases, and the filter is needed only in the schedules of the property `progress`. A reader
+//! who fires that timer sees the fixed replica.
 
 use super::search::Seen;
 use super::telling::linked;
@@ -44,7 +45,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// Takes the property from `scope`, which would check it for the fixed replicas.
+    /// Moves the progress check out of `scope`, which would otherwise run it on the fixed replicas.
     pub(super) fn take(scope: &mut Scope) -> Arc<Progress> {
         let memo = Memo::ignoring(scope.nodes(), is_out_of_turn);
         Arc::new(Progress { memo, links: std::mem::take(&mut scope.progress) })
@@ -64,7 +65,7 @@ impl Progress {
     }
 }
 
-/// A scope in which each state is also judged by [`Progress`].
+/// A scope in which [`Progress`] also checks each state.
 pub(super) struct Unfixed {
     pub(super) model: Box<dyn Source>,
     pub(super) system: SystemOf<Kv>,
@@ -81,7 +82,7 @@ impl Source for Unfixed {
     fn along(&self, steps: &str) -> Value {
         let mut data = self.model.along(steps);
         data["about"]["properties"][PROGRESS] = json!(meaning(PROGRESS));
-        // As in every scope, the property is not judged in the states of the script.
+        // As in every scope, the property is not checked in the states of the script.
         for moment in data["moments"].as_array_mut().into_iter().flatten().filter(|moment| moment["link"].is_null()) {
             add_rule(moment, json!({"name": PROGRESS, "broken": null, "asked": false}));
         }

@@ -37,7 +37,7 @@ const OPEN_MAX: usize = 4;
 pub(crate) struct Gallery<'a> {
     catalogue: &'a dyn Catalogue,
     stories: Vec<(&'static Story, OnceLock<Result<Telling, String>>)>,
-    /// The scopes that were asked for last, the latest at the back.
+    /// A cache of the most recently requested scopes, with the latest at the back.
     open: Mutex<VecDeque<(String, Arc<dyn Source>)>>,
     /// The scopes that stateright's UI has shown. Its server cannot be stopped, so they stay.
     shown: Mutex<BTreeMap<String, Shown>>,
@@ -45,7 +45,7 @@ pub(crate) struct Gallery<'a> {
 
 type Shown = (Arc<dyn Source>, StaterightServer);
 
-/// Where the pages are, as seen from each other.
+/// How the pages link to each other: as URLs of a server, or as files in one directory.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Layout {
     Served,
@@ -61,7 +61,8 @@ impl Layout {
         }
     }
 
-    /// Makes an address from the index one from a story or a scope. `None` is the index itself.
+    /// Converts an address relative to the index into one relative to the page of a story or a
+    /// scope. `None` stands for the index itself.
     fn beside(self, address: Option<&str>) -> String {
         match self {
             Layout::Served => format!("../../{}", address.unwrap_or_default()),
@@ -79,7 +80,7 @@ impl<'a> Gallery<'a> {
         Gallery { catalogue, stories, open: Mutex::default(), shown: Mutex::default() }
     }
 
-    /// What the gallery has, in a few words.
+    /// Returns the numbers of stories and scopes, as text.
     pub(crate) fn contents(&self) -> String {
         let scopes = format!("{} scopes", self.scopes().len());
         if self.stories.is_empty() { scopes } else { format!("{} stories and {scopes}", self.stories.len()) }
@@ -93,12 +94,12 @@ impl<'a> Gallery<'a> {
 
     /// The story with this index. The error is one line.
     fn story(&self, index: usize) -> Result<&Telling, String> {
-        let (story, told) = &self.stories[index];
-        let found = told.get_or_init(|| Telling::find(story)).as_ref();
+        let (story, cached) = &self.stories[index];
+        let found = cached.get_or_init(|| Telling::find(story)).as_ref();
         found.map_err(|why| format!("the story `{}` does not happen in this model: {why}", story.name))
     }
 
-    /// Makes `data` that of the page of story `index`, with a link to the next one.
+    /// Adds links to the next story and to the index to the `data` of story `index`.
     fn with_next(&self, index: usize, mut data: Value, layout: Layout) -> Value {
         let next = self.stories.get(index + 1).map(|(next, _)| next);
         let link = |next: &&Story| json!({"title": next.title, "href": layout.beside(Some(&layout.story(next.name)))});
@@ -133,7 +134,7 @@ impl<'a> Gallery<'a> {
     fn stateright(&self, name: &str, source: Arc<dyn Source>) -> Result<StaterightServer, String> {
         let mut shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
         if !shown.contains_key(name) {
-            let server = StaterightServer::start(source.ui().ok_or("it is no model of stateright")?)?;
+            let server = StaterightServer::start(source.ui().ok_or("this scope has no stateright model")?)?;
             shown.insert(name.into(), (source, server));
         }
         Ok(shown[name].1)
@@ -143,12 +144,13 @@ impl<'a> Gallery<'a> {
         self.scopes().into_iter().next().map(|(name, _)| name)
     }
 
-    /// The index page. Only a server can show a scope, so files list none.
+    /// Returns the index page. Scopes need a server, so the index that is written as a file lists
+    /// none.
     fn index(&self, layout: Layout) -> String {
-        let stories = self.stories.iter().map(|(story, told)| {
+        let stories = self.stories.iter().map(|(story, cached)| {
             let Story { name, title, summary, .. } = story;
             // The index does not wait for a story's search, which gives its length.
-            let steps = told.get().and_then(|told| told.as_ref().ok()).map(Telling::length);
+            let steps = cached.get().and_then(|cached| cached.as_ref().ok()).map(Telling::length);
             json!({"name": name, "title": title, "summary": summary, "steps": steps, "href": layout.story(name)})
         });
         let scopes = self.scopes().into_iter().filter(|_| layout == Layout::Served).map(|(name, description)| {
@@ -167,12 +169,13 @@ pub(crate) fn scope_path(name: &str) -> String {
     format!("scope/{}/", server::encode(name))
 }
 
-/// Whether our page shows the scope, too. It needs hosts with logs.
+/// Returns whether our page can show the scope, in addition to stateright's page. Our page needs
+/// hosts with logs.
 pub(crate) fn has_walk(name: &str) -> bool {
     standalone::find(name).is_none() && name != "machine-laws"
 }
 
-/// Makes `data` that of a page in the gallery.
+/// Adds a link to the gallery's index to a page's `data`.
 fn within(mut data: Value, layout: Layout) -> Value {
     data["about"]["gallery"] = layout.beside(None).into();
     data

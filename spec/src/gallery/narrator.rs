@@ -21,7 +21,7 @@ use paxos_rules::scopes::explanation::sentence;
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a client hears of a write outside of any open session.
+/// The description of the answer to a write that has no open session.
 pub(super) const NO_SESSION: &str = "no result, since it has no open session";
 
 /// The values that are chosen in each slot.
@@ -34,35 +34,37 @@ pub(crate) struct Step<'a, M: Specified> {
     pub(crate) before: &'a ParticipantStateOf<M>,
     pub(crate) after: &'a ParticipantStateOf<M>,
     pub(crate) sends: Vec<(Id, &'a MsgOf<M>)>,
-    /// What is chosen before and after the step. The checker knows it, and no node need.
-    pub(crate) chosen: (&'a Chosen<M>, &'a Chosen<M>),
+    /// The chosen values before the step. The checker knows them even if no node does.
+    pub(crate) chosen_before: &'a Chosen<M>,
+    /// The chosen values after the step.
+    pub(crate) chosen_after: &'a Chosen<M>,
     /// The names of the values on the page.
     pub(crate) words: &'a Vocabulary<M>,
 }
 
-/// A step of a replica, whose states are at hand.
+/// A step of a replica, with the replica's state before and after it.
 struct OfReplica<'a, M: Specified> {
     step: &'a Step<'a, M>,
-    /// `node 1`.
+    /// The replica's name, such as `node 1`.
     me: String,
     before: &'a State<AuditOf<M>>,
     after: &'a State<AuditOf<M>>,
 }
 
-/// `a`, `a and b`, `a, b and c`.
+/// Joins items as in `a`, `a and b` or `a, b and c`.
 fn and(items: impl IntoIterator<Item = String>) -> String {
     let mut all: Vec<String> = items.into_iter().collect();
     let last = all.pop().unwrap_or_default();
     if all.is_empty() { last } else { format!("{} and {last}", all.join(", ")) }
 }
 
-/// `node 1`, `nodes 0 and 2`.
+/// Names nodes as in `node 1` or `nodes 0 and 2`.
 fn nodes(ids: impl IntoIterator<Item = Id>) -> String {
     let all: BTreeSet<usize> = ids.into_iter().map(usize::from).collect();
     format!("node{} {}", if all.len() == 1 { "" } else { "s" }, and(all.iter().map(usize::to_string)))
 }
 
-/// `slot 1`, `slots 0 to 2`: the slots from `from` on and below `end`.
+/// Names the slots `from..end`, as in `slot 1` or `slots 0 to 2`.
 fn slots(from: Slot, end: Slot) -> String {
     match end.saturating_sub(from) {
         0 | 1 => format!("slot {from}"),
@@ -77,7 +79,7 @@ fn configurations<M: Specified>(state: &State<AuditOf<M>>) -> Option<&Configurat
 }
 
 impl<M: Specified> Step<'_, M> {
-    /// The sentence.
+    /// Returns the sentence that describes the step.
     pub(crate) fn say(&self) -> String {
         sentence(&match (self.before.replica(), self.after.replica()) {
             (Some(before), Some(after)) => {
@@ -128,7 +130,7 @@ impl<M: Specified> Step<'_, M> {
         }
     }
 
-    /// An act as a noun.
+    /// Describes an act as a noun phrase.
     fn act(&self, act: &Act<Tagged<M::Command>>, id: Option<OperationId>) -> String {
         match act {
             Act::Apply(command) => self.words.command(command, id),
@@ -166,8 +168,8 @@ impl<M: Specified> OfReplica<'_, M> {
             }
             Input::Timeout(Timer::Resend) => self.elected().unwrap_or_else(|| self.resend()),
             Input::Timeout(Timer::Deadline(_)) => {
-                let told = self.reply().map(|told| format!(", so its client is told {told}")).unwrap_or_default();
-                format!("the deadline of a request passes at {}{told}", self.me)
+                let reply = self.reply().map(|reply| format!(", so its client is told {reply}")).unwrap_or_default();
+                format!("the deadline of a request passes at {}{reply}", self.me)
             }
             Input::Deliver { src, .. } if self.before == self.after && self.step.sends.is_empty() => {
                 format!("{} has no use for this message of {}, so nothing changes", self.me, display::node(*src))
@@ -178,12 +180,13 @@ impl<M: Specified> OfReplica<'_, M> {
         }
     }
 
-    /// What `pick` finds in the first message of the step that it accepts.
+    /// Returns the first result of `pick` among the messages that the step sends.
     fn sent<T>(&self, pick: impl Fn(&MsgOf<M>) -> Option<T>) -> Option<T> {
         self.step.sends.iter().find_map(|(_, message)| pick(message))
     }
 
-    /// The nodes to which the step sends such a message, if there are any.
+    /// Names the receivers of the sent messages that match `is_such`. Returns `None` if there are
+    /// none.
     fn receivers(&self, is_such: impl Fn(&MsgOf<M>) -> bool) -> Option<String> {
         let such = self.step.sends.iter().filter(|(_, message)| is_such(message));
         let all: Vec<Id> = such.map(|(dst, _)| *dst).collect();
@@ -194,7 +197,7 @@ impl<M: Specified> OfReplica<'_, M> {
         self.receivers(|message| matches!(message, Message::Fetch { .. }))
     }
 
-    /// What the first client that the step answers is told.
+    /// Describes the first reply that the step sends to a client.
     fn reply(&self) -> Option<String> {
         self.sent(|message| match message {
             Message::Reply { outcome, .. } => Some(self.step.outcome(outcome)),
@@ -222,7 +225,8 @@ impl<M: Specified> OfReplica<'_, M> {
         matches!(self.after.role, Role::Leading(_))
     }
 
-    /// The first slot of new members, while slots of the old ones are undecided.
+    /// Returns the first slot of a new membership and all configurations, if slots of the old
+    /// membership are still undecided.
     fn change_under_way(&self) -> Option<(Slot, &Configurations)> {
         let all = configurations::<M>(self.after)?;
         (all.latest().0 > self.after.durable.decided).then(|| (all.latest().0, all))
@@ -321,7 +325,8 @@ impl<M: Specified> OfReplica<'_, M> {
         ))
     }
 
-    /// Whose vote for `entry` the new leader knows of. It does not keep who sent earlier promises.
+    /// Describes whose vote for `entry` the new leader knows of. The leader does not record which
+    /// earlier promise reported a vote.
     fn known_vote(&self, slot: Slot, entry: &EntryOf<M>) -> String {
         let value = self.step.entry(entry);
         let durable = &self.before.durable;
@@ -374,7 +379,7 @@ impl<M: Specified> OfReplica<'_, M> {
         } else if let Role::Leading(leader) = &self.after.role {
             match leader.queue.is_empty() {
                 true => format!("{me} finds nothing new to propose"),
-                false => format!("{me} has no room for another proposal until an earlier one is decided"),
+                false => format!("{me} may make no further proposal until an earlier one is decided"),
             }
         } else {
             format!("{me} has nobody to pass its requests to, so they wait")
@@ -402,7 +407,8 @@ impl<M: Specified> OfReplica<'_, M> {
         format!("any message may have been lost, so {} repeats its {kinds}", self.me)
     }
 
-    /// What the node does because it has decided slots in this step, after a comma.
+    /// Describes what the node does because it decided slots in this step, as a clause to append to
+    /// a sentence.
     fn consequences(&self) -> String {
         let before = self.before;
         let after = self.after;
@@ -426,10 +432,11 @@ impl<M: Specified> OfReplica<'_, M> {
         if all.is_empty() { all } else { format!(", so it {all}") }
     }
 
-    /// That the slots which the step decides have their values; `None` if it decides none.
+    /// Describes the slots that the step decides, with their values. Returns `None` if it decides
+    /// none.
     fn learned(&self) -> Option<String> {
         let decided = self.before.durable.decided..self.after.durable.decided;
-        let entry = |slot| Some((slot, self.step.chosen.1.get(&slot)?.first()?));
+        let entry = |slot| Some((slot, self.step.chosen_after.get(&slot)?.first()?));
         let known: Option<Vec<_>> = decided.clone().map(entry).collect();
         let what = match known.as_deref() {
             Some([]) => return None,
@@ -539,8 +546,8 @@ impl<M: Specified> OfReplica<'_, M> {
         let asks = format!("client {} asks {me} to {}", usize::from(client), self.step.request(request));
         let waiting = |state: &State<AuditOf<M>>| state.gateway.requests;
         match (self.reply(), request) {
-            (Some(told), _) if waiting(self.after) == waiting(self.before) => {
-                format!("{asks}, and is at once told {told}")
+            (Some(reply), _) if waiting(self.after) == waiting(self.before) => {
+                format!("{asks}, and is at once told {reply}")
             }
             (_, Request::Write { .. }) if self.leads() => {
                 format!("{asks}, and must wait until a majority has voted for it")
@@ -599,8 +606,8 @@ impl<M: Specified> OfReplica<'_, M> {
         let replaced = durable.log.get(&slot).filter(|old| *old != entry);
         let replaced = replaced.map(|old| format!(" in place of {}", self.step.entry(old))).unwrap_or_default();
         let votes = format!("{me} votes for {value}{replaced}");
-        let rival = self.step.chosen.0.get(&slot).and_then(|values| values.iter().find(|other| *other != entry));
-        Some(match (is_in(self.step.chosen.0), is_in(self.step.chosen.1), rival) {
+        let rival = self.step.chosen_before.get(&slot).and_then(|values| values.iter().find(|other| *other != entry));
+        Some(match (is_in(self.step.chosen_before), is_in(self.step.chosen_after), rival) {
             (false, true, Some(rival)) => {
                 format!("{votes}, so slot {slot} has two chosen values: {} and {value}", self.step.entry(rival))
             }
@@ -645,7 +652,7 @@ impl<M: Specified> OfReplica<'_, M> {
                 let value = self.step.entry(&proposal.entry);
                 format!("{me} counts {whose} for {value}, and waits until it has counted a majority")
             }
-            None => format!("{me} needs {whose} no more, but takes it as a sign of life"),
+            None => format!("{me} needs {whose} no more, but notes that the voter is still reachable"),
         })
     }
 
@@ -672,7 +679,7 @@ impl<M: Specified> OfReplica<'_, M> {
         }
     }
 
-    /// How the node helps the node `to`, which lacks decided slots.
+    /// Describes what the node sends to the node `to`, which lacks decided slots.
     fn catch_up(&self, to: &str) -> Option<String> {
         let me = &self.me;
         self.sent(|message| match message {

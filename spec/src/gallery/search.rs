@@ -8,8 +8,8 @@ use paxos_model::kv::Kv;
 use stateright::{Checker, Model, Property};
 use std::sync::Arc;
 
-/// The most steps that are tried on the way to one goal. A goal is a few steps from the one
-/// before it, so a search that needs more has met a model in which the story does not happen.
+/// The maximum number of steps that are tried on the way to one goal. Each goal is only a few steps
+/// from the previous one. If a search needs more, the story does not occur in the model.
 const STEPS_MAX: usize = 200_000;
 
 /// A state, as a goal sees it.
@@ -23,7 +23,7 @@ pub(super) struct Goal {
     pub(super) say: Option<&'static str>,
 }
 
-/// The goal that `holds` is true.
+/// Returns a goal that is reached once `holds` is true.
 pub(super) fn until(holds: impl Fn(&Seen<'_>) -> bool + Send + Sync + 'static) -> Goal {
     Goal { holds: Arc::new(holds), say: None }
 }
@@ -35,51 +35,63 @@ impl Goal {
     }
 }
 
-/// The steps that lead through `goals`, as the Explorer takes them, and for each the sentence of
-/// the goal that it reaches. The error is one line.
-pub(super) fn path(system: &SystemOf<Kv>, goals: &[Goal]) -> Result<(String, Vec<Option<&'static str>>), String> {
+/// A path through the goals of a story.
+pub(super) struct GoalPath {
+    /// The steps, in the form that the Explorer's URLs have.
+    pub(super) steps: String,
+    /// For each step, the sentence of the goal that it reaches, if any.
+    pub(super) sentences: Vec<Option<&'static str>>,
+}
+
+/// Finds a path through all `goals`, in order. An error is a one-line message.
+pub(super) fn path(system: &SystemOf<Kv>, goals: &[Goal]) -> Result<GoalPath, String> {
     let mut state = system.start().clone();
     let mut steps = Vec::new();
     let mut sentences = Vec::new();
     for (number, goal) in (1..).zip(goals) {
         let (indexes, reached) = nearest(system, state, goal).ok_or(format!("no path leads to its goal {number}"))?;
         if indexes.is_empty() {
-            return Err(format!("its goal {number} holds too early"));
+            return Err(format!("its goal {number} already holds before its first step"));
         }
         steps.extend(indexes.iter().map(usize::to_string));
         sentences.resize(steps.len() - 1, None);
         sentences.push(goal.say);
         state = reached;
     }
-    Ok((steps.join("/"), sentences))
+    Ok(GoalPath { steps: steps.join("/"), sentences })
 }
 
-/// A system from some state on, with a goal.
-struct Leg(SystemOf<Kv>, State, Goal);
+/// A stateright model for the search from `start` to the next goal.
+struct Leg {
+    system: SystemOf<Kv>,
+    start: State,
+    goal: Goal,
+}
 
 impl Model for Leg {
     type State = State;
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        vec![self.1.clone()]
+        vec![self.start.clone()]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        self.0.actions(state, actions);
+        self.system.actions(state, actions);
     }
 
     fn next_state(&self, state: &State, action: Action) -> Option<State> {
-        self.0.next_state(state, action)
+        self.system.next_state(state, action)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        vec![Property::sometimes("goal", |leg: &Leg, state| (leg.2.holds)(&leg.0.view(state)))]
+        vec![Property::sometimes("goal", |search: &Leg, state| (search.goal.holds)(&search.system.view(state)))]
     }
 }
 
 fn nearest(system: &SystemOf<Kv>, start: State, goal: &Goal) -> Option<(Vec<usize>, State)> {
-    let checker = Leg(system.clone(), start, goal.clone()).checker().target_state_count(STEPS_MAX).spawn_bfs().join();
+    let search = Leg { system: system.clone(), start, goal: goal.clone() };
+    let checker = search.checker().target_state_count(STEPS_MAX).spawn_bfs().join();
     let path = checker.discovery("goal")?;
     let indexes = path.encode(checker.model()).split('/').skip(1).filter_map(|index| index.parse().ok()).collect();
     Some((indexes, path.last_state().clone()))

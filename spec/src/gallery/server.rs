@@ -9,7 +9,7 @@ use std::net::TcpListener;
 use std::thread;
 use tiny_http::Method;
 
-/// `name` as a segment of a path.
+/// Percent-encodes `name` as a segment of a URL path.
 pub(super) fn encode(name: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
     name.bytes().map(|byte| if plain(byte) { char::from(byte).into() } else { format!("%{byte:02X}") }).collect()
@@ -19,8 +19,8 @@ impl Gallery<'_> {
     /// Answers browsers on `listener` until the process ends. The error is one line.
     pub(crate) fn serve(&self, listener: TcpListener) -> Result<(), String> {
         thread::scope(|threads| {
-            // The stories are searched while the reader opens the browser. A story that is not
-            // found says so on its page.
+            // Search for the stories' paths while the reader opens the browser. If a search fails,
+            // the story's page shows the error.
             threads.spawn(|| (0..self.stories.len()).for_each(|index| drop(self.story(index))));
             serve(listener, |method, url| self.answer(method, url))
         })

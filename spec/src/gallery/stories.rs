@@ -39,8 +39,9 @@ pub(super) enum Plot {
     Goals(fn(Scope) -> (Scope, Vec<Goal>)),
     /// The shortest counterexample to `agreement` in this scope of the Go original.
     Original(&'static str),
-    /// Like `Goals`, with the bug of `lost_chunk.rs`. The path goes on until `progress` is
-    /// violated, and the text is the sentence on that step. The sequels then show the standstill.
+    /// Like `Goals`, with the bug of `lost_chunk.rs`. The path continues until `progress` is
+    /// violated, and the string is the sentence for that step. The sequels then show that the
+    /// cluster is stuck.
     LostChunk(fn(Scope) -> (Scope, Vec<Goal>), &'static str, &'static [Sequel]),
 }
 
@@ -443,7 +444,7 @@ fn id(tag: u8) -> OperationId {
     OperationId { session: SessionId { slot: 1000, position: 0 }, sequence: tag.into() }
 }
 
-/// Gives `node` the value `tag` to propose, whenever it leads.
+/// Returns a client that offers `node` the value `tag` to propose whenever that node leads.
 fn hands_to(node: usize, tag: u8) -> Client {
     source(node, id(tag), Act::Apply(put(tag)))
 }
@@ -456,7 +457,7 @@ fn has_request(who: usize) -> Goal {
     until(move |seen| !node(seen, who).gateway.writes.is_empty())
 }
 
-/// `who` has promised a ballot of `owner`.
+/// Returns the goal that node `who` has promised a ballot of node `owner`.
 fn has_promised(who: usize, owner: usize) -> Goal {
     until(move |seen| {
         let promised = node(seen, who).durable.promised;
@@ -472,12 +473,12 @@ fn has_proposed(who: usize, slot: Slot) -> Goal {
     until(move |seen| matches!(&node(seen, who).role, Role::Leading(leader) if leader.next > slot))
 }
 
-/// `who` has voted in `slot`, in a ballot of `owner`.
+/// Returns the goal that node `who` has voted in `slot`, in a ballot of node `owner`.
 fn has_voted(who: usize, slot: Slot, owner: usize) -> Goal {
     until(move |seen| node(seen, who).durable.accepted.get(&slot).is_some_and(|ballot| ballot.node == Id::from(owner)))
 }
 
-/// `who` has decided the first `count` slots.
+/// Returns the goal that node `who` has decided the first `count` slots.
 fn has_decided(who: usize, count: Slot) -> Goal {
     until(move |seen| node(seen, who).durable.decided >= count)
 }

@@ -1,8 +1,8 @@
-//! A story whose path is found: a source of the page's data that also tells the story.
+//! Finds the path of a story, and adds the story's texts to the data of the Explorer's page.
 
 use super::lost_chunk::{Progress, Unfixed};
 use super::narrator::NO_SESSION;
-use super::search::{self, until};
+use super::search::{self, GoalPath, until};
 use super::stories::{Plot, Sequel, Story};
 use crate::catalogues::kv::Scopes;
 use crate::cli::Catalogue;
@@ -19,7 +19,7 @@ pub(super) struct Telling {
     path: Vec<(String, Option<&'static str>)>,
 }
 
-/// The states that the steps of a path lead to. Those of the scope's script are not among them.
+/// Returns the moments that the steps of a path lead to, without those of the scope's script.
 pub(super) fn linked(data: &mut Value) -> impl Iterator<Item = &mut Value> {
     data["moments"].as_array_mut().into_iter().flatten().filter(|moment| moment["link"].is_string())
 }
@@ -42,7 +42,7 @@ impl Telling {
             Plot::Goals(plot) => {
                 let (scope, goals) = plot(story.base());
                 let system = system(&scope.clone().in_mode(story.mode))?;
-                let (steps, sentences) = search::path(&system, &goals)?;
+                let GoalPath { steps, sentences } = search::path(&system, &goals)?;
                 (Box::new(Walk::new(&scope, system)), steps, sentences)
             }
             Plot::Original(name) => {
@@ -53,10 +53,10 @@ impl Telling {
             Plot::LostChunk(plot, say, sequels) => {
                 let (mut scope, mut goals) = plot(story.base());
                 let progress = Progress::take(&mut scope);
-                let judge = Arc::clone(&progress);
-                goals.push(until(move |seen| judge.violation(seen).is_some()).saying(say));
+                let checker = Arc::clone(&progress);
+                goals.push(until(move |seen| checker.violation(seen).is_some()).saying(say));
                 let system = system(&scope.clone().in_mode(story.mode))?;
-                let (mut steps, mut sentences) = search::path(&system, &goals)?;
+                let GoalPath { mut steps, mut sentences } = search::path(&system, &goals)?;
                 let model = Box::new(Walk::new(&scope, system.clone()));
                 for sequel in sequels {
                     steps = format!("{steps}/{}", link_of(sequel, &mut model.along(&steps))?);
@@ -92,7 +92,7 @@ impl Source for Telling {
                 moment["say"] = json!(say);
             }
         }
-        // No session ends in a story, so a client without one never had one.
+        // No session expires in a story, so a client without a session never had one.
         let why = "that its value is chosen but not applied: only writes in a session are applied, and this story \
                    opens none, to keep the log short";
         for moment in linked(&mut data) {
@@ -102,7 +102,7 @@ impl Source for Telling {
         }
         let Story { name, title, intro, moral, .. } = self.story;
         data["story"] = json!({"name": name, "title": title, "intro": intro, "moral": moral, "steps": self.steps()});
-        // The scope's script only sets the stage.
+        // The story starts after the scope's script.
         data["story"]["start"] = data["about"]["scripted"].as_u64().unwrap_or(0).into();
         data
     }

@@ -36,7 +36,7 @@ pub(super) struct Bodies {
 }
 
 impl Bodies {
-    /// The bodies that `change` replaces; `None` if it changes anything else.
+    /// Returns the function bodies that `change` replaces, or `None` if it changes anything else.
     pub(super) fn of(change: Change) -> Option<Bodies> {
         let Change { file, before, after } = change;
         if file.extension()? != "rs" {
@@ -68,7 +68,8 @@ pub(super) fn join(
     let mut files = BTreeMap::new();
     let mut roots = BTreeSet::new();
     for (file, changes) in changed {
-        let text = joined(&changes).ok_or_else(|| format!("{}: it changed meanwhile", file.display()))?;
+        let text = joined(&changes)
+            .ok_or_else(|| format!("{}: the file changed while the mutants were being built", file.display()))?;
         files.insert(file.to_path_buf(), text);
         roots.insert(root_of(file, &read)?);
     }
@@ -109,7 +110,7 @@ fn joined(changes: &[(usize, &Bodies)]) -> Option<String> {
 fn root_of(file: &Path, read: impl Fn(&Path) -> Result<String, String>) -> Result<PathBuf, String> {
     let roots = file.ancestors().skip(1).flat_map(|directory| ["lib.rs", "main.rs"].map(|name| directory.join(name)));
     let mut roots = roots.filter(|root| read(root).is_ok());
-    roots.next().ok_or_else(|| format!("{}: there is no root of its crate", file.display()))
+    roots.next().ok_or_else(|| format!("{}: cannot find the lib.rs or main.rs of its crate", file.display()))
 }
 
 fn reader() -> String {
@@ -216,14 +217,14 @@ mod inner {
     }
 
     #[test]
-    fn bodies_are_found_where_they_stand() {
+    fn function_bodies_are_found_with_their_byte_ranges() {
         let found: Vec<&str> = bodies(FILE).unwrap().into_iter().map(|body| &FILE[body]).collect();
         assert_eq!(found, ["{ if self.a == 1 { return 2; } 3 }", "{ 5 }", "{ '}' }"]);
         assert_eq!(bodies("fn f( {}"), None);
     }
 
     #[test]
-    fn only_what_changes_nothing_but_bodies_is_joined() {
+    fn only_changes_to_function_bodies_are_joined() {
         for (from, to) in [("3 }", "4 }"), ("{ 5 }", "{ 6 }"), ("'}'", "'{'")] {
             assert!(Bodies::of(change(from, to)).is_some(), "{from}");
         }
@@ -270,14 +271,14 @@ mod inner {
         assert!(text.contains("4 => { loop {} }") && text.contains("fn the_mutant_that_runs()"), "{text}");
         assert_eq!(files.len(), 2);
         let lost = Bodies { file: "y.rs".into(), ..variant("{ 5 }", "{ 6 }") };
-        assert_eq!(join(&[(1, &[lost])], read).unwrap_err(), "y.rs: there is no root of its crate");
+        assert_eq!(join(&[(1, &[lost])], read).unwrap_err(), "y.rs: cannot find the lib.rs or main.rs of its crate");
     }
 
     #[test]
-    fn what_was_changed_meanwhile_is_not_joined() {
+    fn a_file_that_changed_during_the_build_is_not_joined() {
         let before = variant("{ 5 }", "{ 6 }");
         let now = Bodies { original: FILE.replace("must", "can"), ..before.clone() };
         let error = join(&[(1, &[before]), (2, &[now])], read).unwrap_err();
-        assert_eq!(error, "x/src/a.rs: it changed meanwhile");
+        assert_eq!(error, "x/src/a.rs: the file changed while the mutants were being built");
     }
 }

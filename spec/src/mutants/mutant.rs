@@ -34,7 +34,7 @@ pub struct Mutant {
     pub alone: bool,
     /// The path of the table or the patch.
     pub file: PathBuf,
-    /// The files that it changes, as seen from the workspace.
+    /// The files that it changes, relative to the workspace.
     pub changed: Vec<PathBuf>,
 }
 
@@ -58,7 +58,7 @@ impl Mutant {
             return changes.map_err(|why| self.error(root, &format!("it does not apply: {why}")));
         }
         let entry = table::read_one(root, file)?.into_iter().find(|entry| entry.name == self.name);
-        entry.ok_or_else(|| self.error(root, "it was removed meanwhile"))?.changes(root)
+        entry.ok_or_else(|| self.error(root, "it was removed from its table during the run"))?.changes(root)
     }
 
     /// A one-line error that names the mutant and its file before `why`.

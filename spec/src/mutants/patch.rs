@@ -11,13 +11,14 @@ use std::{
 
 const KEYS: [&str; 4] = ["Mutant", "From", "Scope", "Property"];
 
-/// The name of a mutant, which may be given with its directory and extension.
+/// Strips the directory and the extension `.patch` from the name of a mutant.
 pub(super) fn plain(name: &str) -> &str {
     let name = name.rsplit('/').next().unwrap_or(name);
     name.strip_suffix(".patch").unwrap_or(name)
 }
 
-/// The path of `file` for messages: from the workspace at `root`, if the file is in it.
+/// Returns the path of `file` for messages: relative to the workspace at `root`, if the file is
+/// inside it.
 pub(super) fn shown(file: &Path, root: &Path) -> String {
     file.strip_prefix(root).unwrap_or(file).display().to_string()
 }
@@ -37,7 +38,8 @@ pub(super) fn read(file: &Path, root: &Path, needs_header: bool) -> Result<Mutan
 fn parse(text: &str, shown: &str, file: &Path, needs_header: bool) -> Result<Mutant, String> {
     let is_diff = |line: &str| line.starts_with("diff ") || line.starts_with("--- ");
     let before: Vec<&str> = text.lines().take_while(|line| !is_diff(line)).collect();
-    // Other text before the diff is no header: `git format-patch` writes a `From:` of its own.
+    // Other text before the diff is not a header. For example, `git format-patch` writes its own
+    // `From:` line.
     let has_header = before.iter().any(|line| line.starts_with("Scope:") || line.starts_with("Property:"));
     let [description, from, scope, property] =
         if needs_header || has_header { header(&before, shown)? } else { Default::default() };
@@ -62,7 +64,7 @@ fn header(lines: &[&str], shown: &str) -> Result<[String; 4], String> {
             line.split_once(':').and_then(|(key, value)| Some((KEYS.iter().position(|k| *k == key)?, value.trim())));
         match found {
             None => {
-                return Err(format!("{place}: `{line}` is no header; give {} before the diff", list()));
+                return Err(format!("{place}: `{line}` is not a header line; give {} before the diff", list()));
             }
             Some((key, "")) => return Err(format!("{place}: `{}:` is empty", KEYS[key])),
             Some((key, _)) if !values[key].is_empty() => return Err(format!("{place}: a second `{}:`", KEYS[key])),
@@ -120,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_diff_speaks_of_what_it_changes_adds_removes_and_renames() {
+    fn changed_added_removed_and_renamed_files_are_listed() {
         let diff = "--- a/x/changed.rs\t2026-01-01\n+++ b/x/changed.rs\n--- /dev/null\n+++ b/added\n--- a/removed\n+++ /dev/null\n\
             rename from old\nrename to new\n--- a/../outside\n+++ b//outside\n-- a/x\n";
         assert_eq!(changed(diff), ["added", "old", "removed", "x/changed.rs"].map(std::path::PathBuf::from));
@@ -134,7 +136,7 @@ mod tests {
                 "",
                 "forgets.patch: no `From:` before the diff; give `Mutant:`, `From:`, `Scope:`, `Property:`",
             ),
-            ("From:", "Form:", "forgets.patch:2: `Form: the original` is no header; give"),
+            ("From:", "Form:", "forgets.patch:2: `Form: the original` is not a header line; give"),
             ("From: the original", "From:", "forgets.patch:2: `From:` is empty"),
             ("From: the original", "Mutant: again", "forgets.patch:2: a second `Mutant:`"),
             ("diff --git a/x b/x\nBad: not looked at\n", "", "forgets.patch: it has no diff"),

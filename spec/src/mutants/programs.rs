@@ -73,7 +73,7 @@ pub(super) fn build(
             // group, and try each half separately.
             Err(error) => {
                 original.clone()?;
-                let _ = writeln!(console.err, "{} mutants are not one binary: {error}", group.len());
+                let _ = writeln!(console.err, "{} mutants cannot share one binary: {error}", group.len());
                 let (first, second) = group.split_at(group.len() / 2);
                 groups.extend([first.to_vec(), second.to_vec()]);
             }
@@ -119,6 +119,6 @@ fn ensure_right(workshop: &Workshop, program: &Program, control: &[&str]) -> Res
     let failed = |error| format!("without a mutant, {error}");
     match workshop.check(program, control, None, true).map_err(failed)?.exit_status {
         0 => Ok(()),
-        status => Err(failed(format!("`check {}` ends with {status}", control.join(" ")))),
+        status => Err(failed(format!("`check {}` exits with status {status}", control.join(" ")))),
     }
 }

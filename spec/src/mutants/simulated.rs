@@ -1,5 +1,5 @@
-//! `check mutants --simulate`: random combinations of features must find each mutant, without its
-//! scope and its property.
+//! The command `check mutants --simulate`: random combinations of features must find each mutant.
+//! The scope and the property that the mutant names are not used.
 
 use super::workshop::Workshop;
 use super::{mutant, now};

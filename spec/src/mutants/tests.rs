@@ -1,4 +1,6 @@
-use super::{Mutant, control, judge, mutant::choose};
+//! Tests the selection of mutants, and whole runs of `check mutants` on a toy workspace.
+
+use super::{Mutant, Refutation, control, judge, mutant::choose};
 use crate::{
     cli::tests::{Fake, check_in, put},
     report::{CounterexampleSummary, RunReport, Verdict, samples},
@@ -21,7 +23,7 @@ fn report() -> RunReport {
 fn only_the_property_that_is_named_refutes_a_mutant() {
     let mut run = report();
     run.scopes[0].properties[0].verdict = Verdict::Violated;
-    assert_eq!(judge(&run, &mutant("a")), Ok((6, 4408)));
+    assert_eq!(judge(&run, &mutant("a")), Ok(Refutation { steps: 6, states: 4408 }));
     let mut misnamed = mutant("a");
     misnamed.property = "agreemnt".into();
     assert!(judge(&run, &misnamed).unwrap_err().contains("nearest is `agreement`"));
@@ -69,7 +71,7 @@ const RIGHT: &str = "pub fn right() -> bool { true }\n";
 const SEEN: &str = "pub fn seen_reduced() -> bool { true }\n";
 const FIXED: &str = "pub const FIXED: bool = true;\n";
 
-/// A workspace whose check asks its "model" two functions and a constant.
+/// Creates a workspace whose check depends on a "model" of two functions and a constant.
 fn toy(root: &Path) {
     let put = |file: &str, text: &str| put(root, file, text);
     put("violated.json", &toy_report(Verdict::Violated));
@@ -153,8 +155,8 @@ fn a_toy_workspace_goes_through_the_whole_run() {
         assert!(out.contains(line), "`{line}` is not in {out}");
     }
     for line in [
-        "4 mutants are not one binary: the check does not build: spec/src/model.rs:",
-        "2 mutants are not one binary: the check does not build: spec/src/model.rs:",
+        "4 mutants cannot share one binary: the check does not build: spec/src/model.rs:",
+        "2 mutants cannot share one binary: the check does not build: spec/src/model.rs:",
         "2 mutants are one binary, built in ",
         "killed: refuted by agreement in 6 steps",
         "fixed: refuted by agreement in 6 steps",
@@ -179,7 +181,10 @@ fn a_toy_workspace_goes_through_the_whole_run() {
     toy(root.path());
     fs::write(root.path().join("wrong-if-joined"), "").unwrap();
     let (_, _, err) = mutants(root.path(), &["killed", "masked"]);
-    assert!(err.contains("2 mutants are not one binary: without a mutant, `check one-slot` ends with 1"), "{err}");
+    assert!(
+        err.contains("2 mutants cannot share one binary: without a mutant, `check one-slot` exits with status 1"),
+        "{err}"
+    );
     assert!(err.contains("killed: refuted by agreement in 6 steps"), "{err}");
 
     fs::write(root.path().join("spec/mutants/malformed.patch"), "Mutant: x\n--- a\n").unwrap();
@@ -226,7 +231,7 @@ fn a_patch_is_run_by_its_path_with_or_without_a_header() {
 }
 
 #[test]
-fn what_is_no_mutants_fault_ends_the_run_at_once() {
+fn a_failure_of_the_unmutated_sources_ends_the_run_at_once() {
     let root = tempfile::tempdir().unwrap();
     let put = |file: &str, text: &str| fs::write(root.path().join(file), text).unwrap();
     let ended = |names: &[&str], expected: &str| {
@@ -236,10 +241,13 @@ fn what_is_no_mutants_fault_ends_the_run_at_once() {
     };
     toy(root.path());
     put("wrong", "");
-    ended(&["killed", "idle"], "without a mutant, `check one-slot` ends with 1");
+    ended(&["killed", "idle"], "without a mutant, `check one-slot` exits with status 1");
     fs::remove_file(root.path().join("wrong")).unwrap();
     put("holds.json", &toy_report(Verdict::Violated));
-    ended(&["killed", "idle"], "without a mutant, the check's report says 1, but it ended with exit status: 0");
+    ended(
+        &["killed", "idle"],
+        "without a mutant, the check's report gives exit status 1, but it ended with exit status: 0",
+    );
     put("spec/src/main.rs", "fn main() { mod }");
     ended(&["killed", "idle"], "the check does not build: spec/src/main.rs:1:");
     // The same holds for a mutant that is built alone.

@@ -1,4 +1,4 @@
-//! Builds the check with mutants in the copy of the workspace, and runs it.
+//! Builds the checker with mutants applied, in a copy of the workspace, and runs it.
 
 use super::{Mutant, joined::SWITCH};
 use crate::report::{RunReport, files};
@@ -10,15 +10,17 @@ use std::{
     process::Command,
 };
 
-/// The programs of a run and their reports. They are kept until the next run begins.
+/// The directory for the executables of a run and their reports. They are kept until the next run.
 const CHECKS: &str = "target/mutants/checks";
-/// The time in which a scope must refute a mutant, also on a busy machine.
+/// The time limit for refuting a mutant in its scope. It is long enough for a busy machine.
 const CHECK_SECONDS: u64 = 1800;
 /// The additional time after which a check that ignores its limit is killed.
 const GRACE_SECONDS: u64 = 60;
-/// The time for shortening a counterexample. The matrix shows only its length.
+/// The time limit for shortening a counterexample. It is low, because the matrix shows only the
+/// length.
 const SHORTENING_SECONDS: u64 = 2;
 
+/// The copy of the workspace in which mutants are built, and the directory for their executables.
 pub(super) struct Workshop {
     root: PathBuf,
     sources: mutant_patch::Workshop,
@@ -42,7 +44,7 @@ impl Workshop {
         Ok(Workshop { root: root.to_path_buf(), sources, checks })
     }
 
-    /// Makes the copy equal to the workspace, without any mutant.
+    /// Restores the copy to the contents of the workspace, without any mutant.
     pub(super) fn close(&self) -> Result<(), String> {
         self.sources.restore()
     }
@@ -52,7 +54,8 @@ impl Workshop {
         mutant.changes(&self.root)
     }
 
-    /// Builds the check of a mutant that is built alone, and keeps it under `number`.
+    /// Builds the checker with only this mutant. The executable is saved as `check-N`, where N is
+    /// `number`.
     pub(super) fn make(&self, mutant: &Mutant, number: usize) -> Result<Program, String> {
         self.sources.mutate(&self.changes(mutant)?)?;
         self.build(number)
@@ -72,7 +75,7 @@ impl Workshop {
         fs::read_to_string(self.root.join(file)).map_err(|error| format!("cannot read {}: {error}", file.display()))
     }
 
-    /// Builds the check in the copy, and keeps it under `number`.
+    /// Builds the checker in the copy, and saves the executable as `check-N`, where N is `number`.
     fn build(&self, number: usize) -> Result<Program, String> {
         let built = self.sources.build(&["check"], &[]).map_err(|why| format!("the check does not build: {why}"))?;
         let suffix = std::env::consts::EXE_SUFFIX;
@@ -130,7 +133,7 @@ impl Workshop {
         if ended.status.code() == Some(run.exit_status.into()) {
             Ok(run)
         } else {
-            Err(format!("the check's report says {}, but it ended with {}", run.exit_status, ended.status))
+            Err(format!("the check's report gives exit status {}, but it ended with {}", run.exit_status, ended.status))
         }
     }
 }

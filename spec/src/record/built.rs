@@ -1,5 +1,5 @@
-//! What was compiled into this checker. A run is evidence about these sources only, whatever the
-//! working tree holds by now.
+//! The sources, compiler and dependencies that this checker was built from. A run is evidence only
+//! about these sources, even if the working tree has changed since.
 
 use super::{Digests, PACKAGES};
 use paxos_digest::Sources;
@@ -36,7 +36,7 @@ pub(crate) fn digests_for(root: &Path, has_overflow_checks: bool) -> Result<Dige
     }
     let built = digests()?;
     let present = super::sources(root)?;
-    // Comparing bytes is much faster than comparing code.
+    // Compare the bytes first, because that is much faster than computing digests of the code.
     if present != sources() && Digests::of(&present)?.fingerprint != built.fingerprint {
         return Err("this checker was built from other sources: `cargo run --bin check` rebuilds it".into());
     }

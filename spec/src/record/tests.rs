@@ -1,3 +1,5 @@
+//! Tests which changes affect the digests, and how the record is written and verified.
+
 use super::{FILE, PACKAGES, Status, built, fingerprint, status, verify, write};
 use crate::cli::tests::put;
 use crate::report::samples;
@@ -106,7 +108,7 @@ fn the_larger_scopes_are_recorded_as_long_as_the_sources_are_the_same() {
 }
 
 #[test]
-fn what_cannot_be_read_is_said_in_one_line() {
+fn an_unreadable_record_or_source_is_reported_in_one_line() {
     let root = workspace();
     let now = fingerprint(root.path()).unwrap();
     put(root.path(), FILE, "{");

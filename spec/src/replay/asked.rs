@@ -1,4 +1,4 @@
-//! Tells which rules a step of a trace gives something to judge, as [`Rule::asked`] does in scopes.
+//! Determines which rules a step of a trace exercises, as [`Rule::asked`] does for scopes.
 
 use super::machine::Traced;
 use crate::properties::judge::Rule;
@@ -13,7 +13,8 @@ pub(super) fn by_step<M: Traced>(seen: &Seen<'_, M>) -> impl Iterator<Item = &'s
 
 type Applies<M> = fn(&Seen<'_, M>) -> bool;
 
-/// The rules about single steps, which scopes have too.
+/// Returns the rules about single steps, each with a test for whether it applies to a step. Scopes
+/// check the same rules.
 pub(super) fn of_steps<M: Traced>() -> [(Rule, Applies<M>); 12] {
     let answers: Applies<M> = |seen| seen.sends.iter().any(|(_, message)| matches!(message, Reply { .. }));
     [

@@ -113,7 +113,7 @@ impl Playback {
         Windows::new(replayed).steps(from, total, total - from)
     }
 
-    /// The address of the state after all steps, below that of the Explorer.
+    /// Returns the URL fragment at which stateright's page shows the state after all steps.
     pub fn page(&self) -> String {
         format!("#/steps/{}", vec!["0"; self.0.steps.len() + 1].join("/"))
     }

@@ -16,7 +16,7 @@ use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
-/// A trace file, by what its first line says.
+/// A trace file, with the facts from its first line.
 #[derive(Debug)]
 pub(super) struct Part {
     pub(super) path: PathBuf,
@@ -34,7 +34,8 @@ pub(super) struct Part {
     pub(super) follows: bool,
 }
 
-/// The number of the life, and of the file in that life. A node begins a new life at each start.
+/// Identifies a trace file of a node: the number of the incarnation, and of the file within that
+/// incarnation. A node begins a new incarnation at each start.
 type Number = (u64, u64);
 
 /// The traces to be replayed.
@@ -61,7 +62,7 @@ pub(super) struct Lines {
     format: u32,
 }
 
-/// What the first line of a file says for any state machine.
+/// The part of a file's first line that is the same for every state machine.
 #[derive(Deserialize)]
 struct Dated {
     begin: Date,
@@ -85,7 +86,7 @@ impl Lines {
         self.text.len()
     }
 
-    /// The place of the line that was read last.
+    /// Returns the path and line number of the line that was read last.
     pub(super) fn place(&self) -> String {
         format!("{}:{}", self.path.display(), self.number)
     }
@@ -123,7 +124,7 @@ impl Lines {
         line.map(Some).map_err(|error| format!("{}: no line of a trace: {error}", self.place()))
     }
 
-    /// The mode or the measurements of the step in the line that was read last.
+    /// Parses the mode or the measurements of the step from the line that was read last.
     pub(super) fn beside_step<T: serde::de::DeserializeOwned + Default>(&self) -> T {
         serde_json::from_slice::<StepLine<T>>(&self.text).map(|line| line.step).unwrap_or_default()
     }
@@ -154,7 +155,7 @@ pub(super) fn are_of_mvcc(paths: &[PathBuf]) -> Result<bool, String> {
 /// Finds the traces in `paths`, which are files or directories, and puts them in order.
 pub(super) fn find<M: Traced>(paths: &[PathBuf]) -> Result<Traces<M>, String> {
     let mut parts: BTreeMap<Id, Vec<Part>> = BTreeMap::new();
-    // Files without even a first line. Nothing was done while they were open.
+    // Files that lack even a first line. The node took no step while they were open.
     let mut empty: BTreeSet<(Id, Number)> = BTreeSet::new();
     let mut common: Option<Begin<M>> = None;
     for path in expanded(paths)? {
@@ -179,7 +180,7 @@ pub(super) fn find<M: Traced>(paths: &[PathBuf]) -> Result<Traces<M>, String> {
             if same(common) != same(&begin) || other_members {
                 let advice = "give files of one cluster whose nodes were built from the same sources";
                 return Err(format!(
-                    "{}: its cluster or its sources are not those of the other files; {advice}",
+                    "{}: its cluster or its sources differ from those of the other files; {advice}",
                     path.display()
                 ));
             }
@@ -198,7 +199,7 @@ pub(super) fn find<M: Traced>(paths: &[PathBuf]) -> Result<Traces<M>, String> {
             common = Some(*begin);
         }
     }
-    let begin = common.ok_or("there is no trace in what was given")?;
+    let begin = common.ok_or("there is no trace in the given paths")?;
     let mut whole = BTreeSet::new();
     let mut unseen_below = 0;
     for (node, parts) in &mut parts {
@@ -212,7 +213,7 @@ pub(super) fn find<M: Traced>(paths: &[PathBuf]) -> Result<Traces<M>, String> {
     Ok(Traces { parts, begin, whole, unseen_below })
 }
 
-/// Whether the log names the members, where a file begins.
+/// Returns whether the replicated settings define the members at the beginning of a file.
 fn has_settings<M: Traced>(begin: &Begin<M>) -> bool {
     match &begin.at {
         At::Start(stored) => stored.as_ref().is_some_and(|stored| stored.snapshot.settings.is_some()),
@@ -220,8 +221,8 @@ fn has_settings<M: Traced>(begin: &Begin<M>) -> bool {
     }
 }
 
-/// Whether a node starts that has stored nothing but its first incarnation number, and perhaps the
-/// founder's mark.
+/// Returns whether the file begins with the start of a new node. Such a node has stored only its
+/// first incarnation number and, if it is an initial member of a new cluster, the bootstrap marker.
 fn is_new<M: Traced>(at: &At<M>) -> bool {
     match at {
         At::Start(None) => true,
@@ -233,7 +234,8 @@ fn is_new<M: Traced>(at: &At<M>) -> bool {
     }
 }
 
-/// The end of the slots in which the node may have voted: it never votes beyond its horizon.
+/// Returns a slot from which on the node cannot have voted yet. A node never votes beyond its
+/// horizon.
 fn votes_end<M: Traced>(begin: &Begin<M>) -> Slot {
     let stored = match &begin.at {
         At::Start(stored) => stored,
@@ -275,10 +277,10 @@ fn put_in_order(node: Id, parts: &mut [Part], empty: &BTreeSet<(Id, Number)>) ->
 /// steps are missing if the two numbers are equal, or if every file after `before`, up to and
 /// including `number`, is empty.
 ///
-/// A file is numbered by its life (the time from one start of the replica to the next) and its
-/// position in that life. An empty file has no header that names its predecessor, so the
-/// predecessor is inferred: the previous file of the same life or, for the first file of a life,
-/// any file of the previous life.
+/// A file is numbered by its incarnation (the time from one start of the replica to the next) and
+/// its position in that incarnation. An empty file has no header that names its predecessor, so the
+/// predecessor is inferred: the previous file of the same incarnation or, for the first file, any
+/// file of the previous incarnation.
 fn follows(number: Number, before: Number, is_empty: &impl Fn(Number) -> bool) -> bool {
     let (life, file) = number;
     number == before
@@ -290,7 +292,7 @@ fn follows(number: Number, before: Number, is_empty: &impl Fn(Number) -> bool) -
             }
 }
 
-/// The facts in the name of a file.
+/// Parses the name of a trace file.
 fn name_of(path: &Path) -> Option<FileName> {
     FileName::parse(path.file_name()?.to_str()?)
 }
@@ -311,7 +313,7 @@ pub(super) fn all_sends<M: Traced>(parts: &BTreeMap<Id, Vec<PathBuf>>) -> Result
     Ok(sends)
 }
 
-/// The files in `paths`, with the traces of each directory in place of the directory.
+/// Returns the files in `paths`, with each directory replaced by the trace files in it.
 fn expanded(paths: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
     let mut files = Vec::new();
     for path in paths {
@@ -341,7 +343,7 @@ mod tests {
         let after = |number, before| follows(number, before, &is_empty);
         assert!(after((1, 1), (1, 1)) && !after((1, 1), (1, 0)));
         assert!(after((1, 2), (1, 1)) && !after((1, 2), (1, 0)), "(1, 1) is missing");
-        assert!(after((3, 0), (1, 7)) && after((3, 0), (2, 1)), "life 2 may have been empty, or not");
-        assert!(!after((3, 0), (0, 3)), "life 1 is missing");
+        assert!(after((3, 0), (1, 7)) && after((3, 0), (2, 1)), "incarnation 2 may have been empty, or not");
+        assert!(!after((3, 0), (0, 3)), "incarnation 1 is missing");
     }
 }

@@ -21,9 +21,9 @@ use std::marker::PhantomData;
 /// The history so far.
 #[derive(Default)]
 pub(super) struct History<M: Traced> {
-    /// The members, under the first slot in which they rule.
+    /// Each membership, by the first slot to which it applies.
     ruling: BTreeMap<Slot, Configuration>,
-    /// Every node that was ever a member, as far as it is known or has a trace.
+    /// Every node that is known to have been a member, or that has a trace.
     pub(super) members: BTreeSet<Id>,
     /// The messages that have left their nodes: sender, receiver, digest.
     sent: FxHashSet<(Id, Id, Digest)>,
@@ -41,9 +41,9 @@ pub(super) struct History<M: Traced> {
     pub(super) unseen_below: Slot,
     /// The members whose traces are complete from the beginning.
     pub(super) whole: BTreeSet<Id>,
-    /// The members that began with a store for a new cluster.
+    /// The initial members: those whose data directory was created to bootstrap a new cluster.
     founders: BTreeSet<Id>,
-    /// The names of the rules that had something to judge.
+    /// The names of the rules that some step exercised.
     pub(super) rules_asked: BTreeSet<&'static str>,
     /// The number of steps that all nodes have completed.
     pub(super) steps: u64,
@@ -83,7 +83,7 @@ impl<M: Traced> History<M> {
 
     /// The members of a slot.
     fn at(&self, slot: Slot) -> &Configuration {
-        let (_, configuration) = self.ruling.range(..=slot).next_back().expect("somebody rules from the beginning");
+        let (_, configuration) = self.ruling.range(..=slot).next_back().expect("slot 0 always has a configuration");
         configuration
     }
 
@@ -198,13 +198,14 @@ impl<M: Traced> History<M> {
             self.chosen.remove(&slot);
         }
         let of_slot = self.votes.range((slot, Ballot::default())..).take_while(|((s, _), _)| *s == slot);
-        let told: Vec<_> = of_slot.filter(|(_, values)| values.is_empty()).map(|(place, _)| *place).collect();
-        for place in told {
+        let empty_ballots: Vec<_> = of_slot.filter(|(_, values)| values.is_empty()).map(|(place, _)| *place).collect();
+        for place in empty_ballots {
             self.votes.remove(&place);
         }
     }
 
-    /// Takes in the decisions with which a file begins, in slots where votes may be missing.
+    /// Records the decisions in the state with which a file begins, for the slots whose votes may
+    /// be missing from the traces.
     pub(super) fn decided_before(&mut self, durable: &Durable<M>, broken: &mut Broken) {
         for (slot, entry) in durable.log.range(..durable.decided.min(self.unseen_below)) {
             self.decide(*slot, Some(entry), broken);
@@ -255,7 +256,8 @@ impl<M: Traced> History<M> {
         }
     }
 
-    /// Whether a quorum began with stores for a new cluster. It may then raise the level unasked.
+    /// Returns whether the initial members form a quorum. They may then raise the feature level
+    /// without a client's request.
     fn has_founders(&self) -> bool {
         self.at(0).is_quorum(&self.founders)
     }

@@ -1,10 +1,10 @@
-//! Follows one *life* of a node: the time from one start of its replica to the next. Checks that
-//! the node's messages leave only after the state that they depend on is durable, and that the next
-//! life starts from a state that the node saved.
+//! Follows one *incarnation* of a node: the time from one start of its replica to the next. Checks
+//! that the node's messages leave only after the state that they depend on is durable, and that the
+//! next incarnation starts from a state that the node saved.
 
 use super::history::History;
 use super::machine::Traced;
-use super::verdicts::{AT_BORDER, Broken};
+use super::verdicts::{Broken, RELEASED_AFTER_COMMIT, STARTS_FROM_SAVED};
 use crate::properties::participants::Stored;
 use crate::properties::transition::{storage_goes_back, stored_or_empty};
 use paxos_model::identity;
@@ -15,7 +15,7 @@ use paxos_model::trace::line::{At, Begin, Digest};
 use stateright::actor::Id;
 use std::collections::{BTreeSet, VecDeque};
 
-/// A message that the actor has put out and that has not left the node yet.
+/// A message that the replica has emitted, but that has not left the node yet.
 struct Waiting {
     dst: Id,
     digest: Digest,
@@ -24,7 +24,7 @@ struct Waiting {
     saved_by: Option<u64>,
 }
 
-/// A life, as far as the replay has followed it.
+/// An incarnation of a node, up to the step that the replay has reached.
 pub(super) struct Life<M: Traced> {
     pub(super) node: Id,
     pub(super) number: u64,
@@ -36,26 +36,28 @@ pub(super) struct Life<M: Traced> {
     /// The number of the next step.
     pub(super) step: u64,
     /// The timers that are set, or `None` if that is unknown because the traces begin in the middle
-    /// of the life.
+    /// of the incarnation.
     pub(super) timers: Option<BTreeSet<Timer>>,
-    /// The number of messages that were put out, and the number of those that have left.
+    /// The number of messages that the replica has emitted.
     sent: u64,
+    /// The number of those messages that have left the node.
     released: u64,
     waiting: VecDeque<Waiting>,
-    /// The last step that saved a value, and the last step whose save is known to be durable.
+    /// The last step that saved a value.
     saved_by: Option<u64>,
+    /// The last step whose save is known to be durable.
     committed: Option<u64>,
     /// The latest saved state that is known to be durable; `Some(None)` if the disk is empty.
-    /// `None` if it is unknown, as when the trace begins in the middle of a life.
+    /// `None` if it is unknown, as when the trace begins in the middle of an incarnation.
     durable: Option<Option<Stored<M>>>,
-    /// The value that was saved last before a file that begins in the middle.
+    /// If the first file begins in the middle of the incarnation, the last value saved before it.
     before: Option<Stored<M>>,
     /// Saved values that may have become durable, each with the step that saved it.
     saves: VecDeque<(u64, Stored<M>)>,
 }
 
 impl<M: Traced> Life<M> {
-    /// The life as it is at the beginning of a file.
+    /// Returns the incarnation as it is at the beginning of a file.
     pub(super) fn begin(begin: &Begin<M>) -> Self {
         let mut replica = Replica::new(begin.configuration.clone(), begin.options.clone());
         replica.level = super::files::level_of::<M>(begin.format).unwrap_or(replica.level);
@@ -91,7 +93,8 @@ impl<M: Traced> Life<M> {
         life
     }
 
-    /// Whether another file continues this life where the replay stands.
+    /// Checks that the file with the header `begin` continues this incarnation exactly where the
+    /// replay is.
     pub(super) fn goes_on(&self, begin: &Begin<M>) -> Result<(), String> {
         let At::Middle { step, sent, saved, state } = &begin.at else {
             return Err("it begins with a start of the node".into());
@@ -104,17 +107,17 @@ impl<M: Traced> Life<M> {
             ));
         }
         if self.state.as_ref() != Some(&**state) {
-            return Err("its state is not the one that the steps before lead to".into());
+            return Err("its state differs from the result of the preceding steps".into());
         }
         if self.saved != *saved {
-            return Err("its saved value is not the one that the steps before saved".into());
+            return Err("its saved value differs from what the preceding steps saved".into());
         }
         Ok(())
     }
 
-    /// Whether the node starts `at` another, empty store after this life: it was repaired or
-    /// replaced. Each store counts its incarnations from a random number of its own, so a store
-    /// that has merely lost its content is not taken for a new one.
+    /// Returns whether the next start, `at`, is on a different, empty data directory, because the
+    /// node was repaired or replaced. Each data directory counts its incarnations from its own
+    /// random number. So one that has merely lost its contents is not mistaken for a new one.
     pub(super) fn is_followed_by_new_store(&self, at: &At<M>) -> bool {
         let At::Start(Some(next)) = at else { return false };
         let is_apart = |from: u64| next.incarnation.abs_diff(from) > u32::MAX.into();
@@ -150,7 +153,7 @@ impl<M: Traced> Life<M> {
                 let [is, was] = crate::display::contrast([stored, durable], told);
                 let later = self.saves.len();
                 broken.add(
-                    AT_BORDER[1],
+                    STARTS_FROM_SAVED,
                     format!(
                         "the node starts with {is}, but {was} was durable, and none of {later} later saves is the same"
                     ),
@@ -159,13 +162,13 @@ impl<M: Traced> Life<M> {
         }
     }
 
-    /// Checks a gap in the traces. The node was restarted after this life, and the next trace
-    /// begins some restarts later, with the state `stored`. That state must not be older than the
-    /// state that this life made durable.
+    /// Checks a gap in the traces. The node was restarted after this incarnation, and the next
+    /// trace begins some restarts later, with the state `stored`. That state must not be older than
+    /// the state that this incarnation made durable.
     pub(super) fn leads_to(&self, stored: &Option<Stored<M>>, broken: &mut Broken) {
         let Some(durable) = &self.durable else { return };
         if let Some(why) = storage_goes_back(&stored_or_empty(durable), &stored_or_empty(stored)) {
-            broken.add(AT_BORDER[1], format!("after a gap in the traces, the node {why}"));
+            broken.add(STARTS_FROM_SAVED, format!("after a gap in the traces, the node {why}"));
         }
     }
 
@@ -186,7 +189,7 @@ impl<M: Traced> Life<M> {
     /// Records that everything saved up to and including `step` is durable.
     pub(super) fn commit(&mut self, step: u64, history: &mut History<M>, broken: &mut Broken) {
         if step >= self.step {
-            broken.add(AT_BORDER[0], format!("step {step} is reported as durable, but was not taken"));
+            broken.add(RELEASED_AFTER_COMMIT, format!("step {step} is reported as durable, but was not taken"));
         }
         while let Some((_, value)) = self.saves.pop_front_if(|(by, _)| *by <= step) {
             let before = self.durable.take().flatten().unwrap_or_default();
@@ -196,15 +199,15 @@ impl<M: Traced> Life<M> {
         self.committed = Some(step);
     }
 
-    /// Records that this many of the messages of this life have left the node.
+    /// Records that the first `messages` messages of this incarnation have left the node.
     pub(super) fn release(&mut self, messages: u64, history: &mut History<M>, broken: &mut Broken) {
         if messages > self.sent || messages < self.released {
             let sent = self.sent;
             let before = self.released;
             broken.add(
-                AT_BORDER[0],
+                RELEASED_AFTER_COMMIT,
                 format!(
-                    "{messages} messages are reported to have left, after {before} before, but {sent} were put out"
+                    "the trace reports {messages} released messages (previously {before}), but {sent} were emitted"
                 ),
             );
         }
@@ -216,7 +219,7 @@ impl<M: Traced> Life<M> {
             if saved_by > self.committed {
                 let step = saved_by.unwrap_or_default();
                 broken.add(
-                    AT_BORDER[0],
+                    RELEASED_AFTER_COMMIT,
                     format!(
                         "a message for node {} left before what was saved in step {step} was durable",
                         usize::from(dst)
@@ -236,7 +239,7 @@ impl<M: Traced> Life<M> {
     }
 }
 
-/// A stored value in a few words.
+/// Describes a stored state in a few words.
 fn told<M: Traced>(stored: &Option<Stored<M>>) -> String {
     stored.as_ref().map_or_else(
         || "nothing".into(),

@@ -1,5 +1,5 @@
-//! The state machines whose traces can be replayed: that of the releases, and that of feature
-//! level 2. The format of a trace says which one its node ran.
+//! The state machines whose traces can be replayed: `Kv`, the store below feature level 2, and
+//! `Mvcc`, the store of level 2. The format number of a trace identifies the one that its node ran.
 
 use super::shown::{Shown, Steps};
 use paxos_model::kv::Kv;
@@ -8,7 +8,7 @@ use paxos_rules::recorded::Recorded;
 use std::collections::VecDeque;
 
 pub(super) trait Traced: Recorded + From<Kv> {
-    /// The store as the releases have it, or `None` from feature level 2 on.
+    /// Returns the legacy store, or `None` from feature level 2 on.
     fn released(&self) -> Option<&Kv>;
 
     fn keep(shown: VecDeque<Shown<Self>>) -> Steps;

@@ -7,16 +7,16 @@
 //!
 //! The replay follows all nodes side by side. Where a node received a message, the replay waits
 //! until it has seen the sender send that message. So the traces become one history, which is
-//! judged like a run of a scope:
+//! checked like a run of a scope:
 //!
-//! - [`crate::properties::step`] judges each step.
-//! - `history.rs` judges what all nodes together have chosen and decided.
-//! - `life.rs` judges the border between actor and disk: no output may leave before the state that
-//!   it rests on is durable, and a node must start from what it has saved.
+//! - [`crate::properties::step`] checks each step.
+//! - `history.rs` checks what all nodes together have chosen and decided.
+//! - `life.rs` checks the boundary between replica and disk: no output may leave before the state
+//!   that it depends on is durable, and a node must start from what it has saved.
 //!
 //! Traces may be incomplete: a file may begin in the middle of a node's run, or a member's files
 //! may be missing. Then some messages have no known sender, and some decisions have no known votes.
-//! The replay does not judge these, and says so.
+//! The replay does not check these, and says so.
 
 mod asked;
 mod explore;

@@ -1,4 +1,4 @@
-//! Replays the traces of all nodes side by side, and judges each step.
+//! Replays the traces of all nodes side by side, and checks each step.
 
 use super::files::{self, Part, Traces};
 use super::history::History;
@@ -7,7 +7,9 @@ use super::machine::Traced;
 use super::player::Player;
 use super::shown::{Moment, Shown};
 use super::timeline::Timeline;
-use super::verdicts::{self, AT_BORDER, Broken, Replayed};
+use super::verdicts::{
+    self, Broken, RELEASED_AFTER_COMMIT, Replayed, SAME_OUTPUTS, SENT_BEFORE_RECEIVED, STARTS_FROM_SAVED,
+};
 use super::{SHOWN, SHOWN_ON_PAGE, asked};
 use crate::display;
 use crate::engine::{NO_PANIC, panic_text};
@@ -28,15 +30,23 @@ use std::path::PathBuf;
 
 /// Older steps are dropped once the lines of the kept steps exceed this many bytes.
 const BYTES_ON_PAGE: usize = 64 << 20;
-/// The most lines of one node that are followed before the next node has its turn.
+/// The maximum number of lines that are replayed for one node before the next node has its turn.
 const TURN: usize = 256;
-/// A node may go on until its lines are this much later than the earliest of the others.
+/// How far a node may run ahead of the earliest line of the other nodes, in microseconds.
 const SLICE_US: u64 = 1000;
 
-/// The result of following a line.
+/// The result of giving each node one turn.
+struct TurnResult {
+    /// Whether any node advanced.
+    moved: bool,
+    /// The nodes that wait for a message: each node's index among the players, and the sender.
+    waits: Vec<(usize, Id)>,
+}
+
+/// The result of replaying one line.
 enum Followed {
     Yes,
-    /// The line takes in a message that this sender has not sent yet.
+    /// The line delivers a message that this sender has not sent yet.
     Waits(Id),
     /// There are no more lines.
     Ended,
@@ -49,7 +59,7 @@ pub fn replay(paths: &[PathBuf], progress: &mut dyn FnMut(u64)) -> Result<Replay
     replay_keeping(SHOWN, paths, progress)
 }
 
-/// The same, and keeps as many of the latest steps as the page of the Explorer shows.
+/// Like [`replay`], but keeps as many of the latest steps as the Explorer's page can show.
 pub fn replay_for_page(paths: &[PathBuf], progress: &mut dyn FnMut(u64)) -> Result<Replayed, String> {
     replay_keeping(SHOWN_ON_PAGE, paths, progress)
 }
@@ -113,8 +123,9 @@ struct Play<M: Traced> {
     paths: BTreeMap<Id, Vec<PathBuf>>,
     shown: VecDeque<Shown<M>>,
     timeline: Timeline,
-    /// How many steps are kept at most, and how many bytes the lines of these have.
+    /// The maximum number of steps in `shown`.
     kept: usize,
+    /// The total length of the trace lines of the steps in `shown`.
     bytes: usize,
     broken: Broken,
     lives: u64,
@@ -128,20 +139,20 @@ struct Play<M: Traced> {
 impl<M: Traced> Play<M> {
     /// Gives each node a turn. Returns false when all traces have ended.
     fn turn(&mut self, players: &mut [Player<M>]) -> Result<bool, String> {
-        // As far as the clocks of the nodes agree, their steps stand in the order of time.
-        // If the earliest node waits for a message, only the next in time may go ahead of it: a
-        // node that starts again much later must stay down until then.
+        // Replay the steps in time order, to the extent that the nodes' clocks agree. If the
+        // earliest node waits for a message, only the next node in time may overtake it: a node
+        // that restarts much later must stay down until then.
         let unfinished = players.iter().filter(|player| player.next.is_some());
         let times: BTreeSet<u64> = unfinished.map(|player| player.time().unwrap_or(0)).collect();
         for until in times {
-            if self.turn_until(until.saturating_add(SLICE_US), players)?.0 {
+            if self.turn_until(until.saturating_add(SLICE_US), players)?.moved {
                 return Ok(true);
             }
             if !self.broken.0.is_empty() {
                 return Ok(false);
             }
         }
-        let (moved, waits) = self.turn_until(u64::MAX, players)?;
+        let TurnResult { moved, waits } = self.turn_until(u64::MAX, players)?;
         if !self.broken.0.is_empty() {
             return Ok(false);
         }
@@ -162,10 +173,8 @@ impl<M: Traced> Play<M> {
     }
 
     /// Replays up to `TURN` lines of each node's trace, stopping before a line written after the
-    /// time `until`. Returns whether any node advanced, and a list of the nodes that wait for a
-    /// message. Each entry has the node's index in `players` and the sender of that message.
-    /// Returns at once when a rule is broken.
-    fn turn_until(&mut self, until: u64, players: &mut [Player<M>]) -> Result<(bool, Vec<(usize, Id)>), String> {
+    /// time `until`. Returns at once when a rule is broken.
+    fn turn_until(&mut self, until: u64, players: &mut [Player<M>]) -> Result<TurnResult, String> {
         let mut moved = false;
         let mut waits = Vec::new();
         for (index, player) in players.iter_mut().enumerate() {
@@ -182,24 +191,24 @@ impl<M: Traced> Play<M> {
                     Followed::Ended => break,
                 }
                 if !self.broken.0.is_empty() {
-                    return Ok((false, waits));
+                    return Ok(TurnResult { moved: false, waits });
                 }
             }
         }
-        Ok((moved, waits))
+        Ok(TurnResult { moved, waits })
     }
 
     /// Replays the next line of `player`'s trace. A line that delivers a message may have to wait
-    /// until the replay has seen that message sent. If `anyhow` is true, the line never waits.
-    fn follow(&mut self, player: &mut Player<M>, anyhow: bool) -> Result<Followed, String> {
+    /// until the replay has seen that message sent. If `never_wait` is true, the line never waits.
+    fn follow(&mut self, player: &mut Player<M>, never_wait: bool) -> Result<Followed, String> {
         let Some(line) = &player.next else { return Ok(Followed::Ended) };
         if let Line::Step(Taken { input: Input::Deliver { src, msg }, .. }) = line
-            && !anyhow
+            && !never_wait
             && self.history.is_member(*src)
         {
             let message = (*src, player.node, Digest::of(msg));
             if self.history.was_sent(message) {
-                self.history.rules_asked.insert(AT_BORDER[2]);
+                self.history.rules_asked.insert(SENT_BEFORE_RECEIVED);
             } else {
                 // The replay has not yet seen this message sent. Wait if the sender's trace is
                 // complete, or if the message appears later in that trace. Otherwise assume that
@@ -223,7 +232,7 @@ impl<M: Traced> Play<M> {
                 player.life()?.commit(step, &mut self.history, &mut self.broken);
             }
             Line::Released { messages, .. } => {
-                self.history.rules_asked.insert(AT_BORDER[0]);
+                self.history.rules_asked.insert(RELEASED_AFTER_COMMIT);
                 player.life()?.release(messages, &mut self.history, &mut self.broken);
             }
         }
@@ -242,22 +251,24 @@ impl<M: Traced> Play<M> {
         Ok(Followed::Yes)
     }
 
-    /// Begins a further file. It continues the life in the file before, or a new life.
+    /// Handles the first line of a file, which either continues the previous file's incarnation or
+    /// begins a new one.
     fn begin(&mut self, player: &mut Player<M>, begin: Begin<M>) {
-        // The votes of the lost store stay in the history, so `agreement` still judges the new one.
+        // The votes of a lost data directory stay in the history, so the votes of its replacement
+        // are still checked against them for `agreement`.
         player.life.take_if(|life| life.is_followed_by_new_store(&begin.at));
         match (&mut player.life, &begin.at) {
             (Some(life), At::Middle { .. }) if player.follows => {
                 if let Err(why) = life.goes_on(&begin) {
                     let why = format!("{}: the file does not continue the one before: {why}", player.place);
-                    self.broken.add(AT_BORDER[3], why);
+                    self.broken.add(SAME_OUTPUTS, why);
                 }
                 // A node begins a new file when its memory quota changes its options.
                 life.replica.options = begin.options;
                 return;
             }
             (Some(life), At::Start(stored)) if player.follows => {
-                self.history.rules_asked.insert(AT_BORDER[1]);
+                self.history.rules_asked.insert(STARTS_FROM_SAVED);
                 life.ends_with(stored, &mut self.history, &mut self.broken);
                 let mut next = Life::begin(&begin);
                 next.state = life.state.take();
@@ -266,7 +277,7 @@ impl<M: Traced> Play<M> {
             (before, at) => {
                 if let Some(before) = before {
                     let (At::Start(stored) | At::Middle { saved: stored, .. }) = at;
-                    self.history.rules_asked.insert(AT_BORDER[1]);
+                    self.history.rules_asked.insert(STARTS_FROM_SAVED);
                     before.leads_to(stored, &mut self.broken);
                 }
                 match at {
@@ -309,8 +320,8 @@ impl<M: Traced> Play<M> {
         let run = || M::step(&life.replica, life.node, before.as_ref(), &stored, &taken.input);
         let step = match catch_unwind(AssertUnwindSafe(run)) {
             Ok(step) => step,
-            Err(said) => {
-                self.broken.add(NO_PANIC, format!("{place}: {}", panic_text(&*said)));
+            Err(payload) => {
+                self.broken.add(NO_PANIC, format!("{place}: {}", panic_text(&*payload)));
                 return Ok(());
             }
         };
@@ -324,7 +335,16 @@ impl<M: Traced> Play<M> {
         let (sends, saved) = sorted(step.outputs);
         let saves = saved.is_some();
         let stored_after = saved.clone().or_else(|| stored.clone());
-        self.judge(life, &taken.input, (before.as_ref().unwrap_or(&after), &stored), (&after, &stored_after), &sends);
+        let seen = Seen {
+            node: life.node,
+            input: &taken.input,
+            before: before.as_ref().unwrap_or(&after),
+            stored_before: &stored,
+            after: &after,
+            stored_after: &stored_after,
+            sends: &sends,
+        };
+        self.judge(life, &seen);
         if let Input::Deliver { msg, .. } = &taken.input {
             self.history.ask(msg);
         }
@@ -343,7 +363,8 @@ impl<M: Traced> Play<M> {
         };
         let mut shown = Shown {
             node: life.node,
-            place: (life.number, taken.n),
+            incarnation: life.number,
+            step_number: taken.n,
             us: taken.us,
             began,
             elapsed_us: 0,
@@ -362,7 +383,7 @@ impl<M: Traced> Play<M> {
         Ok(())
     }
 
-    /// The node must have written down the outputs that the actor puts out now.
+    /// Checks that the outputs recorded in the trace equal those of the replayed step.
     fn compare(&mut self, place: &str, taken: &Taken<M>, again: &Outputs) {
         let was = &taken.out;
         if was == again {
@@ -383,12 +404,12 @@ impl<M: Traced> Play<M> {
             ("saves", change(was.saved, "changes"), change(again.saved, "changes")),
         ];
         for (what, was, is) in differs.into_iter().filter(|(_, was, is)| was != is) {
-            let why = format!("{place}: the node {what} {was}, but here the same actor {what} {is}");
-            self.broken.add(AT_BORDER[3], why);
+            let why = format!("{place}: the node {what} {was}, but in the replay it {what} {is}");
+            self.broken.add(SAME_OUTPUTS, why);
         }
     }
 
-    /// A timer that fires must have been set.
+    /// Updates the set of running timers, and checks that a timer that fires was set.
     fn run_timers(
         &mut self,
         timers: &mut Option<BTreeSet<Timer>>,
@@ -399,7 +420,7 @@ impl<M: Traced> Play<M> {
         if let Input::Timeout(timer) = input
             && !set.remove(timer)
         {
-            self.broken.add(AT_BORDER[3], format!("the {} timer fires, but is not set", display::timer(timer)));
+            self.broken.add(SAME_OUTPUTS, format!("the {} timer fires, but is not set", display::timer(timer)));
         }
         if *input == Input::Start {
             set.clear();
@@ -417,18 +438,10 @@ impl<M: Traced> Play<M> {
         }
     }
 
-    /// Judges a step by the rules that hold of every step.
-    fn judge(
-        &mut self,
-        life: &Life<M>,
-        input: &Input<MessageOf<M>, Timer>,
-        (before, stored_before): (&State<M>, &Option<Stored<M>>),
-        (after, stored_after): (&State<M>, &Option<Stored<M>>),
-        sends: &[(Id, MessageOf<M>)],
-    ) {
-        let seen = Seen { node: life.node, input, before, stored_before, after, stored_after, sends };
-        self.history.rules_asked.extend(asked::by_step(&seen).chain([AT_BORDER[3], NO_PANIC]));
-        for (rule, why) in M::broken(&life.replica, &seen) {
+    /// Checks a step against the rules that apply to single steps.
+    fn judge(&mut self, life: &Life<M>, seen: &Seen<'_, M>) {
+        self.history.rules_asked.extend(asked::by_step(seen).chain([SAME_OUTPUTS, NO_PANIC]));
+        for (rule, why) in M::broken(&life.replica, seen) {
             self.broken.add(rule.name(), why);
         }
     }
@@ -438,8 +451,8 @@ impl<M: Traced> Play<M> {
         self.bytes += shown.bytes;
         self.shown.push_back(shown);
         let is_full = |play: &Self| {
-            let has_room = play.shown.len() <= SHOWN || play.bytes <= BYTES_ON_PAGE;
-            play.shown.len() > play.kept || !has_room
+            let is_within_limit = play.shown.len() <= SHOWN || play.bytes <= BYTES_ON_PAGE;
+            play.shown.len() > play.kept || !is_within_limit
         };
         while is_full(self)
             && let Some(oldest) = self.shown.pop_front()
@@ -460,19 +473,19 @@ impl<M: Traced> Play<M> {
         let from_nowhere = |(player, _, src, msg): &&(&Player<M>, _, Id, &MessageOf<M>)| {
             !all.contains(&(*src, player.node, Digest::of(*msg)))
         };
-        let mut told: Vec<_> = waiting.iter().filter(from_nowhere).collect();
-        if told.is_empty() {
+        let mut to_report: Vec<_> = waiting.iter().filter(from_nowhere).collect();
+        if to_report.is_empty() {
             // Every message is sent, but only later.
-            told = waiting.iter().collect();
+            to_report = waiting.iter().collect();
         }
-        for (player, n, src, msg) in told {
+        for (player, n, src, msg) in to_report {
             let place = &player.place;
             let node = usize::from(player.node);
             let src = usize::from(*src);
             let msg = display::message::<M>(msg);
             let why =
                 format!("{place}: in step {n}, node {node} receives a message that node {src} has not sent: {msg}");
-            self.broken.add(AT_BORDER[2], why);
+            self.broken.add(SENT_BEFORE_RECEIVED, why);
         }
         Ok(())
     }
@@ -506,7 +519,7 @@ mod tests {
     /// If a trace begins with a replica that starts from a stored state, the votes in that state
     /// must be added to the history as durable votes.
     #[test]
-    fn what_a_life_starts_from_was_voted_for() {
+    fn votes_in_the_starting_state_count_as_durable() {
         let voted = |val| voted(&[(0, ballot(1, 0), val)]);
         let mut play = Play { history: history(), ..Play::default() };
         let mut player = Player::new(Id::from(0), Vec::new());
@@ -518,7 +531,7 @@ mod tests {
 
     /// The rules for the steps of a scope hold for the steps of a deployed node, too.
     #[test]
-    fn a_step_that_is_none_of_the_abstract_protocol_is_refuted() {
+    fn a_step_that_the_abstract_protocol_forbids_is_reported() {
         let node = Id::from(0);
         let life = life(&[]);
         let accept = |val: &str| {
@@ -531,7 +544,16 @@ mod tests {
         let (sends, saved) = sorted(step.outputs);
         let broken = |input| {
             let mut play = Play { history: history(), ..Play::default() };
-            play.judge(&life, &input, (&started, &None), (&after, &saved), &sends);
+            let seen = Seen {
+                node,
+                input: &input,
+                before: &started,
+                stored_before: &None,
+                after: &after,
+                stored_after: &saved,
+                sends: &sends,
+            };
+            play.judge(&life, &seen);
             play.broken.0
         };
         assert_eq!(broken(accept("a")), []);

@@ -17,7 +17,7 @@ pub(super) struct Player<M: Traced> {
     lines: Option<Lines>,
     /// The next line; `None` at the end.
     pub(super) next: Option<Line<M>>,
-    /// The inputs of that line's step.
+    /// The mode and the measurements with which the step in that line was taken.
     pub(super) mode: Mode,
     pub(super) measured: Measurements,
     pub(super) life: Option<Life<M>>,
@@ -27,7 +27,7 @@ pub(super) struct Player<M: Traced> {
     pub(super) has_gap: bool,
     /// Whether the node could not write the present file to its end.
     cut: bool,
-    /// The place of the next line.
+    /// The path and line number of the next line.
     pub(super) place: String,
 }
 
@@ -56,12 +56,13 @@ impl<M: Traced> Player<M> {
         }
     }
 
-    /// When the node began its trace by its own clock, in microseconds since 1970, if it tells.
+    /// Returns when the node began its trace, in microseconds since 1970 on its own clock, if the
+    /// trace records that.
     pub(super) fn began(&self) -> Option<u64> {
         self.lines.as_ref().and_then(|lines| lines.began)
     }
 
-    /// The time of the next line by the clock of the node, if it tells.
+    /// Returns the time of the next line on the node's clock, if the trace records it.
     pub(super) fn time(&self) -> Option<u64> {
         let us = match self.next.as_ref()? {
             Line::Begin(_) => return None,
@@ -86,7 +87,7 @@ impl<M: Traced> Player<M> {
         self.lines.as_ref().map_or(0, Lines::bytes)
     }
 
-    /// The life that the node is in. The error says that the trace has not begun one.
+    /// Returns the node's current incarnation. Fails if the trace has not begun one.
     pub(super) fn life(&mut self) -> Result<&mut Life<M>, String> {
         let place = &self.place;
         self.life.as_mut().ok_or_else(|| format!("{place}: the first line does not begin a trace"))

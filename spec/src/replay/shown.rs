@@ -1,4 +1,4 @@
-//! The latest steps of a replay, kept so that they can be shown.
+//! Keeps the latest steps of a replay, and describes them for the Explorer and for counterexamples.
 
 use super::machine::Traced;
 use super::time::time_of_day;
@@ -23,7 +23,8 @@ use std::sync::Arc;
 /// Limits how much of a node's state is listed before the first step shown: at most this many
 /// decided slots, keys, sessions, and replies per session. A deployed node may have a million.
 const LISTED: usize = 12;
-/// Keys and sessions that change meanwhile are shown, too, up to this many.
+/// The maximum number of additional keys, and of sessions, that are shown because they change in
+/// the steps shown.
 const CHANGED_MAX: usize = 60;
 
 /// The state of a node at one point.
@@ -50,7 +51,7 @@ impl<M: Traced> Moment<M> {
         shorten(Arc::make_mut(&mut short.state.durable));
         short.saved.iter_mut().for_each(|saved| shorten(Arc::make_mut(saved)));
         let executor = &self.state.executor;
-        // From feature level 2 on, a store shows only a part of itself anyway.
+        // From feature level 2 on, the store already limits how much of itself it displays.
         let machine =
             executor.machine.released().map_or_else(|| executor.machine.clone(), |store| cut.store(store).into());
         let sessions = cut.sessions.iter().filter_map(|(id, first)| {
@@ -164,8 +165,10 @@ impl Steps {
 #[derive(Clone)]
 pub(super) struct Shown<M: Traced> {
     pub(super) node: Id,
-    /// The number of the life, and of the step in that life.
-    pub(super) place: (u64, u64),
+    /// The number of the node's incarnation.
+    pub(super) incarnation: u64,
+    /// The number of the step within that incarnation.
+    pub(super) step_number: u64,
     /// The time, in microseconds since the node began its trace.
     pub(super) us: u64,
     /// The time at which the node began its trace, in microseconds since 1970 on the node's clock.
@@ -199,19 +202,20 @@ impl<M: Traced> Shown<M> {
 
     /// Whether the node starts for the first time since it began its trace.
     pub(super) fn is_first_start(&self) -> bool {
-        self.place == (0, 0)
+        self.incarnation == 0 && self.step_number == 0
     }
 
-    /// What a start is called. If the node crashed, it did so earlier: after its step before.
+    /// Returns the label of a start. It mentions no crash, because any crash happened earlier,
+    /// right after the node's previous step.
     fn start_in_words(&self) -> &'static str {
         if self.is_first_start() { "starts" } else { "starts again" }
     }
 
-    /// An identifier of the step for use in links: node, life, step number and time in
-    /// microseconds. The time distinguishes it from the step with the same numbers in another run.
+    /// Returns an identifier of the step for use in links: node, incarnation, step number and time
+    /// in microseconds. The time distinguishes it from the step with the same numbers in another
+    /// run.
     pub(super) fn link(&self) -> String {
-        let (life, step) = self.place;
-        format!("{}.{life}.{step}.{}", usize::from(self.node), self.us)
+        format!("{}.{}.{}.{}", usize::from(self.node), self.incarnation, self.step_number, self.us)
     }
 
     /// Whether `wanted` occurs in the displayed text of the step's input or of a message that the
@@ -227,12 +231,12 @@ impl<M: Traced> Shown<M> {
                 || self.sends.iter().any(|(_, message)| has_text(&display::message::<M>(message), wanted)))
     }
 
-    /// The step in words. It is the step with this `number` in the story.
+    /// Describes this step, as step `number` of a counterexample or a page.
     pub(super) fn told(&self, number: usize, is_member: impl Fn(Id) -> bool) -> StoryStep {
         let who = |node: usize| if is_member(node.into()) { format!("node {node}") } else { "client".to_owned() };
         let both: Vec<&Moment<M>> = self.before.iter().chain([&self.after]).collect();
         let cut = Cut::of(&both);
-        let told = Told::<M> {
+        let description = Told::<M> {
             node: self.node.into(),
             input: &self.input,
             before: self.before.as_ref().map(|before| before.cut(&cut).fields()).unwrap_or_default(),
@@ -241,13 +245,13 @@ impl<M: Traced> Shown<M> {
             saved: self.saves,
             sends: self.sends.iter().map(|(dst, message)| (*dst, message)).collect(),
         };
-        let mut step = told.step(number, who);
-        let (life, taken) = self.place;
+        let mut step = description.step(number, who);
+        let Self { incarnation, step_number, .. } = self;
         if self.input == Input::Start {
             step.what = format!("{} {}", step.actor, self.start_in_words());
         }
         let seconds = self.us as f64 / 1e6;
-        step.what = format!("{} [incarnation {life}, step {taken}, {seconds:.3} s]", step.what);
+        step.what = format!("{} [incarnation {incarnation}, step {step_number}, {seconds:.3} s]", step.what);
         step.broke.clone_from(&self.broke);
         step
     }

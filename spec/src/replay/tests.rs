@@ -118,7 +118,7 @@ fn what_no_quorum_voted_for_in_one_ballot_is_not_decided() {
 }
 
 #[test]
-fn a_quorum_is_one_of_the_members_that_rule_in_its_slot() {
+fn a_quorum_is_counted_among_the_members_of_its_slot() {
     let mut history = history();
     let settings = Settings::of_file(&Configuration::of_voters(1), &Options::default());
     let configuration = (7, Configuration::of_voters(1));
@@ -132,7 +132,7 @@ fn a_quorum_is_one_of_the_members_that_rule_in_its_slot() {
 }
 
 #[test]
-fn what_nobody_asked_for_is_refused_where_all_requests_are_known() {
+fn an_unrequested_value_violates_validity_if_the_traces_are_complete() {
     let mut history = history();
     assert!(broken(&mut history, &[(0, 0, ballot(1, 0), "c"), (1, 0, ballot(1, 0), "c")]).is_empty());
     assert_eq!(decided(&mut history, 0, Some(&entry("c"))), ["validity"]);
@@ -178,13 +178,15 @@ pub(super) fn begins(at: At<Kv>) -> Begin<Kv> {
     }
 }
 
-/// The beginning of a file in the middle of a life that has saved `saved`.
+/// Returns the header of a file that begins in the middle of an incarnation which has saved
+/// `saved`.
 fn middle(saved: Option<Stored<Kv>>) -> At<Kv> {
     let replica = Replica::<Kv>::new(Configuration::of_voters(3), Options::default());
     At::Middle { step: 3, sent: 0, saved, state: Box::new(replica.on_start(0.into(), &None, &mut Out::new())) }
 }
 
-/// A life that has saved one of these values in each step, and sent a message after each save.
+/// Returns an incarnation that has saved one of these values in each step, and sent a message after
+/// each save.
 pub(super) fn life(saves: &[Durable<Kv>]) -> Life<Kv> {
     let mut life = Life::begin(&begins(At::Start(None)));
     for value in saves {
@@ -194,7 +196,7 @@ pub(super) fn life(saves: &[Durable<Kv>]) -> Life<Kv> {
 }
 
 #[test]
-fn nothing_leaves_before_what_it_rests_on_is_durable() {
+fn no_message_leaves_before_the_state_that_it_depends_on_is_durable() {
     let saves = [voted(&[(0, ballot(1, 0), "a")]), voted(&[(0, ballot(1, 0), "a"), (1, ballot(1, 0), "b")])];
     let mut history = history();
     let mut broken = Broken::default();
@@ -233,11 +235,10 @@ fn a_node_starts_from_what_was_durable_or_about_to_be() {
     assert_eq!(start(Some(Arc::new(voted(&[(0, ballot(1, 0), "b")]))), true), Some("starts-from-what-it-saved"));
 }
 
-/// If the trace misses the beginning of a life (the time from one start of a replica to the next),
-/// no earlier save is known to be durable. But the state from which the next life starts is
-/// durable, so its votes count.
+/// If the trace lacks the beginning of an incarnation, no earlier save is known to be durable. But
+/// the state from which the next incarnation starts is durable, so its votes count.
 #[test]
-fn what_the_next_life_starts_from_was_voted_for() {
+fn votes_in_the_state_of_the_next_start_count_as_durable() {
     let mut history = history();
     let mut found = Broken::default();
     let stored = voted(&[(0, ballot(1, 0), "a")]);
@@ -251,7 +252,7 @@ fn what_the_next_life_starts_from_was_voted_for() {
 #[test]
 fn what_was_saved_before_a_file_is_durable_once_a_message_leaves() {
     let stored = Arc::new(voted(&[(0, ballot(1, 0), "a")]));
-    let starts_anew = |leaves: u64| {
+    let restarts_empty = |leaves: u64| {
         let mut history = history();
         let mut broken = Broken::default();
         let mut life = Life::begin(&begins(middle(Some(stored.clone()))));
@@ -260,12 +261,12 @@ fn what_was_saved_before_a_file_is_durable_once_a_message_leaves() {
         life.ends_with(&None, &mut history, &mut broken);
         broken.0.first().map(|(rule, _)| *rule)
     };
-    assert_eq!(starts_anew(0), None, "it may not have been durable");
-    assert_eq!(starts_anew(1), Some("starts-from-what-it-saved"));
+    assert_eq!(restarts_empty(0), None, "it may not have been durable");
+    assert_eq!(restarts_empty(1), Some("starts-from-what-it-saved"));
 }
 
 #[test]
-fn what_was_durable_is_not_lost_where_something_is_missing() {
+fn durable_state_must_survive_a_gap_in_the_traces() {
     let voted = |votes: &[(Slot, Ballot, &str)]| {
         let promised = votes.iter().map(|(_, ballot, _)| *ballot).max().unwrap_or_default();
         Durable { promised, ..voted(votes) }

@@ -10,7 +10,7 @@ pub(super) fn time_of_day(ms: u64) -> String {
     format!("{hours:02}:{minutes:02}:{seconds:02}.{:03}", ms % 1000)
 }
 
-/// A part of every day: `12:03` lasts a minute, and `12:03:07` a second.
+/// A period that recurs every day: `12:03` lasts a minute, and `12:03:07` a second.
 pub(super) struct Period {
     start_ms: u64,
     length_ms: u64,

@@ -1,4 +1,5 @@
-//! The elections, outages and membership changes in the traces, and when each node does not run.
+//! Extracts a timeline from the traces: elections, membership changes, and the periods in which a
+//! node does not run.
 //!
 //! A trace does not record that its node is killed. So an outage begins after the last step before
 //! a start, or after the last step of a trace that the others outlast.
@@ -35,7 +36,7 @@ pub(super) struct Point {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Absence {
     Down,
-    /// Its process lives, but does not run.
+    /// Its process exists, but takes no steps.
     Stalled,
     /// It may run, but its trace is missing.
     Untraced,
@@ -77,12 +78,21 @@ pub(super) struct Event {
 struct Latest {
     point: Point,
     us: u64,
-    /// The elapsed time at the first step of this incarnation, and that step's `us`.
-    origin: (u64, u64),
+    /// The time of the first step of this incarnation.
+    origin: ClockOrigin,
     time: String,
     votes: bool,
     leads: bool,
     election: Option<Election>,
+}
+
+/// One instant on two clocks, which relates a node's clock to the common timeline.
+#[derive(Clone, Copy)]
+struct ClockOrigin {
+    /// Microseconds since the first step of all traces.
+    elapsed_us: u64,
+    /// Microseconds since the node began its trace.
+    node_us: u64,
 }
 
 /// The ballot in which a node campaigns or leads.
@@ -97,13 +107,14 @@ struct Election {
 
 #[derive(Default)]
 pub(super) struct Timeline {
-    /// The members until the log names any.
+    /// The initial members, which apply until the log defines a membership.
     members: BTreeMap<Id, Member>,
     election_timeout: Range<Duration>,
     /// The events, in the order of their first steps.
     events: BTreeMap<(u64, u64), Event>,
     dropped: usize,
-    /// For each node, the steps after which it is absent. Those that the page cannot show go.
+    /// For each node, the ranges of steps after which it is absent. Ranges too old for the page are
+    /// dropped.
     absences: BTreeMap<Id, VecDeque<(Range<u64>, Absence)>>,
     latest: BTreeMap<Id, Latest>,
     /// The first slot of the latest members that any node knows.
@@ -118,7 +129,7 @@ impl Timeline {
         Timeline { members: configuration.members.into_iter().collect(), election_timeout, ..Timeline::default() }
     }
 
-    /// Takes in the next step. `follows` is false if steps of its node are missing before it.
+    /// Records the next step. `follows` is false if steps of its node are missing before it.
     pub(super) fn note<M: Traced>(&mut self, shown: &Shown<M>, follows: bool) {
         let node = shown.node;
         let state = &shown.after.state;
@@ -139,14 +150,16 @@ impl Timeline {
         self.latest.insert(node, Latest { point: now, us: shown.us, origin, time, votes, leads, election });
     }
 
-    /// Moves on to `shown`. Without a wall clock, an incarnation's own clock counts from the time
-    /// at which the replay has met it.
-    fn advance<M: Traced>(&mut self, shown: &Shown<M>, before: Option<&Latest>) -> (u64, u64) {
+    /// Advances the timeline to the step `shown`. If the trace has no wall-clock time, an
+    /// incarnation's clock counts from the time at which the replay first saw it.
+    fn advance<M: Traced>(&mut self, shown: &Shown<M>, before: Option<&Latest>) -> ClockOrigin {
         let clock = shown.began.map(|began| began.saturating_add(shown.us));
         self.first_clock_us = self.first_clock_us.or(clock);
         let by_clock = clock.zip(self.first_clock_us).map(|(clock, first)| clock.saturating_sub(first));
-        let origin = before.map_or((by_clock.unwrap_or(self.now.elapsed_us), shown.us), |before| before.origin);
-        let elapsed_us = origin.0.saturating_add(shown.us.saturating_sub(origin.1)).max(self.now.elapsed_us);
+        let this_step = ClockOrigin { elapsed_us: by_clock.unwrap_or(self.now.elapsed_us), node_us: shown.us };
+        let origin = before.map_or(this_step, |before| before.origin);
+        let since_origin_us = shown.us.saturating_sub(origin.node_us);
+        let elapsed_us = origin.elapsed_us.saturating_add(since_origin_us).max(self.now.elapsed_us);
         self.now = Point { step: self.now.step + 1, elapsed_us };
         origin
     }
@@ -160,7 +173,8 @@ impl Timeline {
         } else if shown.input == Input::Start {
             (Absence::Down, format!("is down for {lasted}, and starts again"))
         } else if before.votes && pause > self.election_timeout.end.saturating_mul(2) {
-            // A voter that runs has a timer that fires sooner.
+            // A running voter would have taken a step by now, because one of its timers fires
+            // sooner.
             (Absence::Stalled, format!("takes no step for {:.3} s", pause.as_secs_f64()))
         } else {
             return;
@@ -298,7 +312,8 @@ impl Timeline {
         self.latest.keys().copied()
     }
 
-    /// The latest events, in the order of the steps that date them.
+    /// Returns the latest events in order: elections by their last step, other events by their
+    /// first.
     pub(super) fn events(&self) -> impl Iterator<Item = &Event> {
         let mut all: Vec<&Event> = self.events.values().collect();
         all.sort_by_key(|event| if event.kind == Kind::Election { event.to.step } else { event.from.step });

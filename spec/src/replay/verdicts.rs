@@ -1,4 +1,4 @@
-//! The result of a replay, and the rules by which it judges.
+//! The result of a replay, and the rules that a replay checks.
 
 use super::shown::{Steps, with_steps};
 use super::timeline::Timeline;
@@ -11,9 +11,17 @@ use paxos_model::trace::line::Digest;
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The rules about the border between the actor, the disk and the network.
-pub(super) const AT_BORDER: [&str; 4] =
-    ["released-after-commit", "starts-from-what-it-saved", "sent-before-received", "same-outputs"];
+/// No message leaves a node before everything that the node saved earlier is durable.
+pub(super) const RELEASED_AFTER_COMMIT: &str = "released-after-commit";
+/// A node restarts from its last durable state, or from a later save.
+pub(super) const STARTS_FROM_SAVED: &str = "starts-from-what-it-saved";
+/// Every message that a node receives has left its sender.
+pub(super) const SENT_BEFORE_RECEIVED: &str = "sent-before-received";
+/// The replayed step has the same outputs as the recorded one.
+pub(super) const SAME_OUTPUTS: &str = "same-outputs";
+
+/// The rules about the boundaries between the replica, the disk and the network.
+const AT_BORDER: [&str; 4] = [RELEASED_AFTER_COMMIT, STARTS_FROM_SAVED, SENT_BEFORE_RECEIVED, SAME_OUTPUTS];
 /// The rules about the common history, which scopes have too.
 const OF_HISTORY: [Rule; 5] =
     [Rule::Agreement, Rule::OneValueABallot, Rule::DecidedIsChosen, Rule::Validity, Rule::Prefix];
@@ -38,9 +46,9 @@ pub struct Replayed {
     pub cluster: String,
     /// The number of nodes that were replayed.
     pub nodes: usize,
-    /// The number of lives: one for each start of a node.
+    /// The number of incarnations: one for each start of a node.
     pub lives: u64,
-    /// The number of steps that were taken again.
+    /// The number of steps that were replayed.
     pub steps: u64,
     /// The number of received messages whose sending is missing from the traces.
     pub nowhere: u64,
@@ -48,22 +56,22 @@ pub struct Replayed {
     pub commits: u64,
     /// The number of slots in which votes in the traces chose a value.
     pub chosen: usize,
-    /// All rules, in order, each with what it was limited to.
+    /// All rules, in order, each with a note if missing traces limited its check.
     pub rules: Vec<Judged>,
     /// The rules that were broken, each with the reason. The replay ended there.
     pub broken: Vec<(String, String)>,
-    /// The latest steps. A broken rule ends them.
+    /// The latest steps, up to the first violation.
     pub(super) shown: Steps,
     pub(super) timeline: Timeline,
     pub(super) members: Vec<Id>,
-    /// The names of the rules that had something to judge.
+    /// The names of the rules that some step exercised.
     pub(super) rules_asked: BTreeSet<&'static str>,
     /// For each chosen value, how many steps were completed after it was chosen.
     pub(super) chosen_ages: BTreeMap<(Slot, Digest), u64>,
 }
 
 impl Replayed {
-    /// Whether the traces gave the rule `name` anything to judge.
+    /// Returns whether any step in the traces exercised the rule `name`.
     pub fn was_asked(&self, name: &str) -> bool {
         self.rules_asked.contains(name)
     }
@@ -86,7 +94,8 @@ impl Replayed {
         })
     }
 
-    /// The violation, in the form that scopes have, with the last steps before it.
+    /// Returns the violation as a counterexample like those of scopes, with the last steps before
+    /// it.
     pub fn counterexample(&self) -> Option<Counterexample> {
         let (property, _) = self.broken.first()?;
         let reasons: Vec<String> = self.broken.iter().map(|(rule, why)| format!("{rule}: {why}")).collect();
@@ -103,26 +112,28 @@ impl Replayed {
     }
 }
 
-/// A rule, and how far it was judged.
+/// A rule, and how completely the replay could check it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Judged {
     /// Its name.
     pub name: &'static str,
-    /// Why the rule was not judged, or not everywhere; `None` if it was judged everywhere.
+    /// Why the rule was checked only in part, or not at all; `None` if it was checked everywhere.
     pub limited: Option<&'static str>,
 }
 
-/// The names of all rules by which a replay judges.
+/// Returns the names of all rules that a replay checks.
 pub fn names() -> Vec<&'static str> {
     rules(true, false).into_iter().map(|judged| judged.name).collect()
 }
 
-/// How far a rule about the border is judged if traces are missing.
+/// Describes how missing traces limit the check of the boundary rule `name`.
 fn limited_at_border(name: &str) -> Option<&'static str> {
-    match AT_BORDER.iter().position(|other| *other == name)? {
-        0 => Some("not checked for values that were saved before the traces begin"),
-        1 => Some("where traces are missing, checked only by what must never go back"),
-        2 => Some("checked for senders with complete traces, and for messages that the traces contain"),
+    match name {
+        RELEASED_AFTER_COMMIT => Some("not checked for values that were saved before the traces begin"),
+        STARTS_FROM_SAVED => Some("across gaps in the traces, checked only that the stored state does not regress"),
+        SENT_BEFORE_RECEIVED => {
+            Some("checked for senders with complete traces, and for messages that the traces contain")
+        }
         _ => None,
     }
 }

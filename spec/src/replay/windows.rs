@@ -1,4 +1,4 @@
-//! Any part of a long trace, as the page of the Explorer asks for it.
+//! Serves a long trace to the Explorer's page, one range of steps at a time.
 
 use super::machine::Traced;
 use super::shown::{Cut, Moment, Shown, with_steps};
@@ -11,13 +11,14 @@ use serde_json::{Value, json};
 use stateright::actor::Id;
 use std::collections::VecDeque;
 
-/// The most steps of one answer.
+/// The maximum number of steps in one answer.
 const SIZE_MAX: usize = 4_000;
+/// The number of steps in an answer if the request gives no size.
 const SIZE: usize = 400;
 /// The page's log grid shows this many of the latest slots.
 const GRID_SLOTS: usize = 12;
 
-/// The steps of a replay that were kept.
+/// Answers the page's requests for ranges of the steps that a replay has kept.
 pub(super) struct Windows<'a> {
     replayed: &'a Replayed,
     nodes: Vec<Id>,
@@ -57,7 +58,8 @@ impl<'a> Windows<'a> {
         data
     }
 
-    /// The number, from 1, of the next step with a time or a text. The search wraps around.
+    /// Returns the number, counted from 1, of the next step that matches the time or text `wanted`.
+    /// The search wraps around.
     fn find(&self, wanted: &str, after: usize) -> Option<usize> {
         let wanted = wanted.trim().to_lowercase();
         let wanted = wanted.trim_start_matches("ballot ");
@@ -70,7 +72,7 @@ impl<'a> Windows<'a> {
         (after..shown.len()).chain(0..after).find(is_match).map(|index| index + 1)
     }
 
-    /// `size` steps with step `near` in their middle.
+    /// Returns the data of `size` steps, centred on step `near`.
     fn beside(&self, near: usize, size: usize) -> Value {
         let total = self.replayed.shown.len();
         let from = near.saturating_sub(size / 2).min(total.saturating_sub(size));
@@ -195,7 +197,8 @@ impl<'a> Windows<'a> {
     }
 }
 
-/// Takes the role from a node that does not run. Its log stays as its last step left it.
+/// Marks a node as not running, by replacing its role and fields. Its log stays as its last step
+/// left it.
 fn show_absent(node: &mut Value, absence: Absence) {
     node["role"] = absence.role().into();
     node["ballot"] = Value::Null;
@@ -207,7 +210,7 @@ fn show_absent(node: &mut Value, absence: Absence) {
     node["fields"] = json!([[absence.role(), why]]);
 }
 
-/// How many steps can be looked at.
+/// Describes how many of the replayed steps the page can show.
 fn total_in_words(replayed: &Replayed) -> String {
     let kept = replayed.shown.len();
     let all = replayed.steps;
@@ -219,7 +222,7 @@ mod tests {
     use super::decode;
 
     #[test]
-    fn what_a_reader_looks_for_arrives_as_it_was_typed() {
+    fn a_search_text_is_percent_decoded() {
         assert_eq!(decode("12%3A03%3a07"), "12:03:07");
         assert_eq!(decode("k%C3%B6%"), "kö%");
         assert_eq!(decode("%zz%4"), "%zz%4");

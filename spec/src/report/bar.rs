@@ -7,7 +7,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The part of the bar's length that each scope has.
+/// The number of positions on the bar for each scope.
 const STEPS: u64 = 1000;
 
 /// The progress of all scopes of a run.

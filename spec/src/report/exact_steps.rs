@@ -20,7 +20,7 @@ use serde::Serialize;
 use stateright::actor::Id;
 use std::collections::BTreeSet;
 
-/// The beginning of the address of any state in the Explorer.
+/// The prefix of the URL fragment of every state in the Explorer.
 const STEPS: &str = "#/steps/0";
 
 /// Everything that is needed to repeat a counterexample.
@@ -155,14 +155,14 @@ impl Replay {
 }
 
 impl<M: Specified> Replay<M> {
-    /// The same for a scope that need not be in the catalogue.
+    /// Like [`Replay::of`], for a scope that need not be in the catalogue.
     pub fn of_scope(scope: &ScopeOf<M>, example: &Counterexample) -> Option<Replay<M>> {
         Some(Replay::in_mode(&scope.bare(), example)?.replay)
     }
 
     pub(crate) fn in_mode(scope: &ScopeInMode<M>, example: &Counterexample) -> Option<ReplayInMode<M>> {
         let mode = *scope.modes.first()?;
-        // A step says neither that the disk was lost before it, nor what its node has measured.
+        // A `Step` cannot express a lost disk, a node's measurements, or a mix of modes.
         if !scope.measured.is_empty()
             || scope.modes.iter().any(|other| *other != mode)
             || scope.prefix.iter().any(|play| matches!(play, Play::ReplaceDisk(..)))
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scripted_beginning_is_told_to_where_the_scope_begins() {
+    fn the_replay_includes_the_steps_of_the_script() {
         let scopes = catalogue::in_modes();
         let scope = scopes.iter().find(|scope| scope.prefix.len() > 2).expect("some have one");
         let (replay, steps) = example(scope.name, 2);
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn what_leads_elsewhere_than_its_story_is_not_told() {
+    fn there_is_no_replay_if_the_url_leads_to_different_steps() {
         let (mut example, _) = walk("one-slot-three-owners", 6, true);
         let last = example.steps.pop().unwrap();
         assert!(Replay::of(&example).is_none(), "a step is missing");
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_without_reductions_is_told_only_where_it_leads_the_same_way() {
+    fn a_url_from_an_unreduced_search_is_replayed_only_if_its_steps_match() {
         for steps in 1..=5 {
             let (example, steps) = walk("one-slot-three-owners", steps, false);
             if let Some(replay) = Replay::of(&example) {
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn what_leads_nowhere_is_not_told() {
+    fn there_is_no_replay_of_a_counterexample_that_cannot_be_followed() {
         assert!(Replay::of(&samples::counterexample()).is_none());
     }
 }

@@ -1,15 +1,17 @@
-//! Leaves out of a counterexample with replicas what does not bear on its violation.
+//! Shortens a counterexample of a scope with replicas, by omitting details that are irrelevant to
+//! its violation.
 //!
-//! What bears on it is judged by the *cause*: the property, its explanation, and the first rule
-//! that breaks on the way. The JSON and the page keep everything.
+//! Relevance is determined from the *cause*: the property, its explanation, and the first rule that
+//! is violated on the path. The JSON and the Explorer's page keep every detail.
 
 use super::story::{COLUMNS, headline, story};
 use super::{Counterexample, StepKind, StoryStep};
 
-/// With the names of the files and the verdict, this makes 40 lines.
+/// The maximum length of a counterexample. With the file names and the verdict, the output then has
+/// 40 lines.
 const LINES_MAX: usize = 37;
 
-/// Some fields of a state, which are shown exactly if the cause has one of the cues.
+/// A group of state fields. They are shown if and only if the cause contains one of the `cues`.
 struct Topic {
     fields: &'static [&'static str],
     cues: &'static [&'static str],
@@ -21,11 +23,13 @@ const SESSIONS: Topic = Topic {
     cues: &["session", "incarnation", "exactly-once", "refused", "-answer", "answers-", "prefix", "validity", "panic"],
 };
 
-/// `text` without the values that it quotes. That a value opens a session says nothing of a cause.
+/// Returns `text` without the values that it quotes in backticks. A word such as "session" inside a
+/// value says nothing about the cause.
 pub(crate) fn unquoted(text: &str) -> String {
     text.split('`').step_by(2).collect()
 }
 
+/// The lower-case text that is searched for keywords to decide which details are relevant.
 pub(crate) struct Cause(String);
 
 impl Cause {
@@ -33,7 +37,7 @@ impl Cause {
         let why = example.explanation.lines().next().unwrap_or_default();
         let first = example.steps.iter().find_map(|step| step.broke.first()).map_or("", String::as_str);
         let mut text = unquoted(&format!("{} {why} {first} ", example.property)).to_lowercase();
-        // Only the incarnation tells the requests before a restart from those after it.
+        // Only the incarnation distinguishes requests before a restart from those after it.
         if text.contains("answer") && example.steps.iter().any(is_restart) {
             text += "incarnation";
         }
@@ -49,7 +53,7 @@ impl Cause {
         cues.iter().any(|cue| self.0.contains(cue))
     }
 
-    /// Whether `change` bears on the violation. `None` if the cause does not say.
+    /// Returns whether `change` is relevant to the violation, or `None` if the cause gives no hint.
     fn concerns(&self, change: &str) -> Option<bool> {
         let topic = [TIMERS, SESSIONS].into_iter().find(|it| it.fields.iter().any(|name| change.starts_with(name)));
         topic.map(|topic| self.has(topic.cues)).or(self.names(change.split_once(": ")?.0).then_some(true))
@@ -64,7 +68,7 @@ fn is_restart(step: &StoryStep) -> bool {
     matches!(step.kind, StepKind::Restart { .. })
 }
 
-/// `example` in the most detailed form that fits on a screen. Steps keep their numbers.
+/// Returns `example` in the most detailed form that fits on a screen. Steps keep their numbers.
 pub(crate) fn fold(mut example: Counterexample, cause: &Cause) -> Counterexample {
     let mut has_broken = false;
     for step in &mut example.steps {
@@ -84,7 +88,8 @@ pub(crate) fn fold(mut example: Counterexample, cause: &Cause) -> Counterexample
     [example, short.clone(), shortest].into_iter().find(|it| story(it).lines().count() <= LINES_MAX).unwrap_or(short)
 }
 
-/// `example` with about one line for each step, but for those that `keep_changes`.
+/// Returns `example` with about one line for each step. Steps for which `keep_changes` is true keep
+/// all their lines.
 fn shortened(example: &Counterexample, cause: &Cause, keep_changes: fn(&StoryStep) -> bool) -> Counterexample {
     let mut short = example.clone();
     for step in short.steps.iter_mut().filter(|step| !keep_changes(step)) {
@@ -94,7 +99,7 @@ fn shortened(example: &Counterexample, cause: &Cause, keep_changes: fn(&StorySte
         step.changes.retain(|change| cause.concerns(change) == Some(true));
     }
     let last = short.steps.pop();
-    // The flush timer only ends the wait for a batch, so it goes unsaid.
+    // The flush timer only ends the wait for a batch, so it is not mentioned.
     join(&mut short.steps, |_, rest| {
         rest.strip_prefix(": its flush timer runs out").filter(|_| !cause.has(TIMERS.cues)).map(String::from)
     });
@@ -109,8 +114,9 @@ fn shortened(example: &Counterexample, cause: &Cause, keep_changes: fn(&StorySte
     short
 }
 
-/// Joins each step that shows no effect with the next one of its node, if `sequel` has words for
-/// that one. It gets the step, and its sentence without the node.
+/// Merges each step without a visible effect with the following step, if the same node takes it.
+/// `sequel` gets the following step and its sentence without the node's name. It returns the text
+/// to append, or `None` to keep the steps apart.
 fn join(steps: &mut Vec<StoryStep>, sequel: impl Fn(&StoryStep, &str) -> Option<String>) {
     steps.dedup_by(|next, step| {
         let is_silent = step.changes.is_empty() && step.sends.is_empty() && step.broke.is_empty();
@@ -121,8 +127,9 @@ fn join(steps: &mut Vec<StoryStep>, sequel: impl Fn(&StoryStep, &str) -> Option<
     });
 }
 
-/// If the messages of `step` need lines of their own, leaves only answers and those about a slot of
-/// the cause. If another one matters, a later step delivers it.
+/// Shortens a step whose messages do not fit in its line. Keeps only replies to clients, and
+/// messages about a slot that the cause names. If another message matters, a later step shows its
+/// delivery.
 fn omit_sends(step: &mut StoryStep, cause: &Cause) {
     let is_named = |part: &str| part.starts_with(" slot ") && cause.names(part);
     let stays =

@@ -1,4 +1,4 @@
-//! The guarantees that the verdict names, and the properties that belong to each.
+//! The guarantees that the summary of a run lists, and the properties that belong to each.
 
 /// A claim about the replica, in words for a reader who knows Paxos but not this project.
 pub(crate) struct Guarantee {

@@ -1,8 +1,8 @@
 //! The results of the check as plain data, and the texts, diagrams and files that are made of them.
 //!
-//! The verdict, the table, the text and diagram of a counterexample, and the JSON are all made of
-//! the same values, so they cannot disagree. This module judges nothing: [`paxos_rules::verdict`]
-//! has the result of each scope, and decides whether a run has passed.
+//! The verdict, the table, the text and diagram of a counterexample, and the JSON are all built
+//! from the same values, so they cannot disagree. This module checks nothing:
+//! [`paxos_rules::verdict`] has the result of each scope, and decides whether a run has passed.
 
 pub(crate) mod bar;
 pub(crate) mod exact_steps;

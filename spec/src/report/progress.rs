@@ -7,7 +7,7 @@ use super::table::{duration, thousands};
 use indicatif::{ProgressBar, ProgressStyle};
 use std::io::Write;
 
-/// Is told how far a search has come.
+/// A callback that receives the progress of a search.
 pub(crate) type Observer<'a> = &'a mut dyn FnMut(Progress);
 
 /// Seconds between two lines if standard error is no terminal.

@@ -1,4 +1,4 @@
-//! What the verdict says about the bounds of scopes.
+//! Extracts facts about the bounds of scopes, for the summary of a run.
 //!
 //! A report has the bounds of its scope only as text, so they are read from that. A test compares
 //! the result with the fields of every scope.
@@ -7,7 +7,8 @@ use super::ScopeReport;
 
 const COUNTED: [&str; 3] = ["replica", "slot", "ballot"];
 
-/// The scope without a script that has rival ballots, and the most replicas, slots and ballots.
+/// Returns the largest scope that has competing ballots and no script. Its size is the product of
+/// its replicas, slots and ballots.
 pub(super) fn largest_unscripted<'a>(scopes: &[&'a ScopeReport]) -> Option<&'a ScopeReport> {
     let size = |scope: &&ScopeReport| {
         let [replicas, slots, ballots] = COUNTED.map(|what| bound(&scope.bounds, what).unwrap_or_default());
@@ -26,7 +27,7 @@ pub(super) fn loses_messages(scope: &ScopeReport) -> bool {
     scope.bounds.split(", ").any(|part| part.rsplit(' ').next() == Some("lost"))
 }
 
-/// How many of `what` the `bounds` of one scope allow.
+/// Parses the number of `what` (replicas, slots or ballots) from the `bounds` of one scope.
 fn bound(bounds: &str, what: &str) -> Option<u64> {
     let sum = bounds.split(", ").find_map(|part| part.split_once(&format!(" {what}")))?.0;
     sum.split('+').map(|term| term.parse::<u64>().ok()).sum()

@@ -1,4 +1,4 @@
-//! A counterexample as text.
+//! Formats a counterexample as text.
 //!
 //! First comes the property with the reason why it does not hold, then the numbered steps. Below a
 //! step, `|` marks what changed in the node, and `!` the rule that the step breaks. What the node
@@ -19,13 +19,13 @@ pub fn story(example: &Counterexample) -> String {
     }
     text.push('\n');
     if !example.beginning.is_empty() {
-        text.push_str("Before, by the scope's script:\n");
+        text.push_str("First, the scope's script takes these steps:\n");
         for line in &example.beginning {
             let _ = writeln!(text, "    {line}");
         }
         text.push('\n');
     }
-    // A step that stands for several has all their numbers.
+    // A step that was merged from several shows the range of their numbers.
     let number = |(index, step): (usize, &StoryStep)| match example.steps.get(index + 1) {
         Some(next) if next.number > step.number + 1 => format!("{}-{}", step.number, next.number - 1),
         _ => step.number.to_string(),
@@ -54,7 +54,7 @@ pub fn story(example: &Counterexample) -> String {
     text
 }
 
-/// What happens in a step and what is sent, if that fits in one line.
+/// Returns one line with the step and the messages that it sends, or `None` if they do not fit.
 pub(super) fn headline(step: &StoryStep) -> Option<String> {
     let line = sends(step).iter().fold(step.what.clone(), |line, sent| line + "; sends " + sent);
     (line.chars().count() <= COLUMNS).then_some(line)
@@ -102,7 +102,7 @@ To walk through it: cargo run --bin check -- explore one-slot
     }
 
     #[test]
-    fn an_initial_state_that_breaks_a_rule_is_said_to() {
+    fn a_violation_in_the_initial_state_is_reported() {
         let mut example = samples::counterexample();
         example.steps.clear();
         assert!(story(&example).contains("It is violated before the first step.\n"));
@@ -114,7 +114,10 @@ To walk through it: cargo run --bin check -- explore one-slot
         example.beginning = vec!["node 0 leads".into()];
         example.explore.clear();
         let text = story(&example);
-        assert!(text.contains("\n\nBefore, by the scope's script:\n    node 0 leads\n\n 1. node 0: its"), "{text}");
+        assert!(
+            text.contains("\n\nFirst, the scope's script takes these steps:\n    node 0 leads\n\n 1. node 0: its"),
+            "{text}"
+        );
         assert!(!text.contains("explore"));
     }
 }

@@ -13,9 +13,9 @@ use paxos_rules::store::messages;
 use std::collections::BTreeSet;
 
 const COLUMNS: usize = 100;
-/// The most lines that one paragraph takes. Only lists of names are ever longer.
+/// The maximum number of lines in one paragraph. Only lists of names are ever longer.
 const PARAGRAPH_LINES: usize = 3;
-/// The most scopes or coverage points that get a line each for one kind of failure.
+/// The maximum number of scopes or coverage points that are listed for one kind of failure.
 const LISTED_MAX: usize = 10;
 
 /// What the verdict needs to know beside the report.
@@ -33,9 +33,10 @@ pub(crate) struct Context<'a> {
     pub(crate) is_other_machine: bool,
     /// The scope to suggest for the Explorer; `None` for the gallery.
     pub(crate) explore: Option<&'a str>,
-    /// How to make the scopes smaller that did not end: for each its name and the hints.
+    /// For each scope that did not finish: its name, and hints on how to make it smaller.
     pub(crate) hints: Vec<(&'a str, Vec<String>)>,
-    /// Whether the scopes shared a time, so that most of them are expected not to end.
+    /// Whether the scopes shared a total time limit, so that most of them are not expected to
+    /// finish.
     pub(crate) is_hurried: bool,
     /// Whether the last line has a colour.
     pub(crate) coloured: bool,
@@ -80,7 +81,7 @@ fn states(scopes: &[&ScopeReport]) -> u64 {
     scopes.iter().map(|scope| scope.unique_states).sum()
 }
 
-/// The core result, and the largest bounds for which no script has helped.
+/// Adds the main result, agreement, with the largest scope that showed it without a script.
 fn agreement(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
     if let Some(scope) =
         ranges::largest_unscripted(&exercising(ended, "agreement", context)).filter(|_| ended.len() > 1)
@@ -93,7 +94,7 @@ fn agreement(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
     }
 }
 
-/// The guarantees that the `ended` scopes have exercised, and their bounds.
+/// Adds the guarantees that the `ended` scopes have exercised, and their bounds.
 fn shown(text: &mut Text, run: &RunReport, ended: &[&ScopeReport], context: &Context<'_>) {
     let searched = exhaustive(ended);
     let coarse = count_using(Method::CoarseSteps, ended.iter().copied());
@@ -144,14 +145,15 @@ fn shown(text: &mut Text, run: &RunReport, ended: &[&ScopeReport], context: &Con
 /// The seeded runs and the lists of cases among `scopes`, if there are any.
 fn samples(scopes: &[&ScopeReport]) -> Option<String> {
     let kinds = [(Method::Seeded, "set", "seeded runs"), (Method::Cases, "list", "cases")];
-    let told = kinds.into_iter().filter_map(|(method, unit, what)| {
+    let descriptions = kinds.into_iter().filter_map(|(method, unit, what)| {
         let count = count_using(method, scopes.iter().copied()) as u64;
         (count > 0).then(|| format!("{} of {what}", counted(count, unit)))
     });
-    told.reduce(|first, second| format!("{first} and {second}"))
+    descriptions.reduce(|first, second| format!("{first} and {second}"))
 }
 
-/// Most states are of replicas with the small store of feature level 1. Says how many are not.
+/// Adds how many states have replicas that run the shipped store. In most states they run the
+/// simpler store of feature level 1.
 fn store_on_replicas(text: &mut Text, ended: &[&ScopeReport]) {
     let of = |names: Vec<&str>| {
         states(&Vec::from_iter(ended.iter().copied().filter(|scope| names.contains(&scope.name.as_str()))))
@@ -194,7 +196,7 @@ fn not_checked(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
     let scripted = count(ranges::is_scripted);
     let losing = count(ranges::loses_messages);
     let older = count(|scope| scope.bounds.contains(paxos_rules::scopes::OLDER_MODE));
-    // The verdict of the whole check has room for only one line on these.
+    // The summary of the full check can spare only one line for these restrictions.
     let is_brief = !context.is_other_machine && scripted.min(losing).min(older) > 1;
     if is_brief {
         let narrowed =
@@ -211,7 +213,7 @@ fn not_checked(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
         text.say("- ", &format!("Some runs within them: {narrowed}."));
     }
     if older > 0 && !is_brief {
-        let remedy = " For it, return `Mode::CURRENT` from `Checkable::mode_of_scopes`.";
+        let remedy = " To check it, return `Mode::CURRENT` from `Checkable::mode_of_scopes`.";
         let older = counted(older as u64, "scope");
         let remedy = if context.is_other_machine { remedy } else { "" };
         text.say(
@@ -247,7 +249,8 @@ fn next(text: &mut Text, run: &RunReport, context: &Context<'_>) {
     }
 }
 
-/// Why the run has not passed, except for violations: their counterexamples are printed already.
+/// Adds the reasons why the run did not pass. Violations are omitted, because their counterexamples
+/// have already been printed.
 fn faults(text: &mut Text, run: &RunReport, context: &Context<'_>) {
     text.gap();
     let unfinished = run.scopes.iter().filter(|scope| !scope.exhausted && !is_violated(scope) && !context.is_hurried);
@@ -313,7 +316,7 @@ fn last_line(run: &RunReport, context: &Context<'_>) -> (&'static str, String) {
                     format!("{} of {asked} never reached a situation that it must reach", count(lacks_witness))
                 }
                 0 if unreached > 0 => format!("no scope reached {}", counted(unreached as u64, "coverage point")),
-                0 => "no property is violated, but the record is not that of this run".into(),
+                0 => "no property is violated, but the record does not match this run".into(),
             };
             (RED, format!("FAILED: {why}."))
         }
@@ -351,7 +354,8 @@ impl Text {
     }
 
     fn row(&mut self, topic: &str, sentence: &str, scopes: &str, states: &str) {
-        // The heading of the scopes is wider than their numbers, and no sentence is beside it.
+        // The heading "scopes" is wider than the counts below it, so it extends into the sentence
+        // column.
         let left = format!("{topic:<13} {sentence}");
         let right = format!("{scopes} {states:>13}");
         self.0.push(format!("{left} {right:>width$}", width = (COLUMNS - 1).saturating_sub(left.len())));
@@ -373,7 +377,8 @@ impl Text {
     }
 }
 
-/// `words` behind `label`, in at most `lines_max` lines. What does not fit is replaced by `...`.
+/// Wraps `words` after `label` into at most `lines_max` lines. Text that does not fit is replaced
+/// by `...`.
 fn wrapped(label: &str, words: &str, lines_max: usize) -> Vec<String> {
     let width = COLUMNS - label.len();
     let mut lines: Vec<String> = Vec::new();

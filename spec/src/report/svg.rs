@@ -189,7 +189,7 @@ fn label(step: &StoryStep) -> String {
     let number = step.number;
     match &step.kind {
         StepKind::Deliver { src, dst, label } => format!("{number:>2}  {src} → {dst}: {label}"),
-        // Models other than the replica's give every event that is no delivery as a timeout.
+        // Models other than the replica's represent every event except a delivery as a timeout.
         StepKind::Timeout { node, label } if !step.what.contains("timer") => format!("{number:>2}  {node}: {label}"),
         StepKind::Timeout { node, label } => format!("{number:>2}  {node}: {label} timer"),
         StepKind::Restart { node } if is_first_start(step) => format!("{number:>2}  {node}: first start"),
@@ -197,12 +197,14 @@ fn label(step: &StoryStep) -> String {
     }
 }
 
-/// Whether the step is the first start of a node, as traces have it. It has the kind of a restart.
+/// Returns whether the step is a node's first start, which occurs only in traces. Its kind is
+/// `Restart`.
 fn is_first_start(step: &StoryStep) -> bool {
     step.what.strip_prefix(&step.actor).is_some_and(|rest| rest.starts_with(" starts ["))
 }
 
-/// The first lines of a reason, broken at spaces. The story has all of it.
+/// Wraps a reason at spaces, and returns its first lines. The text of the counterexample has the
+/// full reason.
 fn shown(rule: &str) -> Vec<String> {
     const COLUMNS: usize = 80;
     const LINES_MAX: usize = 3;

@@ -63,7 +63,7 @@ pub(crate) fn aligned<const N: usize>(rows: &[[String; N]], numbers: Range<usize
 }
 
 /// Appends to `text` notes that name the rules which applied to none of a scope's steps. A scope
-/// with such rules gets a note if it is the only scope that ran, or if it judged nothing: none of
+/// with such rules gets a note if it is the only scope that ran, or if it checked nothing: none of
 /// its properties has the verdict "holds" or "violated".
 fn not_asked(text: &mut String, scopes: &[ScopeReport]) {
     for scope in scopes {
@@ -91,7 +91,7 @@ fn notes(text: &mut String, run: &RunReport) {
         let odds = odds(run.totals.collision_odds);
         let _ = writeln!(text, "odds that a fingerprint collision hid a state: {odds}");
     }
-    // A scope that breaks a rule ends early, and would have reached more marks.
+    // A scope that breaks a rule ends early, and would have reached more coverage points.
     if let Some(marks) = run.marks.as_ref().filter(|_| violated == 0) {
         let _ = writeln!(
             text,
@@ -104,7 +104,7 @@ fn notes(text: &mut String, run: &RunReport) {
         }
     }
     if let Some(record) = &run.record {
-        let _ = writeln!(text, "record of the last green check: {record}");
+        let _ = writeln!(text, "record of the last successful check: {record}");
     }
 }
 
@@ -216,7 +216,7 @@ total (2)       8,816       40,246                1.00 s   40  peak memory 64 Mi
 odds that a fingerprint collision hid a state: 1 in 949,372,288,469
 coverage points of the replica: 59 of 60 reached
   not reached: HoleFilled: a hole is filled
-record of the last green check: matches
+record of the last successful check: matches
 ";
         assert_eq!(table(&run(), false), expected);
     }

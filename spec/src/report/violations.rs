@@ -30,7 +30,7 @@ impl Violation {
         self.example.steps.last().map_or(0, |last| last.number)
     }
 
-    /// How much there is to read: the lines of the scripted beginning count as steps.
+    /// Returns the length for ranking: the number of steps plus the lines of the script.
     fn length(&self) -> usize {
         self.example.beginning.len() + self.steps()
     }
@@ -38,7 +38,8 @@ impl Violation {
 
 /// All violations of a run, in the order in which the scopes are listed; empty if there are none.
 pub fn text(violations: &[Violation]) -> String {
-    // What a reduction assumes says less about a bug than a property of the protocol does.
+    // A violated assumption of a reduction says less about the bug than a violated property of the
+    // protocol, so it ranks last.
     let rank = |violation: &Violation| (violation.example.property == DEAD_STAYS_DEAD, violation.length());
     // `min_by_key` takes the first of equals, and the scopes that come first are the simplest.
     let Some((shortest, first)) = violations.iter().enumerate().min_by_key(|(_, violation)| rank(violation)) else {
@@ -75,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn the_shortest_is_told_and_each_other_takes_a_line() {
+    fn the_shortest_is_printed_in_full_and_each_other_in_one_line() {
         let all = [violation("one", 5), violation("two", 3), violation("three-slots", 3)];
         let expected = format!(
             "{}Written to two.txt two.json\n
@@ -92,7 +93,7 @@ three-slots  promises-kept      3  three-slots.txt
     }
 
     #[test]
-    fn a_property_of_the_protocol_is_told_before_that_of_a_reduction() {
+    fn a_property_of_the_protocol_is_printed_before_that_of_a_reduction() {
         let mut reduction = violation("short", 2);
         reduction.example.property = "dead-stays-dead".into();
         assert!(text(&[reduction, violation("long", 5)]).starts_with("`promises-kept` does not hold in scope `long`"));

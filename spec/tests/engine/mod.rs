@@ -4,7 +4,8 @@
 mod toys;
 
 use self::toys::{
-    CLIMBER, Chosen, Counter, FAINTING, MUST_HEED, NODES, Paxos, Pinger, REVIVER, SLEEPER, STANDING, Steps, Stored,
+    ALWAYS_BROKEN, AgreementChecker, Bug, CLIMBER, Counter, MUST_REACT, NODES, PANICKING, Paxos, Pinger, REVIVER,
+    SLEEPER, StepChecker,
 };
 use paxos_engine::{
     Cost, Ghost, Limits, NoGhost, RunOptions, Settings, SimulationOptions, State, Stop, Strategy, Subject, System,
@@ -22,7 +23,7 @@ fn text(item: &impl Debug) -> String {
 }
 
 /// Every reachable state, found without a checker and without fingerprints.
-#[allow(clippy::disallowed_types, reason = "the order of the set is not looked at")]
+#[allow(clippy::disallowed_types, reason = "the order of the set does not matter")]
 fn reachable<M: Model, K: Eq + Hash>(model: &M, key: impl Fn(&M::State) -> K) -> Vec<M::State>
 where
     M::State: Clone,
@@ -78,7 +79,7 @@ fn actor_model_projections<A: Subject>(actors: Vec<A>) -> BTreeSet<Vec<String>> 
 }
 
 #[test]
-fn visits_what_the_actor_model_visits() {
+fn the_engine_visits_the_same_states_as_the_actor_model() {
     let pingers = || vec![Pinger { max: 3 }, Pinger { max: 3 }, Pinger { max: 2 }];
     let ours = engine_projections(&System::new(pingers(), NoGhost, Settings::plain()));
     assert_eq!(ours, actor_model_projections(pingers()));
@@ -89,8 +90,8 @@ fn visits_what_the_actor_model_visits() {
     assert!(ours.len() > 100, "{}", ours.len());
 }
 
-fn paxos(rounds: u8, settings: Settings<Paxos>) -> System<Paxos, Chosen> {
-    System::new(Paxos::cluster(rounds, None), Chosen, settings)
+fn paxos(rounds: u8, settings: Settings<Paxos>) -> System<Paxos, AgreementChecker> {
+    System::new(Paxos::cluster(rounds, None), AgreementChecker, settings)
 }
 
 fn restarting(reduce: bool) -> Settings<Paxos> {
@@ -118,8 +119,8 @@ fn the_reduction_hides_nothing() {
 #[ignore = "slow without optimisation: `.ci/run slow`"]
 fn verdicts_are_the_same_with_and_without_the_reduction() {
     for reduce in [false, true] {
-        for bug in [None, Some(Stored::Forgets), Some(Stored::IgnoresPromise)] {
-            let system = System::new(Paxos::cluster(2, bug), Chosen, restarting(reduce));
+        for bug in [None, Some(Bug::Forgets), Some(Bug::IgnoresPromise)] {
+            let system = System::new(Paxos::cluster(2, bug), AgreementChecker, restarting(reduce));
             let limits = Limits { time: Some(Duration::from_secs(60)), ..Limits::default() };
             let options = RunOptions { threads: 2, limits, ..RunOptions::default() };
             if bug.is_none() && !reduce {
@@ -137,7 +138,7 @@ fn verdicts_are_the_same_with_and_without_the_reduction() {
             // `dead-stays-dead`, the property that a message removed as useless never has an effect
             // later. A search for any violation might stop there, so look for a violation of
             // `agreement` only.
-            let outcome = seek(&system, "agreement", &options, |_| {}).expect("it is judged");
+            let outcome = seek(&system, "agreement", &options, |_| {}).expect("the property is checked");
             assert_eq!(
                 outcome.violations,
                 ["agreement"],
@@ -156,15 +157,15 @@ fn verdicts_are_the_same_with_and_without_the_reduction() {
 }
 
 #[test]
-fn random_runs_of_one_seed_are_the_same_and_what_they_break_is_shortened() {
+fn random_runs_are_reproducible_and_their_counterexamples_are_shortened() {
     let walk = |bug, seed| {
-        let system = System::new(Paxos::cluster(2, bug), Chosen, restarting(true));
+        let system = System::new(Paxos::cluster(2, bug), AgreementChecker, restarting(true));
         let time = Duration::from_secs(if bug.is_none() { 1 } else { 60 });
         let options = SimulationOptions { threads: 1, seed, first: 0, time, steps_max: usize::MAX };
         (simulate(&system, &options, |_| {}), system)
     };
-    let (first, system) = walk(Some(Stored::Forgets), 7);
-    let again = walk(Some(Stored::Forgets), 7).0;
+    let (first, system) = walk(Some(Bug::Forgets), 7);
+    let again = walk(Some(Bug::Forgets), 7).0;
     assert!(first.violating.is_some() && !first.outcome.exhausted);
     assert_eq!((first.violating, &first.outcome.violations), (again.violating, &again.outcome.violations));
     let name = first.outcome.violations[0];
@@ -180,7 +181,7 @@ fn random_runs_of_one_seed_are_the_same_and_what_they_break_is_shortened() {
 }
 
 #[test]
-fn a_message_that_comes_back_to_life_is_found() {
+fn a_removed_message_that_later_has_an_effect_is_detected() {
     let settings = Settings { reduce: true, ..Settings::plain() };
     let system = System::new(vec![REVIVER; 2], NoGhost, settings);
     let outcome = run(&system, &RunOptions::default(), |_| {});
@@ -192,9 +193,12 @@ fn a_message_that_comes_back_to_life_is_found() {
 
 #[test]
 fn a_dead_message_whose_delivery_breaks_a_rule_later_is_found() {
-    for (reduce, found) in [(true, "dead-stays-dead"), (false, "heeds")] {
-        let system =
-            System::new(vec![SLEEPER; 2], Steps(MUST_HEED, Cost::Free), Settings { reduce, ..Settings::plain() });
+    for (reduce, found) in [(true, "dead-stays-dead"), (false, "reacts")] {
+        let system = System::new(
+            vec![SLEEPER; 2],
+            StepChecker { rules: MUST_REACT, cost: Cost::Free },
+            Settings { reduce, ..Settings::plain() },
+        );
         assert_eq!(run(&system, &RunOptions::default(), |_| {}).violations, [found]);
     }
 }
@@ -221,13 +225,16 @@ fn counts_do_not_depend_on_salt_threads_or_order() {
 }
 
 #[test]
-fn a_judge_that_panics_ends_the_run_for_all_threads() {
+fn a_checker_that_panics_ends_the_run_for_all_threads() {
     for (threads, strategy) in [(1, Strategy::Dfs), (4, Strategy::Dfs), (2, Strategy::Bfs)] {
-        let system =
-            System::new([4; 3].map(|max| Pinger { max }).into(), Steps(FAINTING, Cost::Free), Settings::plain());
+        let system = System::new(
+            [4; 3].map(|max| Pinger { max }).into(),
+            StepChecker { rules: PANICKING, cost: Cost::Free },
+            Settings::plain(),
+        );
         let outcome = run(&system, &RunOptions { threads, strategy, ..RunOptions::default() }, |_| {});
         assert!(!outcome.exhausted);
-        assert_eq!(outcome.stop, Some(Stop::Panic("the judge faints".into())));
+        assert_eq!(outcome.stop, Some(Stop::Panic("the checker panics".into())));
     }
 }
 
@@ -260,33 +267,38 @@ fn a_restart_cap_and_counters_bound_the_scope() {
 #[test]
 fn nothing_follows_a_step_beyond_the_bounds_whatever_is_sought() {
     for (cost, unique) in [(Cost::Forbidden, 2), (Cost::Counter(0), 3)] {
-        let system = System::new(vec![CLIMBER], Steps(STANDING, cost), Settings { caps: vec![1], ..Settings::plain() });
+        let system = System::new(
+            vec![CLIMBER],
+            StepChecker { rules: ALWAYS_BROKEN, cost: cost },
+            Settings { caps: vec![1], ..Settings::plain() },
+        );
         for strategy in [Strategy::Dfs, Strategy::Bfs] {
             let options = RunOptions { strategy, ..RunOptions::default() };
-            let outcome = seek(&system, "stays below three", &options, |_| {}).expect("it is judged");
+            let outcome = seek(&system, "stays below three", &options, |_| {}).expect("the property is checked");
             assert!(outcome.exhausted && outcome.violations.is_empty(), "{:?}", outcome.stop);
-            assert_eq!(outcome.unique, unique, "the last breaks a rule, and is told");
+            assert_eq!(outcome.unique, unique, "the last step breaks a rule, and is reported");
         }
     }
 }
 
 #[test]
-fn an_address_leads_past_violations_of_other_properties() {
-    let system = System::new(vec![CLIMBER], Steps(STANDING, Cost::Free), Settings::plain());
-    let outcome = seek(&system, "stays below three", &RunOptions::default(), |_| {}).expect("it is judged");
+fn an_encoded_path_continues_past_violations_of_other_properties() {
+    let system = System::new(vec![CLIMBER], StepChecker { rules: ALWAYS_BROKEN, cost: Cost::Free }, Settings::plain());
+    let outcome = seek(&system, "stays below three", &RunOptions::default(), |_| {}).expect("the property is checked");
     let path = &outcome.discoveries["stays below three"];
     let address = encode(&system, path);
     let led = |system: &System<_, _>| Some(system.violated(walk(system, &decode(system, &address[1..])?).last()?));
     assert_eq!(led(&system), None, "nothing follows the first violation");
-    assert_eq!(led(&system.past_violations()), Some(vec!["stands", "stays below three"]));
+    assert_eq!(led(&system.past_violations()), Some(vec!["always broken", "stays below three"]));
 }
 
 #[test]
-fn once_is_once_and_a_panic_is_a_violation() {
+fn a_once_only_message_is_delivered_once_and_a_panic_is_a_violation() {
     let settings = Settings { once: |_, _| true, ..Settings::plain() };
-    let system = System::new(vec![Counter { sends: &[1], takes: |_, _| false }; 2], NoGhost, settings.clone());
+    let system = System::new(vec![Counter { sends: &[1], accepts: |_, _| false }; 2], NoGhost, settings.clone());
     assert_eq!(run(&system, &RunOptions::default(), |_| {}).unique, 2);
-    let system = System::new(vec![Counter { sends: &[1], takes: |_, _| panic!("as told") }; 2], NoGhost, settings);
+    let system =
+        System::new(vec![Counter { sends: &[1], accepts: |_, _| panic!("deliberate panic") }; 2], NoGhost, settings);
     let outcome = run(&system, &RunOptions::default(), |_| {});
     assert_eq!(outcome.violations, ["no-panic"]);
 }

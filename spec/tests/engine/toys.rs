@@ -1,4 +1,4 @@
-//! Small actors and judges for the engine's own tests.
+//! Small actors and checkers for the engine's own tests.
 
 use paxos_engine::{Cost, Depends, Ghost, Observed, Predicate, Rule, StepView, Subject, View};
 use paxos_model::trace::Input;
@@ -62,7 +62,7 @@ impl Actor for Pinger {
 
 /// A bug that a test puts into [`Paxos`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stored {
+pub(super) enum Bug {
     /// An acceptor saves nothing.
     Forgets,
     /// An acceptor accepts values below its promise.
@@ -73,7 +73,7 @@ pub(super) enum Stored {
 #[derive(Clone)]
 pub(super) struct Paxos {
     rounds: u8,
-    bug: Option<Stored>,
+    bug: Option<Bug>,
 }
 
 pub(super) type Ballot = (u8, u8);
@@ -97,12 +97,12 @@ pub(super) struct PaxosState {
 }
 
 impl Paxos {
-    pub(super) fn cluster(rounds: u8, bug: Option<Stored>) -> Vec<Self> {
+    pub(super) fn cluster(rounds: u8, bug: Option<Bug>) -> Vec<Self> {
         vec![Paxos { rounds, bug }; NODES]
     }
 
     fn save(&self, state: &PaxosState, out: &mut Out<Self>) {
-        if self.bug != Some(Stored::Forgets) {
+        if self.bug != Some(Bug::Forgets) {
             out.save((state.promised, state.accepted));
         }
     }
@@ -144,7 +144,7 @@ impl Actor for Paxos {
                 }
             }
             PaxosMsg::Accept(ballot, value)
-                if (ballot >= state.promised || self.bug == Some(Stored::IgnoresPromise))
+                if (ballot >= state.promised || self.bug == Some(Bug::IgnoresPromise))
                     && state.accepted != Some((ballot, value)) =>
             {
                 let state = state.to_mut();
@@ -175,12 +175,19 @@ impl Actor for Paxos {
     }
 }
 
-/// Records every vote, and demands that at most one value is chosen.
-pub(super) struct Chosen;
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct Vote {
+    ballot: Ballot,
+    value: u8,
+    node: usize,
+}
 
-impl Ghost<Paxos> for Chosen {
-    type Record = BTreeSet<(Ballot, u8, usize)>;
-    type Effect = Vec<(Ballot, u8, usize)>;
+/// Records every vote, and demands that at most one value is chosen.
+pub(super) struct AgreementChecker;
+
+impl Ghost<Paxos> for AgreementChecker {
+    type Record = BTreeSet<Vote>;
+    type Effect = Vec<Vote>;
     type Topic = ();
     type Facts = ();
 
@@ -190,7 +197,7 @@ impl Ghost<Paxos> for Chosen {
 
     fn effect(&self, step: &StepView<'_, Paxos>) -> Option<Self::Effect> {
         let votes = step.sends.iter().filter_map(|(_, msg)| match msg {
-            PaxosMsg::Accepted(ballot, value) => Some((*ballot, *value, step.node)),
+            PaxosMsg::Accepted(ballot, value) => Some(Vote { ballot: *ballot, value: *value, node: step.node }),
             _ => None,
         });
         let votes: Vec<_> = votes.collect();
@@ -226,24 +233,27 @@ impl Ghost<Paxos> for Chosen {
     }
 }
 
-impl Chosen {
-    fn chosen(&self, votes: &BTreeSet<(Ballot, u8, usize)>) -> BTreeSet<u8> {
-        let voters = |ballot, value| votes.iter().filter(|vote| vote.0 == ballot && vote.1 == value).count();
-        votes.iter().filter(|vote| voters(vote.0, vote.1) > NODES / 2).map(|vote| vote.1).collect()
+impl AgreementChecker {
+    fn chosen(&self, votes: &BTreeSet<Vote>) -> BTreeSet<u8> {
+        let voters = |ballot, value| votes.iter().filter(|vote| vote.ballot == ballot && vote.value == value).count();
+        votes.iter().filter(|vote| voters(vote.ballot, vote.value) > NODES / 2).map(|vote| vote.value).collect()
     }
 }
 
-/// A number that node 0's messages to node 1 change, and its own timer if it has one.
+/// An actor whose state is one number. Node 0's messages change the number of node 1. Without
+/// messages, a timer increments it.
 #[derive(Clone, Copy)]
 pub(super) struct Counter {
-    /// What node 0 sends at its start. Without messages, a node counts its timeouts without end.
+    /// The messages that node 0 sends at its start. If there are none, each node counts its
+    /// timeouts forever.
     pub(super) sends: &'static [u8],
-    /// Whether a node with this number takes that of a message.
-    pub(super) takes: fn(u8, u8) -> bool,
+    /// Given a node's number and a message, returns whether the node adopts the message as its
+    /// number.
+    pub(super) accepts: fn(u8, u8) -> bool,
 }
 
 /// Ignores message 2 until message 1 has arrived.
-pub(super) const REVIVER: Counter = Counter { sends: &[2, 1], takes: |state, msg| msg == state + 1 };
+pub(super) const REVIVER: Counter = Counter { sends: &[2, 1], accepts: |state, msg| msg == state + 1 };
 /// Reacts to message 1 once, and never to message 0.
 pub(super) const SLEEPER: Counter = Counter { sends: &[0, 1], ..REVIVER };
 pub(super) const CLIMBER: Counter = Counter { sends: &[], ..REVIVER };
@@ -265,7 +275,7 @@ impl Actor for Counter {
     }
 
     fn on_msg(&self, _: Id, state: &mut Cow<'_, u8>, _: Id, msg: u8, _: &mut Out<Self>) {
-        if (self.takes)(**state, msg) {
+        if (self.accepts)(**state, msg) {
             *state.to_mut() = msg;
         }
     }
@@ -279,20 +289,24 @@ impl Actor for Counter {
 /// The name of a rule, and whether a step breaks it.
 type StepRule<A> = (&'static str, fn(&StepView<'_, A>) -> bool);
 
-/// A judge without a record: its rules, and the cost of every step.
-pub(super) struct Steps<A: Subject>(pub(super) &'static [StepRule<A>], pub(super) Cost);
+/// A checker that keeps no history. It applies `rules` to each step, and gives every step the same
+/// `cost`.
+pub(super) struct StepChecker<A: Subject> {
+    pub(super) rules: &'static [StepRule<A>],
+    pub(super) cost: Cost,
+}
 
 /// Demands that a [`SLEEPER`] reacts to message 0 after it has received message 1.
-pub(super) const MUST_HEED: &[StepRule<Counter>] =
-    &[("heeds", |step| *step.before == 1 && matches!(step.input, Input::Deliver { msg: 0, .. }))];
-/// The judge itself panics once a count reaches 3.
-pub(super) const FAINTING: &[StepRule<Pinger>] =
-    &[("faints", |step| if *step.after < 3 { false } else { panic!("the judge faints") })];
+pub(super) const MUST_REACT: &[StepRule<Counter>] =
+    &[("reacts", |step| *step.before == 1 && matches!(step.input, Input::Deliver { msg: 0, .. }))];
+/// A rule that makes the checker itself panic once a count reaches 3.
+pub(super) const PANICKING: &[StepRule<Pinger>] =
+    &[("panics", |step| if *step.after < 3 { false } else { panic!("the checker panics") })];
 /// Every step breaks one rule, and the third step breaks another one as well.
-pub(super) const STANDING: &[StepRule<Counter>] =
-    &[("stands", |step| !step.first), ("stays below three", |step| *step.after == 3)];
+pub(super) const ALWAYS_BROKEN: &[StepRule<Counter>] =
+    &[("always broken", |step| !step.first), ("stays below three", |step| *step.after == 3)];
 
-impl<A: Subject> Ghost<A> for Steps<A> {
+impl<A: Subject> Ghost<A> for StepChecker<A> {
     type Record = ();
     type Effect = ();
     type Topic = ();
@@ -309,14 +323,14 @@ impl<A: Subject> Ghost<A> for Steps<A> {
     }
 
     fn breaks(&self, step: &StepView<'_, A>) -> u32 {
-        self.0.iter().enumerate().map(|(index, (_, breaks))| u32::from(breaks(step)) << index).sum()
+        self.rules.iter().enumerate().map(|(index, (_, breaks))| u32::from(breaks(step)) << index).sum()
     }
 
     fn cost(&self, _: &StepView<'_, A>) -> Cost {
-        self.1
+        self.cost
     }
 
     fn rules(&self) -> Vec<Rule> {
-        self.0.iter().enumerate().map(|(index, (name, _))| Rule { name, bit: 1 << index }).collect()
+        self.rules.iter().enumerate().map(|(index, (name, _))| Rule { name, bit: 1 << index }).collect()
     }
 }

@@ -1,4 +1,4 @@
-//! The scopes that take one step from every state that the invariant allows.
+//! Tests of the scopes that take one step from every state that the invariant allows.
 
 use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::configuration::Configuration;
@@ -34,14 +34,14 @@ fn allowed(stored: &Durable<Audit>, memory: &Durable<Audit>, leads: Option<&[Ent
 }
 
 #[test]
-fn the_ledger_says_how_many_clauses_are_asked() {
-    let told = format!("({} of its clauses)", LOCAL.len());
-    assert!(include_str!("../../tla/README.md").contains(&told), "{told}");
+fn the_documentation_states_how_many_clauses_are_checked() {
+    let sentence = format!("({} of its clauses)", LOCAL.len());
+    assert!(include_str!("../../tla/README.md").contains(&sentence), "{sentence}");
     assert!(LOCAL.iter().all(|local| clauses::<u8>().iter().any(|(name, _)| name == local)));
 }
 
 #[test]
-fn what_a_replica_shows_by_itself_must_be_allowed() {
+fn the_invariant_rejects_inconsistent_states_of_one_replica() {
     let [noop, batch] = Bounds::of(&OF_ALL).values;
     let promised = Ballot { round: 1, node: 0.into() };
     let mut voted = Durable { promised, ..Durable::default() };
@@ -68,7 +68,7 @@ fn what_a_replica_shows_by_itself_must_be_allowed() {
 /// If a step within the bounds reaches a state or sends a message that was not enumerated, the
 /// check must report it.
 #[test]
-fn what_is_left_out_is_missed() {
+fn a_state_or_message_that_was_not_enumerated_is_reported() {
     let options = Options { snapshot_every: 0, pre_vote: false, ..Options::default() };
     let replica = Replica::<Audit>::new(Configuration::of_voters(NODES), options);
     let node = Id::from(0);
@@ -76,20 +76,20 @@ fn what_is_left_out_is_missed() {
     let all = locals(&replica, &bounds, node);
     let (state, stored) = all.first().cloned().expect("it begins with nothing");
     let prepare = Message::Prepare { ballot: bounds.ballots[1] };
-    let judged = |closed: &Closed| {
+    let checked = |closed: &Closed| {
         let input = Input::Deliver { src: Id::from(1), msg: prepare.clone() };
         take(&replica, closed, node, (&state, &Some(Arc::new(stored.clone()))), &input)
     };
     let mut closed = Closed::new(&bounds, &replica, node, &all);
-    assert_eq!(judged(&closed), Ok(true));
+    assert_eq!(checked(&closed), Ok(true));
     closed.messages.clear();
-    assert!(judged(&closed).is_err_and(|why| why.contains("not among the messages that may come")));
+    assert!(checked(&closed).is_err_and(|why| why.contains("not among the messages that may come")));
     let promised_nothing = |(state, _): &&Local| state.durable.promised == Ballot::default();
     let some: Vec<Local> = all.iter().filter(promised_nothing).cloned().collect();
     let closed = Closed::new(&bounds, &replica, node, &some);
-    assert!(judged(&closed).is_err_and(|why| why.contains("not enumerated")));
+    assert!(checked(&closed).is_err_and(|why| why.contains("not enumerated")));
     // A higher ballot lies beyond these bounds, so its absence is not reported.
     let one = Bounds { ballots: bounds.ballots[..1].to_vec(), ..bounds.clone() };
     let closed = Closed::new(&one, &replica, node, &some);
-    assert_eq!(judged(&closed), Ok(true));
+    assert_eq!(checked(&closed), Ok(true));
 }

@@ -1,4 +1,5 @@
-//! The rules and the reference store rely on `VecMap` and `VecSet` to act like the standard ones.
+//! Tests that `VecMap` and `VecSet` behave like `BTreeMap` and `BTreeSet`. The rules and the
+//! reference store rely on that.
 
 use paxos_rules::collections::{VecMap, VecSet};
 use std::collections::{BTreeMap, BTreeSet};

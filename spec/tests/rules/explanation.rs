@@ -1,4 +1,4 @@
-//! The explanations of violations.
+//! Tests of how violations are explained.
 
 use paxos_rules::scopes::explanation::sentence;
 

@@ -1,7 +1,7 @@
 //! Tests that whole runs of the replicas are also runs of the abstract protocol in
 //! `spec/tla/MultiPaxos.tla`.
 //!
-//! The rule `refines-spec` judges each step from one replica's state and input alone, without the
+//! The rule `refines-spec` checks each step from one replica's state and input alone, without the
 //! history of the run ([`paxos_rules::properties::refines`]). These tests do keep the history, as
 //! one abstract state for all nodes. This state must allow each abstract action taken, and must
 //! satisfy the proved invariant. It must also contain everything that the replicas store, send and
@@ -27,10 +27,11 @@ use std::ops::Range;
 const BEYOND: Slot = 2;
 /// Random runs of each scope.
 const RUNS: Range<u64> = 0..3;
-/// Further ones.
+/// The additional runs of the longer test.
 const MORE_RUNS: Range<u64> = 3..20;
-/// No node of the abstract protocol forgets a promise, and these tests take a number for a node.
-/// The scopes of replacement check the refinement for a voter that keeps its number on a new disk.
+/// The expected failures. No node of the abstract protocol forgets a promise, and these tests
+/// identify a node by its number, even on a new disk. The scopes of replacement check the
+/// refinement for a voter that keeps its number on a new disk.
 const FORGOTTEN_PROMISES: [&str; 2] = [
     "promise-of-a-lost-disk, in its beginning: stores the promise 0.0, but promised 4.1",
     "promise-of-a-lost-disk-in-a-snapshot, in its beginning: stores the promise 0.0, but promised 4.1",
@@ -46,7 +47,7 @@ struct History {
 }
 
 impl History {
-    fn of(scope: &Scope) -> Self {
+    fn new(scope: &Scope) -> Self {
         let configuration = scope.judge().configuration;
         let quorums = refines::quorums_always(&configuration);
         let domain = Domain::of_quorums(quorums, Vec::new(), 0..scope.slots + BEYOND);
@@ -87,19 +88,19 @@ impl History {
         Domain::of_quorums(quorums, self.domain.ballots.clone(), self.domain.slots.clone())
     }
 
-    /// Notes the members that all decisions so far imply.
-    fn rule(&mut self) {
+    /// Updates the domain with the members that all decisions so far imply.
+    fn update_domain(&mut self) {
         self.domain = self.domain_by(Slot::MAX);
     }
 
     fn take(&mut self, action: &Action<Value<Audit>>) -> Result<(), String> {
-        self.rule();
+        self.update_domain();
         self.state.take(&self.domain, action).map_err(|guard| format!("{action:?} lacks its guard: {guard}"))
     }
 
-    /// Judges the state after a step.
-    fn judge(&mut self, seen: &Seen<'_>) -> Result<(), String> {
-        self.rule();
+    /// Checks the abstract state after a step.
+    fn check(&mut self, seen: &Seen<'_>) -> Result<(), String> {
+        self.update_domain();
         // A leader that has missed a change has no promises of the new members. It needs them once
         // it proposes in their slots, which the guard of that action demands by all decisions.
         let known = self.domain_by(seen.after.durable.decided);
@@ -120,7 +121,7 @@ impl History {
     fn step(&mut self, seen: &Seen<'_>) -> Result<usize, String> {
         let actions = self.actions(seen)?;
         actions.iter().try_for_each(|action| self.take(action))?;
-        self.judge(seen)?;
+        self.check(seen)?;
         Ok(actions.len())
     }
 }
@@ -131,7 +132,7 @@ fn on_steps(scope: &Scope, runs: Range<u64>, mut each: impl FnMut(&History, &See
     let step = |history: &mut History, seen: &Seen<'_>, place: &str| {
         history.step(seen).map_err(|why| format!("{}, {place}: {why}", scope.name))
     };
-    let mut begun = History::of(scope);
+    let mut begun = History::new(scope);
     for played in scope.begin(None).expect("it can begin").steps {
         if let Some(seen) = played.seen() {
             each(&begun, &seen);
@@ -174,13 +175,13 @@ fn are_runs_of_the_abstract_protocol(runs: &Range<u64>) {
 
 #[test]
 #[ignore = "slow without optimisation: `.ci/run slow`"]
-fn the_history_of_a_run_is_one_of_the_abstract_protocol() {
+fn random_runs_are_runs_of_the_abstract_protocol() {
     are_runs_of_the_abstract_protocol(&RUNS);
 }
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn the_histories_of_more_runs_are_some_of_the_abstract_protocol() {
+fn more_random_runs_are_runs_of_the_abstract_protocol() {
     are_runs_of_the_abstract_protocol(&MORE_RUNS);
 }
 
@@ -191,7 +192,7 @@ fn the_histories_of_more_runs_are_some_of_the_abstract_protocol() {
 /// is checked only when the leader sends it.
 #[test]
 #[ignore = "slow without optimisation: `.ci/run slow`"]
-fn an_action_that_is_left_out_is_missed() {
+fn an_omitted_action_is_detected() {
     let mut missed = BTreeSet::new();
     on_all_steps(0..1, |scope, history, seen| {
         let actions = history.actions(seen).expect("the step is one of the abstract protocol");
@@ -201,10 +202,10 @@ fn an_action_that_is_left_out_is_missed() {
             let mut without = history.clone();
             let mut others = actions.iter().enumerate().filter(|(other, _)| *other != place);
             let taken = others.all(|(_, other)| without.take(other).is_ok());
-            if !taken || without.judge(seen).is_err() {
+            if !taken || without.check(seen).is_err() {
                 missed.insert(kind(action));
             } else if without.state != whole.state {
-                // A leader's claim about its decisions is judged only when the leader sends it.
+                // A leader's claim about its decisions is checked only when the leader sends it.
                 assert_eq!(kind(action), "Mark", "{}: {action:?} is not missed", scope.name);
             }
         }

@@ -1,4 +1,4 @@
-//! The clauses of the invariant, on facts that the tests put together.
+//! Tests the clauses of the invariant on hand-built facts.
 
 use crate::agreement::ballot;
 use paxos_model::kv::Kv;
@@ -18,11 +18,11 @@ fn noop() -> Option<u64> {
 fn reports() -> Facts {
     let vote = Vote { slot: 0, ballot: ballot(1), entry: Entry::Noop };
     let promise = Message::Promise { ballot: ballot(2), first: 0, votes: vec![vote] };
-    told_by(0, &promise)
+    facts_of_message(0, &promise)
 }
 
 /// All facts that a message shows.
-fn told_by(src: usize, message: &MessageOf<Audit>) -> Facts {
+fn facts_of_message(src: usize, message: &MessageOf<Audit>) -> Facts {
     let mut all = Facts::default();
     for ClauseFacts { facts, .. } in Facts::of_message::<Kv>(&Configuration::of_voters(3), src.into(), message) {
         facts.join(&mut all);
@@ -44,12 +44,12 @@ fn chosen() -> Facts {
     facts
 }
 
-fn clause(forgets: bool, told: &[Facts]) -> Option<&'static str> {
-    broken_together(&Configuration::of_voters(3), forgets, &told.iter().collect::<Vec<_>>())
+fn clause(forgets: bool, all: &[Facts]) -> Option<&'static str> {
+    broken_together(&Configuration::of_voters(3), forgets, &all.iter().collect::<Vec<_>>())
 }
 
 #[test]
-fn a_reported_vote_is_on_record_or_for_what_is_chosen_and_may_be_forgotten() {
+fn a_reported_vote_must_be_on_record_unless_its_value_is_chosen() {
     let voted = |node: usize| {
         let mut facts = Facts::default();
         facts.known.proposals.insert((ballot(1), 0, noop()));
@@ -70,13 +70,13 @@ fn a_reported_vote_is_on_record_or_for_what_is_chosen_and_may_be_forgotten() {
 }
 
 #[test]
-fn what_was_proposed_is_on_record_or_claimed_of_what_is_chosen() {
+fn a_proposal_must_be_on_record_unless_its_value_is_chosen() {
     let mut voted = Facts::default();
     voted.known.votes.insert((ballot(1), 0, noop(), 0.into()));
     let mut all = vec![voted, promised(&[0, 2], 1)];
     all[1].known.accepted.insert((0.into(), 0), (ballot(1), noop()));
     let accept = Message::Accept { ballot: ballot(1), slot: 0, entry: Entry::Noop };
-    all.push(told_by(0, &accept));
+    all.push(facts_of_message(0, &accept));
     assert_eq!((clause(false, &all), clause(true, &all)), (Some("VoteIsProposed"), Some("VoteIsProposed")));
     all.push(chosen());
     assert_eq!(clause(false, &all), Some("VoteIsProposed"));
@@ -84,7 +84,7 @@ fn what_was_proposed_is_on_record_or_claimed_of_what_is_chosen() {
 }
 
 #[test]
-fn a_proposal_is_safe_from_ballots_that_nobody_speaks_of() {
+fn a_proposal_must_be_safe_from_lower_ballots_that_no_fact_mentions() {
     let mut proposed = Facts::default();
     proposed.known.proposals.insert((ballot(2), 0, noop()));
     for forgets in [false, true] {
@@ -99,31 +99,31 @@ fn a_proposal_is_safe_from_ballots_that_nobody_speaks_of() {
 #[test]
 fn a_promise_without_votes_is_a_report_too() {
     let promise = Message::Promise { ballot: ballot(2), first: 0, votes: Vec::new() };
-    let told = told_by(0, &promise);
-    assert_eq!(clause(true, &[told.clone(), promised(&[0, 2], 2)]), None);
-    assert_eq!(clause(true, &[told, promised(&[0, 2], 1)]), Some("ReportIsPromised"));
+    let reported = facts_of_message(0, &promise);
+    assert_eq!(clause(true, &[reported.clone(), promised(&[0, 2], 2)]), None);
+    assert_eq!(clause(true, &[reported, promised(&[0, 2], 1)]), Some("ReportIsPromised"));
 }
 
 #[test]
-fn what_is_told_to_be_decided_is_chosen_with_or_without_its_value() {
-    let told = Message::Decided { from: 0, entries: vec![Entry::Noop] };
-    let told = told_by(0, &told);
+fn a_slot_reported_as_decided_must_be_chosen_with_or_without_its_value() {
+    let decided = Message::Decided { from: 0, entries: vec![Entry::Noop] };
+    let reported = facts_of_message(0, &decided);
     let mut cut = Facts::default();
     cut.known.log.insert(0.into(), vec![None]);
-    for (facts, broken) in [(told, DECIDED_IS_CHOSEN), (cut, "LogIsDecided")] {
+    for (facts, broken) in [(reported, DECIDED_IS_CHOSEN), (cut, "LogIsDecided")] {
         assert_eq!(clause(true, std::slice::from_ref(&facts)), Some(broken));
         assert_eq!(clause(true, &[facts, chosen()]), None);
     }
 }
 
 #[test]
-fn a_stranger_tells_nothing() {
-    let told = Message::Decided { from: 0, entries: vec![Entry::Noop] };
-    assert_eq!(Facts::of_message::<Kv>(&Configuration::of_voters(3), 7.into(), &told), []);
+fn a_message_from_a_non_member_yields_no_facts() {
+    let decided = Message::Decided { from: 0, entries: vec![Entry::Noop] };
+    assert_eq!(Facts::of_message::<Kv>(&Configuration::of_voters(3), 7.into(), &decided), []);
 }
 
 #[test]
-fn each_clause_is_asked_on_one_topic() {
+fn each_clause_belongs_to_one_topic() {
     let topics = [Topic::Safety, Topic::Ballots, Topic::Decisions, Topic::Node(0.into())];
     let mut asked: Vec<&str> = topics.iter().flat_map(|topic| topic.clauses()).copied().collect();
     let mut all = clauses::<u8>().map(|(name, _)| name);

@@ -1,4 +1,4 @@
-//! The laws of a state machine, tried on machines that break them.
+//! Tests that the laws of a state machine are checked, using machines that deliberately break them.
 
 use paxos_model::machine::StateMachine;
 use paxos_rules::properties::specified::Checkable;
@@ -15,7 +15,8 @@ thread_local! {
     static OUTSIDE: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Counts how many times a text began with each letter. Each number but 0 is another mistake.
+/// A state machine that counts how many commands began with each letter. Each value of `MISTAKE`
+/// except 0 adds a different bug.
 #[derive(Clone, Debug, Default)]
 struct Letters<const MISTAKE: u8> {
     counts: BTreeMap<char, u64>,
@@ -26,7 +27,7 @@ struct Letters<const MISTAKE: u8> {
 const SHARED: u8 = 1;
 const RANDOM: u8 = 2;
 const UNORDERED: u8 = 3;
-const BEGINS_ANEW: u8 = 4;
+const IGNORES_CURSOR: u8 = 4;
 const FORGETS: u8 = 5;
 const TOO_LONG: u8 = 6;
 const UNREADABLE: u8 = 7;
@@ -57,7 +58,7 @@ impl<const MISTAKE: u8> Hash for Letters<MISTAKE> {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 struct Written {
     count: u64,
-    /// Nodes write values without names, so what is left out shifts the rest.
+    /// Nodes encode values without field names, so a skipped field shifts those that follow.
     #[serde(skip_serializing_if = "Option::is_none")]
     note: Option<String>,
 }
@@ -92,7 +93,7 @@ impl<const MISTAKE: u8> StateMachine for Letters<MISTAKE> {
 
     fn items(&self, after: Option<&char>) -> impl Iterator<Item = (char, u64)> {
         let all = self.counts.iter().map(|(letter, count)| (*letter, *count));
-        let after = after.filter(|_| MISTAKE != BEGINS_ANEW).copied();
+        let after = after.filter(|_| MISTAKE != IGNORES_CURSOR).copied();
         let mut all: Vec<_> = all.collect();
         if MISTAKE == SHARED && self.shared.load(Relaxed) > 0 {
             all.push(('z', self.shared.load(Relaxed)));
@@ -142,34 +143,34 @@ impl<const MISTAKE: u8> Checkable for Letters<MISTAKE> {
     }
 }
 
-fn told<const MISTAKE: u8>() -> String {
+fn violation<const MISTAKE: u8>() -> String {
     broken_law::<Letters<MISTAKE>>().unwrap_or_default()
 }
 
 #[test]
-fn each_broken_law_is_told_with_the_commands_that_lead_there() {
-    assert_eq!(told::<0>(), "");
-    for (told, why) in [
-        (told::<SHARED>(), "a clone shares its state"),
-        (told::<INVARIANT>(), "its invariant is violated: two of b\nin the state Letters { counts: {'b': 2}"),
-        (told::<INVARIANT>(), "after these commands: \"b\", \"b\""),
-        (told::<POSTCONDITION>(), "violated: no new letter\nbefore: Letters { counts: {'a': 1}"),
-        (told::<RANDOM>(), "it is not deterministic"),
-        (told::<UNORDERED>(), "which is not their order\nafter these commands: \"a\", \"b\""),
-        (told::<BEGINS_ANEW>(), "has other items than those that follow it"),
-        (told::<FORGETS>(), "put together from its items it is"),
-        (told::<UNREADABLE>(), "a reply"),
-        (told::<PANICS>(), "it panics: no more letters"),
-        (told::<ALL_EQUAL>(), "`==` calls two states equal whose items are not"),
-        (told::<OTHER_HASH>(), "two equal states have different hashes"),
-        (told::<HIDDEN>(), "it is not deterministic"),
+fn each_broken_law_is_reported_with_the_commands_that_lead_to_it() {
+    assert_eq!(violation::<0>(), "");
+    for (message, why) in [
+        (violation::<SHARED>(), "a clone shares its state"),
+        (violation::<INVARIANT>(), "its invariant is violated: two of b\nin the state Letters { counts: {'b': 2}"),
+        (violation::<INVARIANT>(), "after these commands: \"b\", \"b\""),
+        (violation::<POSTCONDITION>(), "violated: no new letter\nbefore: Letters { counts: {'a': 1}"),
+        (violation::<RANDOM>(), "it is not deterministic"),
+        (violation::<UNORDERED>(), "which is not their order\nafter these commands: \"a\", \"b\""),
+        (violation::<IGNORES_CURSOR>(), "has other items than those that follow it"),
+        (violation::<FORGETS>(), "put together from its items it is"),
+        (violation::<UNREADABLE>(), "a reply"),
+        (violation::<PANICS>(), "it panics: no more letters"),
+        (violation::<ALL_EQUAL>(), "`==` calls two states equal whose items are not"),
+        (violation::<OTHER_HASH>(), "two equal states have different hashes"),
+        (violation::<HIDDEN>(), "it is not deterministic"),
     ] {
-        assert!(told.contains(why), "`{told}` should say: {why}");
+        assert!(message.contains(why), "`{message}` should say: {why}");
     }
 }
 
 #[test]
-fn a_size_that_leaves_out_the_text_is_told() {
-    let told = told::<TOO_LONG>();
-    assert!(told.starts_with("`size` says 8 bytes, and 47 are written"), "{told}");
+fn a_size_that_leaves_out_the_text_is_reported() {
+    let message = violation::<TOO_LONG>();
+    assert!(message.starts_with("`size` says 8 bytes, and 47 are written"), "{message}");
 }

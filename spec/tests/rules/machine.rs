@@ -1,4 +1,4 @@
-//! The scope that compares the key-value store with its sequential specification.
+//! Tests the scope that compares the key-value store with its sequential specification.
 
 use paxos_model::kv::Kv;
 use paxos_model::machine::StateMachine;
@@ -7,7 +7,7 @@ use paxos_rules::scopes::machine::{carry_out, commands};
 use stateright::semantics::SequentialSpec;
 
 #[test]
-fn a_difference_is_seen() {
+fn a_difference_from_the_specification_is_detected() {
     let mut machine = Kv::default();
     let mut store = Store::default();
     let commands = commands();

@@ -1,4 +1,5 @@
-//! The modes and the measurements of scopes.
+//! Tests of the modes in which scopes run their replicas, and of the measurements that they give
+//! them.
 
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configuration;
@@ -38,7 +39,7 @@ fn a_bare_scope_keeps_its_meaning_under_any_name() {
 }
 
 #[test]
-fn measurements_that_change_reach_more_than_any_that_stay() {
+fn varying_measurements_reach_more_states_than_any_constant_one() {
     for name in ["varied-routes", "varied-entry-windows"] {
         let varied = catalogue::find_in_mode(name).unwrap();
         let all = states(&varied);

@@ -1,4 +1,4 @@
-//! The scripted beginnings of scopes.
+//! Tests of the setup scripts that lead to a scope's initial state.
 
 use paxos_engine::NO_PANIC;
 use paxos_model::replica::Timer;
@@ -39,11 +39,11 @@ fn a_script_that_cannot_be_played_is_a_violation_that_says_why() {
 }
 
 #[test]
-fn a_rule_that_breaks_inside_is_told_with_the_steps_that_matter() {
+fn a_violation_during_the_script_is_reported_with_the_relevant_steps() {
     let scope = scope();
-    let mut judge = scope.judge();
-    judge.scripts.clear();
-    let broken = play(&scope.parties(), &judge, None, &scope.prefix).expect_err("nobody asked for what is decided");
+    let mut checker = scope.judge();
+    checker.scripts.clear();
+    let broken = play(&scope.parties(), &checker, None, &scope.prefix).expect_err("nobody asked for what is decided");
     assert_eq!(broken.properties[0].0, "validity", "{}", broken.why());
     let steps = story::played(&scope.parties(), &broken);
     let last = steps.last().unwrap();
@@ -52,14 +52,14 @@ fn a_rule_that_breaks_inside_is_told_with_the_steps_that_matter() {
     assert!(steps[0].what == "node 0: its election timer runs out", "{:?}", steps[0]);
     assert!(steps.iter().any(|step| step.what.contains("from client 3")), "{steps:#?}");
     // A search for another property plays the beginning on past the violation.
-    let begin = |sought| play(&scope.parties(), &judge, Some(sought), &scope.prefix);
+    let begin = |sought| play(&scope.parties(), &checker, Some(sought), &scope.prefix);
     assert_eq!(begin("validity").expect_err("the same").properties[0].0, "validity");
     let begun = begin("agreement").expect("it breaks nothing else");
     assert_eq!(begun.steps.len(), scope.begin(None).unwrap().steps.len());
 }
 
 #[test]
-fn a_panic_is_a_violation_at_the_start_and_inside() {
+fn a_panic_is_a_violation_at_the_start_and_during_the_script() {
     let with_nobody_to_ask = |at: usize| {
         let mut scope = scope();
         if let Client::Script(items) = &mut scope.clients[0] {

@@ -26,7 +26,7 @@ fn start(count: usize) -> (Memo, BTreeMap<Id, Frozen>) {
     (memo, frozen)
 }
 
-fn every_first(count: usize, links: &Links) {
+fn assert_progress_whoever_times_out_first(count: usize, links: &Links) {
     let (memo, frozen) = start(count);
     for first in 0..count {
         if let Some(why) = tell(&memo, &frozen, links, first) {
@@ -39,22 +39,22 @@ fn every_first(count: usize, links: &Links) {
 #[test]
 fn a_leader_emerges_under_every_partial_partition_of_three() {
     for links in Links::every(3) {
-        every_first(3, &links);
+        assert_progress_whoever_times_out_first(3, &links);
     }
 }
 
 #[test]
 fn a_leader_emerges_in_star_and_chain_of_five() {
-    every_first(5, &Links::among(&[0, 1, 2, 3, 4]));
+    assert_progress_whoever_times_out_first(5, &Links::among(&[0, 1, 2, 3, 4]));
     for center in 0..5 {
-        every_first(5, &Links::star(center, 5));
+        assert_progress_whoever_times_out_first(5, &Links::star(center, 5));
     }
-    every_first(5, &Links::chain(&[0, 1, 2, 3, 4]));
+    assert_progress_whoever_times_out_first(5, &Links::chain(&[0, 1, 2, 3, 4]));
 }
 
 #[test]
 fn one_replica_serves_itself() {
-    every_first(1, &Links::among(&[0]));
+    assert_progress_whoever_times_out_first(1, &Links::among(&[0]));
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn every_timer_fires_when_it_is_due_and_every_message_over_a_link_that_is_up_arr
 
 #[test]
 #[ignore = "slow without optimisation: `.ci/run slow`"]
-fn what_other_schedules_came_to_changes_no_verdict() {
+fn cached_results_of_other_schedules_change_no_verdict() {
     let (memo, frozen) = start(3);
     let everywhere = Links::among(&[0, 1, 2]);
     let mut moments = vec![frozen.clone()];
@@ -158,10 +158,10 @@ fn without_a_quorum_the_schedule_says_so() {
 }
 
 #[test]
-fn a_failure_is_told_with_what_the_nodes_were_doing() {
+fn a_failure_is_reported_with_what_the_nodes_were_doing() {
     let (memo, frozen) = start(3);
     let links = Links::directed([(0, 1), (1, 2)]);
-    let told = tell(&memo, &frozen, &links, 1).expect("there is no quorum both ways");
+    let explanation = tell(&memo, &frozen, &links, 1).expect("there is no quorum both ways");
     let parts = [
         "there is no leader after 48 rounds, if the links 0>1 1>2 are up, and node 1 times out first, then the others together\n",
         "round 4: node 1 asks for 1.1",
@@ -169,7 +169,7 @@ fn a_failure_is_told_with_what_the_nodes_were_doing() {
         "1 writes and 1 reads wait",
     ];
     for part in parts {
-        assert!(told.contains(part), "{told}");
+        assert!(explanation.contains(part), "{explanation}");
     }
 }
 
@@ -188,7 +188,7 @@ fn a_panic_in_the_schedule_is_a_failure() {
 }
 
 #[test]
-fn of_the_sets_of_links_among_three_those_with_a_pair_both_ways_count() {
+fn links_among_three_reach_a_quorum_if_a_pair_is_linked_both_ways() {
     // There are 64 sets of links. In 27 of them no pair is linked in both directions.
     assert_eq!(Links::every(3).len(), 37);
     assert!(Links::among(&[0]).reach_quorum(1) && !Links::among(&[0]).reach_quorum(2));
@@ -203,7 +203,7 @@ fn a_star_and_a_chain_of_five_reach_a_quorum_and_a_shorter_chain_does_not() {
 }
 
 #[test]
-fn links_are_told_briefly() {
+fn links_are_formatted_briefly() {
     let links = Links::directed([(0, 1), (1, 0), (2, 0)]);
     assert_eq!(format!("{links:?}"), "0-1 2>0");
 }

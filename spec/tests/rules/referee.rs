@@ -1,4 +1,5 @@
-//! The referee checks the invariant topic by topic.
+//! Tests that checking the invariant topic by topic, as [`Referee`] does, gives the same verdict as
+//! checking it as a whole.
 
 use paxos_engine::{self as engine, Envelope, Ghost, Local, Part, TopicFacts, random_path};
 use paxos_model::replica::durable::Durable;
@@ -20,12 +21,12 @@ const STATES: usize = 8;
 /// Mixtures of each pair of states.
 const MIXTURES: u64 = 8;
 
-type Told = TopicFacts<Topic, Facts>;
+type FactsOnTopic = TopicFacts<Topic, Facts>;
 
 /// The nodes, messages and record of one state.
 struct State {
     nodes: Vec<Local<Participant>>,
-    messages: Vec<Vec<Told>>,
+    messages: Vec<Vec<FactsOnTopic>>,
     record: Record,
 }
 
@@ -50,7 +51,7 @@ fn states(scope: &Scope) -> Vec<State> {
 }
 
 /// The facts of a node if it had the votes of `other`, and its own state apart from that.
-fn told_with_votes_of(referee: &Referee, local: &Local<Participant>, other: &Local<Participant>) -> Vec<Told> {
+fn facts_with_votes_of(referee: &Referee, local: &Local<Participant>, other: &Local<Participant>) -> Vec<FactsOnTopic> {
     let accepted = stored_or_empty(&other.stored).accepted.clone();
     let stored = Some(Arc::new(Durable { accepted, ..(*stored_or_empty(&local.stored)).clone() }));
     referee.facts_of_node(local.node, &local.state, &stored)
@@ -60,15 +61,17 @@ fn told_with_votes_of(referee: &Referee, local: &Local<Participant>, other: &Loc
 /// part of the abstract state that some clauses read. Each node, each message and the record of
 /// history give facts about that state, and each topic is checked with only the facts that are
 /// relevant to it.
-fn by_topics(referee: &Referee, told: &[&Told], record: &Record) -> Option<&'static str> {
+fn by_topics(referee: &Referee, reported: &[&FactsOnTopic], record: &Record) -> Option<&'static str> {
     let mut topics: BTreeMap<Topic, [Vec<&Facts>; 2]> = BTreeMap::new();
     let hinges = referee.hinges(record);
     let record = referee.facts_of_record(record);
-    let gives = |topic| record.iter().find(|told| (told.topic, told.part) == (topic, Part::Given));
-    let bears = |told: &Told| gives(told.topic).is_none_or(|given| referee.bears(told, &given.facts));
-    let is_told = |told: &&&Told| told.hinge.is_none_or(|hinge| hinges.contains(&hinge) && bears(told));
-    for told in told.iter().filter(is_told).copied().chain(&record) {
-        topics.entry(told.topic).or_default()[usize::from(told.part == Part::Asked)].push(&told.facts);
+    let gives = |topic| record.iter().find(|reported| (reported.topic, reported.part) == (topic, Part::Given));
+    let bears =
+        |reported: &FactsOnTopic| gives(reported.topic).is_none_or(|given| referee.bears(reported, &given.facts));
+    let is_included =
+        |reported: &&&FactsOnTopic| reported.hinge.is_none_or(|hinge| hinges.contains(&hinge) && bears(reported));
+    for reported in reported.iter().filter(is_included).copied().chain(&record) {
+        topics.entry(reported.topic).or_default()[usize::from(reported.part == Part::Asked)].push(&reported.facts);
     }
     topics.into_iter().find_map(|(topic, [given, asked])| {
         let with = |asked: Option<&Facts>| referee.clause_broken(topic, given.iter().copied().chain(asked));
@@ -81,7 +84,7 @@ fn by_topics(referee: &Referee, told: &[&Told], record: &Record) -> Option<&'sta
 /// mixes parts of two reachable states, which often breaks a clause.
 #[test]
 #[ignore = "slow without optimisation: `.ci/run slow`"]
-fn topic_by_topic_the_invariant_says_what_it_says_of_all_together() {
+fn the_invariant_gives_the_same_verdict_by_topic_and_as_a_whole() {
     let mut broken = BTreeSet::new();
     let mut whole = 0;
     for scope in catalogue::scopes() {
@@ -90,30 +93,31 @@ fn topic_by_topic_the_invariant_says_what_it_says_of_all_together() {
         let configuration = scope.judge().configuration;
         for (place, (one, other)) in states.iter().zip(states.iter().cycle().skip(3)).enumerate() {
             for mixture in 0..MIXTURES {
-                let takes = |kind: &str, index: usize| digest(&(place, mixture, kind, index)) % 8;
-                let told_by_node =
-                    |(index, (one, other)): (usize, (&Local<Participant>, &Local<Participant>))| match takes(
+                let choice = |kind: &str, index: usize| digest(&(place, mixture, kind, index)) % 8;
+                let facts_from_node =
+                    |(index, (one, other)): (usize, (&Local<Participant>, &Local<Participant>))| match choice(
                         "node", index,
                     ) {
                         0 | 1 => referee.facts_of_node(index, &other.state, &other.stored),
-                        2 if one.state.replica().is_some() => told_with_votes_of(&referee, one, other),
+                        2 if one.state.replica().is_some() => facts_with_votes_of(&referee, one, other),
                         _ => referee.facts_of_node(index, &one.state, &one.stored),
                     };
-                let record = match takes("record", 0) {
+                let record = match choice("record", 0) {
                     0 | 1 => other.record.clone(),
                     2 => Record { proposals: other.record.proposals.clone(), ..one.record.clone() },
                     3 => Record { proposals: &one.record.proposals | &other.record.proposals, ..one.record.clone() },
                     _ => one.record.clone(),
                 };
-                let nodes: Vec<_> = one.nodes.iter().zip(&other.nodes).enumerate().map(told_by_node).collect();
-                let is_told = |index: usize| takes("message", index) > 1;
+                let nodes: Vec<_> = one.nodes.iter().zip(&other.nodes).enumerate().map(facts_from_node).collect();
+                let is_included = |index: usize| choice("message", index) > 1;
                 let messages = one.messages.iter().chain(&other.messages).enumerate();
-                let messages = messages.filter(|(index, _)| is_told(*index)).map(|(_, told)| told);
-                let told: Vec<&Told> = nodes.iter().chain(messages).flatten().collect();
+                let messages = messages.filter(|(index, _)| is_included(*index)).map(|(_, reported)| reported);
+                let reported: Vec<&FactsOnTopic> = nodes.iter().chain(messages).flatten().collect();
                 let by_record = referee.facts_of_record(&record);
-                let all: Vec<&Facts> = told.iter().copied().chain(&by_record).map(|told| &told.facts).collect();
+                let all: Vec<&Facts> =
+                    reported.iter().copied().chain(&by_record).map(|reported| &reported.facts).collect();
                 let together = invariant::broken_together(&configuration, scope.collapse, &all);
-                let apart = by_topics(&referee, &told, &record);
+                let apart = by_topics(&referee, &reported, &record);
                 assert_eq!(apart.is_some(), together.is_some(), "{}: {apart:?}, {together:?}: {all:?}", scope.name);
                 broken.extend(apart);
                 whole += usize::from(apart.is_none());

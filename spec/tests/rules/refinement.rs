@@ -1,4 +1,4 @@
-//! The abstract protocol in Rust is that of `spec/tla/`.
+//! Tests that the abstract protocol in Rust is the same as the one in `spec/tla/`.
 
 use crate::agreement::ballot;
 use crate::clauses::read;
@@ -13,13 +13,13 @@ use std::collections::BTreeSet;
 fn scope(name: &str) -> (Instance, usize) {
     let text = read(&format!("scopes/{name}.cfg"));
     let states = text.lines().find_map(|line| line.strip_prefix("\\* ")?.strip_suffix(" distinct states"));
-    let states = states.expect("it says how many").replace(',', "").parse().expect("a number");
-    (Instance::of_scope(&text).unwrap_or_else(|| panic!("{name} has all bounds")), states)
+    let states = states.expect("the scope states its number of states").replace(',', "").parse().expect("a number");
+    (Instance::of_scope(&text).unwrap_or_else(|| panic!("{name} lacks a bound")), states)
 }
 
 #[test]
 #[ignore = "slow without optimisation: `.ci/run slow`"]
-fn it_is_the_protocol_that_tlc_explores() {
+fn the_rust_protocol_reaches_as_many_states_as_tlc() {
     // In each scope, the Rust protocol must reach as many states as TLC does, and keep its
     // invariant. `exact-three-ballots` covers a candidate that learns of two earlier votes in a
     // slot, and must adopt the value of one but not of the other. That takes three ballots and more
@@ -41,19 +41,19 @@ fn the_released_bounds_are_an_instance_whose_members_never_change() {
 }
 
 #[test]
-fn its_invariant_has_the_clauses_that_are_proved() {
+fn the_rust_invariant_has_the_clauses_that_are_proved() {
     let module = read("MultiPaxos.tla");
     let (_, conjunction) = module.split_once("Inv == ").expect("it has the invariant");
-    let conjunction = conjunction.split("THEOREM").next().expect("a part");
+    let conjunction = conjunction.split("THEOREM").next().expect("`split` yields at least one part");
     let words = conjunction.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty());
     let proved: BTreeSet<&str> = words.collect();
     let ours: BTreeSet<&str> = clauses::<u8>().iter().map(|(name, _)| *name).collect();
     assert_eq!(ours, proved);
     let page = read("README.md").split_whitespace().collect::<Vec<_>>().join(" ");
-    for told in
+    for sentence in
         [format!("the {} clauses of the proved invariant", ours.len()), format!("all {} clauses hold", ours.len())]
     {
-        assert!(page.contains(&told), "{told}");
+        assert!(page.contains(&sentence), "{sentence}");
     }
 }
 

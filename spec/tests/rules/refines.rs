@@ -1,4 +1,4 @@
-//! The rule `refines-spec`.
+//! Tests of the rule `refines-spec`.
 
 use paxos_model::kv::Kv;
 use paxos_model::replica::ballot::{Ballot, Slot};

@@ -1,5 +1,6 @@
-//! Shows that the scopes of replacement need their assumption: an answer to the lost store does not
-//! reach its successor. A datagram names only the number of its receiver, so no promise goes in one.
+//! Shows that the scopes of replacement need their assumption that a reply to a lost store never
+//! reaches its successor. A datagram identifies its receiver only by node number, which is why
+//! promises are never sent in datagrams.
 
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::{Role, State, Timer};
@@ -50,9 +51,9 @@ impl Run {
 
 #[test]
 fn promises_to_the_lost_store_that_reach_its_successor_break_agreement() {
-    let mut seats = Seat::cluster(5, 5, false);
-    seats.push(seats[LOST].clone());
-    let mut run = Run { cluster: Cluster::new(&seats), violated: BTreeMap::new() };
+    let mut identities = Seat::cluster(5, 5, false);
+    identities.push(identities[LOST].clone());
+    let mut run = Run { cluster: Cluster::new(&identities), violated: BTreeMap::new() };
     let all = Vec::from_iter(0..5);
     run.take(all.iter().map(|host| Step::Coarse(Action::Empty(*host, Founding::Implicit))));
     run.take([Action::Listen, Action::Run(all.clone())].map(Step::Coarse));
@@ -94,7 +95,7 @@ fn promises_to_the_lost_store_that_reach_its_successor_break_agreement() {
     assert_eq!(run.violated["counted-by-store"], format!("host 5 leads in ballot {ballot}, in which host 1 has led"));
     run.take([Write(SUCCESSOR), Fire(SUCCESSOR, Timer::Flush), Deliver(SUCCESSOR, SUCCESSOR, "Accept")]);
 
-    // Its heartbeat makes the lagging node take the lost store's proposal for decided.
+    // Its heartbeat makes the lagging node decide the lost store's proposal.
     run.take([Open { hosts: vec![LAGGING, SUCCESSOR], slots: 1 }, Call(SUCCESSOR, LAGGING)]);
     run.take([Fire(SUCCESSOR, Timer::Resend), Deliver(SUCCESSOR, LAGGING, "Heartbeat")]);
     assert!(run.state(LAGGING).durable.decided > slot);

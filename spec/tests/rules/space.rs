@@ -1,10 +1,10 @@
-//! Stateright's search of the scopes that the engine does not run.
+//! Tests the search with stateright's checker, which runs the scopes that the engine does not.
 
 use paxos_rules::scopes::identity;
 use paxos_rules::scopes::run::RunOptions;
 
 #[test]
-fn the_states_depend_on_no_option_but_a_limit() {
+fn only_a_limit_changes_which_states_are_visited() {
     let mut scope = identity::find("lost-without-witness").unwrap();
     let plain = RunOptions::default();
     scope.default = false;

@@ -1,4 +1,4 @@
-//! The store of feature level 2 against the reference store.
+//! Compares the store of feature level 2 with the reference store.
 //!
 //! `STORE_RUNS=1000 cargo test --test spec rules::store::` makes more seeded runs.
 
@@ -17,7 +17,7 @@ fn further_seeded_runs_agree_with_the_reference_store() {
 }
 
 #[test]
-fn a_machine_that_differs_is_seen() {
+fn a_machine_that_differs_is_detected() {
     let before = Pair::raised(&Kv::default()).unwrap();
     for command in [txn([put("a", "x")]), call(Request::Grant { id: 1, ttl: 5 }), call(Request::Compact(1))] {
         let mut pair = before.clone();

@@ -1,4 +1,5 @@
-//! The fields of the replica and of its small store, and the constants of `model/consensus/`.
+//! Checks that scopes vary the fields of the replica and of its small store, and the constants of
+//! `model/consensus/`.
 
 use super::values::Layout;
 use super::{Fields, NODE, ONLY_WIDTH, assert_constants, variants};
@@ -58,7 +59,7 @@ const BOUNDED: &[(&str, &str)] = &[
     (".timeout_ms", "has 32 bits"),
 ];
 
-/// Scopes that vary between them what the scopes of replicas vary.
+/// Scopes that together vary every field that any scope of replicas varies.
 const OF_REPLICAS: &[&str] = &[
     "commands",
     "full-of-bytes",
@@ -163,7 +164,7 @@ fn every_field_of_messages_and_of_the_durable_state_is_varied() {
 
 #[test]
 fn every_constant_has_a_mutant() {
-    let free = [
+    let exempt = [
         ("FORMAT", "labels traces; no replica reads it"),
         ("CLUSTER_NAME_MAX", "only `STEM_MAX` and `KEPT_MAX` are computed from it"),
         ("UNLIMITED", "is no number, but the report of no limit"),
@@ -176,5 +177,5 @@ fn every_constant_has_a_mutant() {
         ("MESSAGE_NESTING", "limits the values of embedded machines; no replica reads it"),
         ("EMPTY_ELEMENTS_MAX", "limits the values of embedded machines; no replica reads it"),
     ];
-    assert_constants("consensus-constants", "model/consensus/src", &free);
+    assert_constants("consensus-constants", "model/consensus/src", &exempt);
 }

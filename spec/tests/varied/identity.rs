@@ -1,4 +1,4 @@
-//! The fields of `model/consensus/src/identity/`.
+//! Checks that scopes vary the fields of `model/consensus/src/identity/`.
 
 use super::values::Layout;
 use super::{Fields, NODE, ONLY_WIDTH, variants};
@@ -23,7 +23,7 @@ const BOUNDED: &[(&str, &str)] = &[
     (".witness", NODE),
 ];
 
-/// Small scopes that vary between them what the scopes of identity vary.
+/// Small scopes that together vary every field that any scope of identity varies.
 const SEARCHED: [&str; 10] = [
     "replaced-during-demotion",
     "first-node-replaced",

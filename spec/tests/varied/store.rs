@@ -1,4 +1,4 @@
-//! The fields and constants of `model/store/`.
+//! Checks that scopes vary the fields and constants of `model/store/`.
 
 use super::values::Layout;
 use super::{Fields, assert_constants, variants};
@@ -83,7 +83,7 @@ fn every_field_of_requests_and_of_stored_items_is_varied() {
 
 #[test]
 fn every_constant_has_a_mutant() {
-    let free = [
+    let exempt = [
         ("BY_AGE", "a marker"),
         ("DRAFT", "a name"),
         ("FEW_RECORDS", "only decides how a watch of one key finds its events"),
@@ -97,5 +97,5 @@ fn every_constant_has_a_mutant() {
         ("TABLE_FOLLOWS", "a marker; the stores of the releases fix it"),
         ("VISIT_BYTES", "only decides where a batch of events ends"),
     ];
-    assert_constants("constants", "model/store/src", &free);
+    assert_constants("constants", "model/store/src", &exempt);
 }

@@ -1,29 +1,30 @@
-//! Finds the fields in the JSON of a value, and gathers what each has been.
+//! Finds the fields in the JSON of a value, and collects the values that each field has had.
 
 use paxos_rules::properties::effect::digest;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What JSON does not tell about some types. Each name stands for the paths that end with it.
+/// Facts about types that their JSON does not show. Each name matches the paths that end with it.
 pub(super) struct Layout {
     /// The names of the noted values that are listed.
     pub(super) roots: &'static [&'static str],
     /// Values whose parts are not listed.
     pub(super) opaque: &'static [&'static str],
-    /// Arrays that are no lists. No list has lists as its elements.
+    /// The arrays that are tuples, not lists. An array inside a list is always a tuple.
     pub(super) tuples: &'static [&'static str],
     /// Structs and tuples that may be absent.
     pub(super) optional: &'static [&'static str],
-    /// Objects that are no structs. They are listed as pairs of a key and a value.
+    /// The objects that are maps, not structs. They are listed as pairs of a key and a value.
     pub(super) maps: &'static [&'static str],
-    /// A type with several uses, or that nests, has one path: its name, and its uses.
+    /// The types that are recursive or used in several places: each type's name, and the paths
+    /// where it occurs. Such a type is listed once, under its name.
     pub(super) types: &'static [(&'static str, &'static [&'static str])],
 }
 
-/// What one field has been.
+/// The values that one field has had.
 #[derive(Default)]
 pub(super) struct Seen {
-    /// The hashes of its values. That of a list is its length, and that of an enum its variant.
+    /// The hashes of its values. A list counts by its length, and an enum by its variant.
     pub(super) values: BTreeSet<u64>,
     /// The variants, if it is an enum.
     pub(super) variants: BTreeSet<String>,

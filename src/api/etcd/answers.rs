@@ -1,7 +1,7 @@
-//! The answers that have records, in both encodings, straight from the store.
+//! Encodes the responses that contain records, as protobuf or JSON, directly from the store.
 //!
-//! They may have any size, and one write may go to thousands of watchers. So they are not built as
-//! messages of `prost`. The tags and names are those of etcd's messages.
+//! These responses can be arbitrarily large, and one write may be sent to thousands of watchers, so
+//! they are not built as `prost` messages. The field tags and names match etcd's messages.
 
 use super::encoding::{Answer, Form, Message};
 use super::messages::{Header, LeaseTimeToLiveResponse, WatchResponse};
@@ -12,66 +12,89 @@ use bytes::Bytes;
 use paxos_model::mvcc::{self, Event, OperationResponse, Record, Revision};
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, int64};
 
-/// The numbers of the two kinds of event, and of the filters that leave them out.
+/// etcd's enum values for the two event types. The watch filters `NOPUT` and `NODELETE` have the
+/// same values.
 pub(super) const PUT: i32 = 0;
 pub(super) const DELETE: i32 = 1;
 
-/// Records of up to so many bytes are written at once. Pages would cost more than they do.
+/// If a response has at most this many bytes of records, they are encoded immediately. Lazy
+/// encoding would cost more than it saves.
 const AT_ONCE_BYTES: usize = 6 << 10;
 
-/// The tag of a field, which is below 16, and its name in JSON.
-type Name = (u32, &'static str);
+/// Identifies a field in both encodings.
+#[derive(Clone, Copy)]
+struct Name {
+    /// The protobuf tag. It must be below 16, so that it is encoded in one byte.
+    tag: u32,
+    json: &'static str,
+}
 
-/// The size of a field with `length` bytes of content.
+const fn field(tag: u32, json: &'static str) -> Name {
+    Name { tag, json }
+}
+
+/// The elements of a repeated field, and their total size in protobuf.
+#[derive(Default)]
+struct MeasuredList<P> {
+    items: P,
+    length: usize,
+}
+
+/// Returns the size in protobuf of a length-delimited field with `length` bytes of content.
 fn field_len(length: usize) -> usize {
     1 + encoded_len_varint(length as u64) + length
 }
 
 fn begin_field(tag: u32, length: usize, to: &mut Body) {
-    encode_key(tag, WireType::LengthDelimited, &mut to.end);
-    encode_varint(length as u64, &mut to.end);
+    encode_key(tag, WireType::LengthDelimited, &mut to.tail);
+    encode_varint(length as u64, &mut to.tail);
 }
 
-/// Writes the fields of one message, and leaves out those that are zero or empty.
+/// Writes the fields of one message, omitting those that are zero or empty.
 struct Fields<'a> {
     form: Form,
     to: &'a mut Body,
-    /// What comes before the next name in JSON.
-    before: &'static str,
+    /// The JSON punctuation that precedes the next field name.
+    next_prefix: &'static str,
 }
 
 impl<'a> Fields<'a> {
-    fn of(form: Form, to: &'a mut Body) -> Fields<'a> {
-        Fields { form, to, before: "{\"" }
+    fn new(form: Form, to: &'a mut Body) -> Fields<'a> {
+        Fields { form, to, next_prefix: "{\"" }
     }
 
-    /// Goes on after the fields of `message`, which has some.
+    /// Encodes `message`, and returns a writer that adds further fields to it. `message` must have
+    /// at least one non-empty field.
     fn after(message: &impl Message, form: Form, to: &'a mut Body) -> Fields<'a> {
         to.append(form.encode(message));
         if form == Form::Json {
-            to.end.pop();
+            // Remove the closing brace.
+            to.tail.pop();
         }
-        Fields { form, to, before: ",\"" }
+        Fields { form, to, next_prefix: ",\"" }
     }
 
-    /// Begins a field whose content has `length` bytes in protobuf.
-    fn begin(&mut self, (tag, name): Name, length: Option<usize>) {
+    /// Writes the key of a field. `length` is the size of its content in protobuf, or `None` for a
+    /// varint.
+    fn begin(&mut self, Name { tag, json }: Name, length: Option<usize>) {
         match (self.form, length) {
             (Form::Json, _) => {
-                [std::mem::replace(&mut self.before, ",\""), name, "\":"].iter().for_each(|it| self.to.text(it))
+                self.to.push_str(std::mem::replace(&mut self.next_prefix, ",\""));
+                self.to.push_str(json);
+                self.to.push_str("\":");
             }
             (Form::Protobuf, Some(length)) => begin_field(tag, length, self.to),
-            (Form::Protobuf, None) => encode_key(tag, WireType::Varint, &mut self.to.end),
+            (Form::Protobuf, None) => encode_key(tag, WireType::Varint, &mut self.to.tail),
         }
     }
 
-    /// A field that is `number` in protobuf.
+    /// Writes a scalar field, as `number` in protobuf or as `json` in JSON.
     fn scalar(&mut self, name: Name, number: i64, json: impl std::fmt::Display) {
         if number != 0 {
             self.begin(name, None);
             match self.form {
-                Form::Protobuf => encode_varint(number as u64, &mut self.to.end),
-                Form::Json => drop(std::io::Write::write_fmt(&mut self.to.end, format_args!("{json}"))),
+                Form::Protobuf => encode_varint(number as u64, &mut self.to.tail),
+                Form::Json => drop(std::io::Write::write_fmt(&mut self.to.tail, format_args!("{json}"))),
             }
         }
     }
@@ -101,53 +124,54 @@ impl<'a> Fields<'a> {
         write_record(self.form, record, self.to);
     }
 
-    /// A field that is repeated. `write` appends all of its occurrences.
+    /// Writes a repeated field. `write` appends all its elements.
     fn repeated(&mut self, name: Name, write: impl FnOnce(&mut Body)) {
         if self.form == Form::Json {
             self.begin(name, None);
-            self.to.text("[");
+            self.to.push_str("[");
         }
         write(self.to);
         if self.form == Form::Json {
-            self.to.text("]");
+            self.to.push_str("]");
         }
     }
 
-    /// The same for `items`, whose fields have `length` bytes in protobuf.
-    fn list<P: Paged<Item: Content>>(&mut self, name: Name, (items, length): (P, usize)) {
+    /// Writes a repeated field whose elements are encoded lazily.
+    fn list<P: Paged<Item: Content>>(&mut self, name: Name, MeasuredList { items, length }: MeasuredList<P>) {
         let form = self.form;
         if length > 0 {
             self.repeated(name, |to| {
-                to.list((items, length), form.between(), move |item, to| item.write_field(form, name.0, to))
+                to.push_list(items, length, form.list_separator(), move |item, to| item.write_field(form, name.tag, to))
             });
         }
     }
 
-    /// The same for the records that a response has `kept`, or else for the next of `lists`.
-    fn records(&mut self, name: Name, kept: &[Record], lists: &mut impl Iterator<Item = (Records, usize)>) {
-        if kept.is_empty() {
+    /// Writes a repeated field of records: the `inline` records if there are any, and otherwise the
+    /// next list in `lists`.
+    fn records(&mut self, name: Name, inline: &[Record], lists: &mut impl Iterator<Item = MeasuredList<Records>>) {
+        if inline.is_empty() {
             return self.list(name, lists.next().unwrap_or_default());
         }
         let form = self.form;
         self.repeated(name, |to| {
-            to.end.reserve(kept.iter().map(Record::size).sum());
-            for (index, record) in kept.iter().enumerate() {
-                to.text(if index == 0 { "" } else { form.between() });
-                record.write_field(form, name.0, to);
+            to.tail.reserve(inline.iter().map(Record::size).sum());
+            for (index, record) in inline.iter().enumerate() {
+                to.push_str(if index == 0 { "" } else { form.list_separator() });
+                record.write_field(form, name.tag, to);
             }
         });
     }
 
     fn end(self) {
         if self.form == Form::Json {
-            self.to.text(if self.before == ",\"" { "}" } else { "{}" });
+            self.to.push_str(if self.next_prefix == ",\"" { "}" } else { "{}" });
         }
     }
 }
 
-/// What a repeated field has.
+/// An element of a repeated field.
 trait Content {
-    /// Its size in protobuf.
+    /// Returns the element's size in protobuf, without its tag and length prefix.
     fn length(&self) -> usize;
 
     fn write(&self, form: Form, to: &mut Body);
@@ -160,16 +184,16 @@ trait Content {
     }
 }
 
-/// `items`, and the size of their fields in protobuf.
-async fn measured<P: Paged<Item: Content>>(items: P) -> (P, usize) {
-    let length = body::sum(&items, |item| field_len(item.length())).await;
-    (items, length)
+/// Computes the size of `items` as a repeated protobuf field.
+async fn measured<P: Paged<Item: Content>>(items: P) -> MeasuredList<P> {
+    let length = body::total_bytes(&items, |item| field_len(item.length())).await;
+    MeasuredList { items, length }
 }
 
 fn write_bytes(form: Form, bytes: &mvcc::Bytes, to: &mut Body) {
     match form {
-        Form::Protobuf => to.raw(bytes),
-        Form::Json => to.string(bytes, false),
+        Form::Protobuf => to.push_bytes(bytes),
+        Form::Json => to.push_json_string(bytes, false),
     }
 }
 
@@ -191,13 +215,13 @@ fn record_len(record: &Record) -> usize {
 }
 
 fn write_record(form: Form, record: &Record, to: &mut Body) {
-    let mut fields = Fields::of(form, to);
-    fields.bytes((1, "key"), &record.key);
-    fields.number((2, "create_revision"), record.create_revision);
-    fields.number((3, "mod_revision"), record.mod_revision);
-    fields.number((4, "version"), record.version);
-    fields.bytes((5, "value"), &record.value);
-    fields.number((6, "lease"), record.lease);
+    let mut fields = Fields::new(form, to);
+    fields.bytes(field(1, "key"), &record.key);
+    fields.number(field(2, "create_revision"), record.create_revision);
+    fields.number(field(3, "mod_revision"), record.mod_revision);
+    fields.number(field(4, "version"), record.version);
+    fields.bytes(field(5, "value"), &record.value);
+    fields.number(field(6, "lease"), record.lease);
     fields.end();
 }
 
@@ -211,14 +235,15 @@ impl Content for Record {
     }
 }
 
-pub(super) fn kind(event: &Event) -> i32 {
+/// Returns etcd's type of `event`: [`PUT`] or [`DELETE`].
+pub(super) fn event_type(event: &Event) -> i32 {
     if event.record.exists() { PUT } else { DELETE }
 }
 
-/// The size of `event` in protobuf.
+/// Returns the size of `event` in protobuf.
 pub(super) fn event_len(event: &Event) -> usize {
-    let kind = if kind(event) == PUT { 0 } else { 2 };
-    kind + field_len(record_len(&event.record)) + event.previous.as_ref().map_or(0, |it| field_len(record_len(it)))
+    let type_len = if event_type(event) == PUT { 0 } else { 2 };
+    type_len + field_len(record_len(&event.record)) + event.previous.as_ref().map_or(0, |it| field_len(record_len(it)))
 }
 
 impl Content for Event {
@@ -227,22 +252,22 @@ impl Content for Event {
     }
 
     fn write(&self, form: Form, to: &mut Body) {
-        let mut fields = Fields::of(form, to);
-        fields.scalar((1, "type"), kind(self).into(), "\"DELETE\"");
-        fields.record((2, "kv"), &self.record);
-        self.previous.iter().for_each(|previous| fields.record((3, "prev_kv"), previous));
+        let mut fields = Fields::new(form, to);
+        fields.scalar(field(1, "type"), event_type(self).into(), "\"DELETE\"");
+        fields.record(field(2, "kv"), &self.record);
+        self.previous.iter().for_each(|previous| fields.record(field(3, "prev_kv"), previous));
         fields.end();
     }
 }
 
-/// The answer to a call of the service KV.
+/// The response to a `Range`, `Put`, `DeleteRange` or `Txn` call.
 pub(super) struct Done {
     pub(super) header: Header,
     pub(super) response: OperationResponse,
     pub(super) stored: Stored,
 }
 
-/// The size of the records that the ranges and deletions in `response` have.
+/// Returns the total size of the records in the range and delete results of `response`.
 fn listed_bytes(response: &OperationResponse) -> usize {
     match response {
         OperationResponse::Range(mvcc::RangeResponse { records, .. })
@@ -252,48 +277,53 @@ fn listed_bytes(response: &OperationResponse) -> usize {
     }
 }
 
-/// Takes the records of each range and deletion out of `response`.
-fn take_lists(response: &mut OperationResponse, stored: &mut Stored, lists: &mut Vec<(Records, usize)>) {
+/// Moves the records of each range and delete result from `response` to `lists`, in the order of
+/// the operations.
+fn take_lists(response: &mut OperationResponse, stored: &mut Stored, lists: &mut Vec<MeasuredList<Records>>) {
     match response {
         OperationResponse::Range(mvcc::RangeResponse { records, .. })
         | OperationResponse::Delete { previous: records, .. } => {
-            lists.push((stored.next_or(std::mem::take(records)), 0))
+            lists.push(MeasuredList { items: stored.next_or(std::mem::take(records)), length: 0 })
         }
         OperationResponse::Txn(txn) => txn.responses.iter_mut().for_each(|it| take_lists(it, stored, lists)),
         _ => {}
     }
 }
 
-/// The message for `response`. Within a transaction, its header has nothing but a revision.
+/// Encodes `response`, and also returns the name of the field that holds it in a transaction's
+/// response. `header` is `None` within a transaction, where the header contains only a revision.
 fn of_operation(
     form: Form,
-    (header, response): (Option<Header>, &OperationResponse),
-    lists: &mut impl Iterator<Item = (Records, usize)>,
+    header: Option<Header>,
+    response: &OperationResponse,
+    lists: &mut impl Iterator<Item = MeasuredList<Records>>,
 ) -> (Name, Body) {
     let (name, revision): (Name, Revision) = match response {
-        OperationResponse::Range(range) => ((1, "response_range"), range.revision),
-        OperationResponse::Put { revision, .. } => ((2, "response_put"), *revision),
-        OperationResponse::Delete { revision, .. } => ((3, "response_delete_range"), *revision),
-        _ => ((4, "response_txn"), 0),
+        OperationResponse::Range(range) => (field(1, "response_range"), range.revision),
+        OperationResponse::Put { revision, .. } => (field(2, "response_put"), *revision),
+        OperationResponse::Delete { revision, .. } => (field(3, "response_delete_range"), *revision),
+        _ => (field(4, "response_txn"), 0),
     };
     let mut body = Body::from(Vec::with_capacity(64));
-    let mut fields = Fields::of(form, &mut body);
-    fields.message((1, "header"), form.encode(&header.unwrap_or(Header { revision, ..Header::default() })));
+    let mut fields = Fields::new(form, &mut body);
+    fields.message(field(1, "header"), form.encode(&header.unwrap_or(Header { revision, ..Header::default() })));
     match response {
         OperationResponse::Range(range) => {
-            fields.records((2, "kvs"), &range.records, lists);
-            fields.flag((3, "more"), range.more);
-            fields.number((4, "count"), range.count);
+            fields.records(field(2, "kvs"), &range.records, lists);
+            fields.flag(field(3, "more"), range.more);
+            fields.number(field(4, "count"), range.count);
         }
-        OperationResponse::Put { previous, .. } => previous.iter().for_each(|it| fields.record((2, "prev_kv"), it)),
+        OperationResponse::Put { previous, .. } => {
+            previous.iter().for_each(|it| fields.record(field(2, "prev_kv"), it))
+        }
         OperationResponse::Delete { deleted, previous, .. } => {
-            fields.number((2, "deleted"), *deleted);
-            fields.records((3, "prev_kvs"), previous, lists);
+            fields.number(field(2, "deleted"), *deleted);
+            fields.records(field(3, "prev_kvs"), previous, lists);
         }
         OperationResponse::Txn(txn) => {
-            fields.flag((2, "succeeded"), txn.succeeded);
+            fields.flag(field(2, "succeeded"), txn.succeeded);
             if !txn.responses.is_empty() {
-                fields.repeated((3, "responses"), |to| write_responses(form, &txn.responses, lists, to));
+                fields.repeated(field(3, "responses"), |to| write_responses(form, &txn.responses, lists, to));
             }
         }
         _ => {}
@@ -305,16 +335,16 @@ fn of_operation(
 fn write_responses(
     form: Form,
     responses: &[OperationResponse],
-    lists: &mut impl Iterator<Item = (Records, usize)>,
+    lists: &mut impl Iterator<Item = MeasuredList<Records>>,
     to: &mut Body,
 ) {
     for (index, response) in responses.iter().enumerate() {
-        let (name, message) = of_operation(form, (None, response), lists);
+        let (name, message) = of_operation(form, None, response, lists);
         match form {
             Form::Protobuf => begin_field(3, field_len(message.len()), to),
-            Form::Json => to.text(if index == 0 { "" } else { "," }),
+            Form::Json => to.push_str(if index == 0 { "" } else { "," }),
         }
-        let mut fields = Fields::of(form, to);
+        let mut fields = Fields::new(form, to);
         fields.message(name, message);
         fields.end();
     }
@@ -326,45 +356,50 @@ impl Answer for Done {
         if !self.stored.is_empty() || listed_bytes(&self.response) > AT_ONCE_BYTES {
             take_lists(&mut self.response, &mut self.stored, &mut lists);
         }
-        for (records, length) in lists.iter_mut().filter(|(records, _)| !records.is_empty()) {
-            *length = if form == Form::Json { 1 } else { Box::pin(measured(records.clone())).await.1 };
+        for list in lists.iter_mut().filter(|list| !list.items.is_empty()) {
+            // JSON has no length prefixes, so any non-zero length will do.
+            list.length = if form == Form::Json { 1 } else { Box::pin(measured(list.items.clone())).await.length };
         }
-        of_operation(form, (Some(self.header), &self.response), &mut lists.into_iter()).1
+        of_operation(form, Some(self.header), &self.response, &mut lists.into_iter()).1
     }
 }
 
-/// The size of `record` in a list, in protobuf.
+/// Returns the size of `record` as an element of a repeated protobuf field.
 pub(super) fn record_field_len(record: &Record) -> usize {
     field_len(record_len(record))
 }
 
-/// One message of `RangeStream`, which only gRPC has.
+/// Encodes one message of `RangeStream`. The encoding is always protobuf, since the gateway lacks
+/// this call.
 pub(super) fn range_part(records: &[Record], ending: Option<&Ending>) -> Body {
     let form = Form::Protobuf;
     let mut range = Body::default();
-    let mut fields = Fields::of(form, &mut range);
+    let mut fields = Fields::new(form, &mut range);
     if let Some(ending) = ending {
-        fields.message((1, "header"), form.encode(&ending.header));
+        fields.message(field(1, "header"), form.encode(&ending.header));
     }
-    fields.records((2, "kvs"), records, &mut std::iter::empty());
+    fields.records(field(2, "kvs"), records, &mut std::iter::empty());
     if let Some(ending) = ending {
-        fields.flag((3, "more"), ending.more);
-        fields.number((4, "count"), ending.count);
+        fields.flag(field(3, "more"), ending.more);
+        fields.number(field(4, "count"), ending.count);
     }
     let mut part = Body::default();
-    Fields::of(form, &mut part).message((1, "range_response"), range);
+    Fields::new(form, &mut part).message(field(1, "range_response"), range);
     part
 }
 
-/// A [`LeaseTimeToLiveResponse`] with its keys.
-pub(super) struct WithKeys(pub(super) LeaseTimeToLiveResponse, pub(super) Vec<mvcc::Bytes>);
+/// A [`LeaseTimeToLiveResponse`] together with the keys attached to the lease.
+pub(super) struct WithKeys {
+    pub(super) response: LeaseTimeToLiveResponse,
+    pub(super) keys: Vec<mvcc::Bytes>,
+}
 
 impl Answer for WithKeys {
     async fn encode(self, form: Form) -> Body {
         let mut body = Body::default();
-        let keys = measured(Listed::from(self.1)).await;
-        let mut fields = Fields::after(&self.0, form, &mut body);
-        fields.list((5, "keys"), keys);
+        let keys = measured(Listed::from(self.keys)).await;
+        let mut fields = Fields::after(&self.response, form, &mut body);
+        fields.list(field(5, "keys"), keys);
         fields.end();
         body
     }
@@ -373,43 +408,47 @@ impl Answer for WithKeys {
 /// The events of a [`WatchResponse`].
 #[derive(Clone)]
 pub(super) enum Events<P = Listed<Event>> {
-    /// They are encoded once for all their watchers.
+    /// Events that were encoded once for all their watchers.
     Shared(Bytes),
-    /// With the size of their fields.
+    /// Events that are encoded lazily for one watcher, and their total size in protobuf.
     Large(P, usize),
 }
 
-const EVENTS: Name = (11, "events");
-/// The other fields of a [`WatchResponse`] with events fit in so many bytes of protobuf.
+const EVENTS: Name = field(11, "events");
+/// An upper bound on the protobuf size of a [`WatchResponse`] without its events, in bytes.
 const WATCH_HEAD_BYTES: usize = 64;
 
 impl Events {
-    pub(super) fn of(form: Form, events: Vec<Event>) -> Events {
+    pub(super) fn new(form: Form, events: Vec<Event>) -> Events {
         static ENCODED: [Encoded; 2] = [Encoded::new(), Encoded::new()];
-        let write = |event: &Event, to: &mut Body| event.write_field(form, EVENTS.0, to);
-        ENCODED[form as usize].of(&events, form.between(), write).map(Events::Shared).unwrap_or_else(|| {
-            let length = events.iter().map(|event| field_len(event_len(event))).sum();
-            Events::Large(events.into(), length)
-        })
+        let write = |event: &Event, to: &mut Body| event.write_field(form, EVENTS.tag, to);
+        ENCODED[form as usize].get_or_encode(&events, form.list_separator(), write).map(Events::Shared).unwrap_or_else(
+            || {
+                let length = events.iter().map(|event| field_len(event_len(event))).sum();
+                Events::Large(events.into(), length)
+            },
+        )
     }
 }
 
 impl<P: Paged<Item = Event>> Events<P> {
-    /// `None` if there are none.
+    /// Prepares paged `events` for lazy encoding. Returns `None` if there are no events.
     pub(super) async fn of_pages(events: P) -> Option<Events<P>> {
-        let (events, length) = measured(events).await;
+        let MeasuredList { items: events, length } = measured(events).await;
         (length > 0).then_some(Events::Large(events, length))
     }
 
-    /// The message with these events and the other fields of `head`.
+    /// Encodes a watch response with these events. The other fields are taken from `head`.
     pub(super) fn message(&self, form: Form, head: &WatchResponse) -> Body {
-        // This runs for each watcher, so the buffer has its size from the start.
+        // This runs once for each watcher, so allocate the full buffer up front.
         let shared = if let Events::Shared(bytes) = self { bytes.len() } else { 0 };
         let mut body = Body::from(Vec::with_capacity(WATCH_HEAD_BYTES + shared));
         let mut fields = Fields::after(head, form, &mut body);
         match self {
-            Events::Shared(bytes) => fields.repeated(EVENTS, |to| to.end.extend_from_slice(bytes)),
-            Events::Large(events, length) => fields.list(EVENTS, (events.clone(), *length)),
+            Events::Shared(bytes) => fields.repeated(EVENTS, |to| to.tail.extend_from_slice(bytes)),
+            Events::Large(events, length) => {
+                fields.list(EVENTS, MeasuredList { items: events.clone(), length: *length })
+            }
         }
         fields.end();
         body
@@ -425,7 +464,7 @@ mod tests {
     use paxos_model::mvcc::{Call, Caller, KeyRange, LEVEL, Mvcc, Request, WithLease, Write};
     use serde_json::Value;
 
-    // What `prost` and the macro make of etcd's declarations.
+    // etcd's messages, declared with `prost`. Their encoding is the expected output.
     messages! {
         Range { 1 header: Header, 2 kvs: list(KeyValue), 3 more: bool, 4 count: int64 }
         Put { 1 header: Header, 2 prev_kv: KeyValue }
@@ -452,10 +491,10 @@ mod tests {
         store.poll(&Caller::Anonymous, &store.watch(KeyRange::all(), 1), usize::MAX).expect("allowed").events
     }
 
-    fn assert_same(form: Form, body: Body, wanted: &impl Message) {
+    fn assert_same(form: Form, body: Body, expected: &impl Message) {
         let length = body.len();
-        let wanted = form.encode(wanted).end;
-        assert!(body.into_vec() == wanted && (form == Form::Json || length == wanted.len()), "{form:?}");
+        let expected = form.encode(expected).tail;
+        assert!(body.into_vec() == expected && (form == Form::Json || length == expected.len()), "{form:?}");
     }
 
     #[test]
@@ -464,17 +503,17 @@ mod tests {
         {
             let events = events()[..count].to_vec();
             let change = |it: Event| Change {
-                kind: kind(&it),
+                kind: event_type(&it),
                 kv: Some(it.record.into()),
                 prev_kv: it.previous.map(Into::into),
             };
-            let wanted = Watched { watch_id: 3, events: events.iter().cloned().map(change).collect() };
-            let events = Events::of(form, events);
+            let expected = Watched { watch_id: 3, events: events.iter().cloned().map(change).collect() };
+            let events = Events::new(form, events);
             assert_eq!(matches!(events, Events::Shared(_)), count == 4);
             assert_same(
                 form,
                 events.message(form, &WatchResponse { watch_id: 3, ..WatchResponse::default() }),
-                &wanted,
+                &expected,
             );
         }
     }
@@ -514,11 +553,11 @@ mod tests {
             Step { response_delete_range: Some(delete.into()), ..Step::default() },
         ];
         let header = Header { member_id: 7, revision: 2, ..Header::default() };
-        let wanted = Txn { header: Some(header.clone()), succeeded: true, responses: steps };
+        let expected = Txn { header: Some(header.clone()), succeeded: true, responses: steps };
         for form in [Form::Protobuf, Form::Json] {
             let done =
                 Done { header: header.clone(), response: txn(true, responses.clone()), stored: Stored::default() };
-            assert_same(form, done.encode(form).await, &wanted);
+            assert_same(form, done.encode(form).await, &expected);
         }
     }
 }

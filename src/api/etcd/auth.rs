@@ -1,4 +1,4 @@
-//! The service Auth: logins, users and roles.
+//! etcd's `Auth` service: logins, users and roles.
 
 use super::call::Call;
 use super::kv::key_range;
@@ -22,7 +22,7 @@ pub(super) async fn authenticate(call: &Call, request: AuthenticateRequest) -> R
     match login.value {
         Login::Token(token) => Ok(AuthenticateResponse { header: call.header(login.revision), token }),
         Login::WrongPassword => Err(WRONG_PASSWORD),
-        Login::Needless => Err(Code::FailedPrecondition.of("etcdserver: authentication is not enabled")),
+        Login::Needless => Err(Code::FailedPrecondition.with_text("etcdserver: authentication is not enabled")),
     }
 }
 
@@ -47,13 +47,14 @@ pub(super) async fn disable(call: &Call, _: Empty) -> Changed {
     change(call, RoleChange::Enforce(false)).await
 }
 
-/// A client may send a hash, in base64, in place of the password.
+/// Returns the bcrypt hash to store. A client may send a base64-encoded hash in `hashed` instead of
+/// the password.
 async fn hash_of(call: &Call, password: String, hashed: &str) -> Result<PasswordHash, Status> {
     if !password.is_empty() || hashed.is_empty() {
         return Ok(call.service().users.hash_password(&call.context(), password).await?);
     }
     let hash = STANDARD.decode(hashed).ok().and_then(|bytes| PasswordHash::new(&bytes));
-    hash.ok_or(Code::InvalidArgument.of("hashedPassword is no hash of bcrypt in base64"))
+    hash.ok_or(Code::InvalidArgument.with_text("hashedPassword is not a base64-encoded bcrypt hash"))
 }
 
 pub(super) async fn add_user(call: &Call, request: AuthUserAddRequest) -> Changed {
@@ -64,7 +65,7 @@ pub(super) async fn add_user(call: &Call, request: AuthUserAddRequest) -> Change
     change(call, RoleChange::AddUser(request.name.into(), hash)).await
 }
 
-/// As in etcd, nobody can log in after the empty password is set.
+/// Changes a user's password. As in etcd, an empty password disables the user's login.
 pub(super) async fn set_password(call: &Call, request: AuthUserPasswordRequest) -> Changed {
     let AuthUserPasswordRequest { name, password, hashed_password } = request;
     let is_empty = password.is_empty() && hashed_password.is_empty();
@@ -93,9 +94,10 @@ pub(super) async fn remove_role(call: &Call, request: AuthRoleRequest) -> Change
 }
 
 pub(super) async fn grant(call: &Call, request: AuthRoleGrantRequest) -> Changed {
-    let asked = request.perm.ok_or(Code::InvalidArgument.of("etcdserver: permission not given"))?;
-    let access =
-        Access::ALL.get(asked.kind as usize).ok_or(Code::InvalidArgument.of("a permission has an unknown type"))?;
+    let asked = request.perm.ok_or(Code::InvalidArgument.with_text("etcdserver: permission not given"))?;
+    let access = Access::ALL
+        .get(asked.kind as usize)
+        .ok_or(Code::InvalidArgument.with_text("a permission has an unknown type"))?;
     let grant = Grant { keys: key_range(&asked.key, &asked.range_end), access: *access };
     change(call, RoleChange::Grant(request.name.into(), grant)).await
 }
@@ -104,11 +106,12 @@ pub(super) async fn revoke(call: &Call, request: AuthRoleRevokeRequest) -> Chang
     change(call, RoleChange::Revoke(request.role.into(), key_range(&request.key, &request.range_end))).await
 }
 
+/// Runs the query `look` on the user table, and returns the resulting user or role names.
 async fn names(
     call: &Call,
     look: impl FnOnce(&Users, &Caller) -> Result<Vec<Arc<str>>, Error>,
 ) -> Result<AuthNames, Status> {
-    let (revision, names) = call.service().users.look(&call.context(), look).await?;
+    let (revision, names) = call.service().users.inspect_users(&call.context(), look).await?;
     Ok(AuthNames { header: call.header(revision), roles: names.iter().map(ToString::to_string).collect() })
 }
 
@@ -129,7 +132,7 @@ pub(super) async fn roles(call: &Call, _: Empty) -> Result<AuthNames, Status> {
 
 pub(super) async fn role(call: &Call, request: AuthRoleRequest) -> Result<AuthRoleGetResponse, Status> {
     let look = |users: &Users, caller: &Caller| users.grants_of(caller, &request.role).map(Vec::from);
-    let (revision, grants) = call.service().users.look(&call.context(), look).await?;
+    let (revision, grants) = call.service().users.inspect_users(&call.context(), look).await?;
     let shown = |Grant { keys, access }| AuthPermission {
         kind: access as i32,
         key: shared(keys.key),

@@ -1,15 +1,17 @@
-//! Serves clients whose `:authority` is not the authority of a URI.
+//! Makes `h2` accept requests whose `:authority` header is not a valid URI authority.
 //!
-//! etcd ignores that header, and its clients fill it with lists of endpoints, URLs and paths. `h2`
-//! refuses such requests, and has no option to accept them. So this socket replaces the value.
+//! etcd ignores this header, and etcd clients fill it with lists of endpoints, URLs and paths. `h2`
+//! refuses such requests, and has no option to accept them. This socket wrapper therefore replaces
+//! the value before `h2` sees it.
 //!
 //! A client sends the same value with every call, so the first header block decides. If its value
 //! is valid, the connection passes through untouched. Otherwise every block is transcoded, because
 //! HPACK lets a block refer to the fields of earlier ones. Other frames always pass as they arrive.
 //!
-//! Errors are left to `h2`: from a malformed or abusive block on, it gets the client's own bytes.
-//! It cannot misread them. Transcoded blocks leave its HPACK table empty, so a reference to one of
-//! their fields is an error, and never means another field.
+//! Error handling is left to `h2`: starting at a malformed or abusive block, `h2` receives the
+//! client's bytes unchanged. It cannot misinterpret them. Transcoded blocks add nothing to its
+//! HPACK table, so a reference to one of their fields is an error, and never resolves to a
+//! different field.
 
 use crate::api::http::HEAD_MAX;
 use bytes::{Buf, BytesMut};
@@ -22,7 +24,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// No host has a name under `.invalid` (RFC 6761), so no check of the host trusts this one.
+/// The replacement for an invalid `:authority`. The domain `.invalid` is reserved (RFC 6761), so no
+/// host check trusts this name.
 const REPLACEMENT: &[u8] = b"authority.invalid";
 
 /// HTTP/2's default for `SETTINGS_MAX_FRAME_SIZE`. The server must not announce more.
@@ -33,7 +36,7 @@ const TABLE_BYTES: usize = 4096;
 const BLOCK_FRAMES_MAX: usize = HEAD_MAX / PAYLOAD_MAX * 5 / 4 + 2;
 /// `h2` closes the connection if a header block decodes to more bytes.
 const DECODED_MAX: usize = 4 * HEAD_MAX;
-/// The bytes that HTTP/2 counts for a field, beside its name and value.
+/// The size that HTTP/2 counts for each header field in addition to its name and value, in bytes.
 const FIELD_OVERHEAD: usize = 32;
 
 const PREFACE_BYTES: usize = 24;
@@ -50,17 +53,18 @@ const END_HEADERS: u8 = 0x4;
 const PADDED: u8 = 0x8;
 const PRIORITY: u8 = 0x20;
 
-/// A client's socket, on which `h2` reads a valid `:authority`.
+/// Wraps a client's socket so that `h2` always reads a valid `:authority`.
 pub(super) struct AnyAuthority<S> {
     stream: S,
-    /// `None` once the connection passes through.
+    /// `None` once the connection has switched to passing all bytes through unchanged.
     transcoder: Option<Box<Transcoder>>,
-    /// The bytes that `h2` reads next. No block is decoded while any are left, which bounds them.
+    /// The bytes that `h2` reads next. The next block is decoded only when this buffer is empty,
+    /// which bounds its size.
     output: BytesMut,
 }
 
 impl<S> AnyAuthority<S> {
-    /// `stream` begins with the client's preface.
+    /// Wraps `stream`, which must begin with the client's HTTP/2 preface.
     pub(super) fn new(stream: S) -> Self {
         let mut decoder = Decoder::new();
         decoder.set_max_allowed_table_size(TABLE_BYTES);
@@ -127,7 +131,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for AnyAuthority<S> {
     }
 }
 
-/// Takes the allocation along with the last byte, so that an idle connection has no buffer.
+/// Removes and returns the first `count` bytes. If that is all of them, the allocation is taken
+/// too, so that an idle connection keeps no buffer.
 fn take_front(bytes: &mut BytesMut, count: usize) -> BytesMut {
     if count == bytes.len() { std::mem::take(bytes) } else { bytes.split_to(count) }
 }
@@ -140,16 +145,17 @@ enum Stop {
 }
 
 struct Transcoder {
-    /// The client's bytes that have not passed yet: at most one header block and one read.
+    /// The client's bytes that have not been forwarded yet: at most one header block plus one read.
     input: BytesMut,
-    /// The bytes left of the preface, or of a frame that passes unchanged.
+    /// The number of bytes that remain of the preface, or of a frame that is forwarded unchanged.
     passing: usize,
     decoder: Decoder<'static>,
     has_replaced: bool,
 }
 
 impl Transcoder {
-    /// Returns how many of the bytes can stay in the reader's buffer, and keeps the rest.
+    /// Processes newly read `bytes`. Returns the length of the prefix that can be forwarded in
+    /// place, and buffers the rest.
     fn receive(&mut self, bytes: &[u8]) -> usize {
         let passed = if self.input.is_empty() { skip_to_block(bytes, &mut self.passing) } else { 0 };
         self.input.extend_from_slice(&bytes[passed..]);
@@ -191,7 +197,8 @@ impl Transcoder {
             }
         }
         if decoded >= HEAD_MAX {
-            // For this, `h2` refuses only the request. All literals might take too many frames.
+            // Substitute one oversized field, which makes `h2` refuse only this request. The real
+            // fields might need too many frames, which would close the connection.
             literals.clear();
             put_literal(&mut literals, b"oversized", &vec![b'x'; HEAD_MAX]);
         }
@@ -199,8 +206,8 @@ impl Transcoder {
     }
 }
 
-/// Counts the bytes before the next header block or incomplete frame head. `passing` carries the
-/// remaining length of a frame from one call to the next.
+/// Returns the number of bytes before the next header block or incomplete frame header. `passing`
+/// carries the remaining length of a frame from one call to the next.
 fn skip_to_block(bytes: &[u8], passing: &mut usize) -> usize {
     let mut end = *passing;
     while let Some(head) = bytes.get(end..).and_then(FrameHead::parse).filter(|head| head.kind != HEADERS) {
@@ -242,7 +249,8 @@ struct Block {
 }
 
 impl Block {
-    /// Copies nothing until the block is complete, since this runs again after each read.
+    /// Parses the header block at the start of `input`. Nothing is copied until the block is
+    /// complete, since this runs again after each read.
     fn parse(input: &[u8]) -> Result<Block, Stop> {
         let first = FrameHead::parse(input).ok_or(Stop::Incomplete)?;
         let mut rest = input;
@@ -261,7 +269,8 @@ impl Block {
         Err(Stop::PassThrough)
     }
 
-    /// Padding is dropped, and lengths may change: flow control counts only `DATA`.
+    /// Builds the frames of this block with `fields` as its content. Dropping padding and changing
+    /// lengths is safe, because flow control counts only `DATA` frames.
     fn frames_with(&self, fields: &[u8]) -> BytesMut {
         let payloads = [&self.priority, fields].concat();
         let mut frames = BytesMut::with_capacity(payloads.len() + BLOCK_FRAMES_MAX * FRAME_HEAD_BYTES);
@@ -277,7 +286,8 @@ impl Block {
     }
 }
 
-/// Leaves only the fields in the payload of `HEADERS`, and returns the priority.
+/// Strips the padding and the priority from the payload of a `HEADERS` frame, and returns the
+/// priority.
 fn take_padding_and_priority(payload: &mut &[u8], flags: u8) -> Option<Vec<u8>> {
     let padding = if flags & PADDED == 0 { 0 } else { *payload.split_off_first()? };
     *payload = &payload[..payload.len().checked_sub(padding.into())?];
@@ -311,7 +321,8 @@ fn take_field(fields: &mut &[u8], field: &mut Vec<u8>) -> Option<()> {
     Some(())
 }
 
-/// RFC 7541, section 5.1. As in `h2`, an integer has at most five bytes.
+/// Consumes an HPACK integer (RFC 7541, section 5.1). As in `h2`, an integer has at most five
+/// bytes.
 fn take_integer(bytes: &mut &[u8], prefix_bits: u8) -> Option<usize> {
     let mask = (1 << prefix_bits) - 1;
     let mut value = usize::from(*bytes.split_off_first()?) & mask;
@@ -328,7 +339,7 @@ fn take_integer(bytes: &mut &[u8], prefix_bits: u8) -> Option<usize> {
     None
 }
 
-/// A field that does not enter the table (RFC 7541, section 6.2.2).
+/// Appends a literal field that is not added to the HPACK table (RFC 7541, section 6.2.2).
 fn put_literal(output: &mut Vec<u8>, name: &[u8], value: &[u8]) {
     output.push(0);
     put_string(output, name);

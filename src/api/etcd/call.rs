@@ -1,4 +1,5 @@
-//! One call, whichever way it came: its caller and its deadline, and what ends it early.
+//! The lifecycle of one call of etcd's API, over gRPC or the gateway: its caller, its deadline, its
+//! admission, and the events that end it early.
 
 use super::KIND;
 use super::inbox::{CALL_TIME_MAX, Inbox, Source};
@@ -29,14 +30,15 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 /// The pause between two attempts of a call that waits for the cluster.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// Node 0 has this ID, since 0 means no member. In hexadecimal, an ID ends with the node's number.
+/// The etcd member ID of node 0. It cannot be 0, which means "no member" in etcd. With this offset,
+/// an ID in hexadecimal ends with the node's number.
 const FIRST_MEMBER_ID: u64 = 0x1000;
-const STARTING: Status = Code::Unavailable.of("this node is starting: ask another one");
+const STARTING: Status = Code::Unavailable.with_text("this node is starting: try another node");
 const NOT_IN_TIME: Status =
-    Code::Unavailable.of("this node is behind or busy, and has not carried out the request in time");
-const LOST_CERTIFICATE: Status = Code::Unavailable.of("the client's certificate has expired or was revoked");
+    Code::Unavailable.with_text("the request timed out and was not carried out: this node is lagging or overloaded");
+const LOST_CERTIFICATE: Status = Code::Unavailable.with_text("the client's certificate has expired or was revoked");
 
-// These are looked up once, and not for each call.
+// These metrics are looked up once rather than for each call.
 static DONE: LazyLock<Counter> = LazyLock::new(|| calls_with("done"));
 static SECONDS: LazyLock<Histogram> =
     LazyLock::new(|| metrics::histogram!("paxos_http_request_seconds", "kind" => KIND));
@@ -49,7 +51,7 @@ pub(super) fn member_id(node: u64) -> u64 {
     FIRST_MEMBER_ID.saturating_add(node)
 }
 
-/// What the connection says about each of its calls.
+/// The properties of a client's connection that apply to all its calls.
 #[derive(Clone)]
 pub(in crate::api) struct Client {
     pub(in crate::api) address: SocketAddr,
@@ -59,10 +61,12 @@ pub(in crate::api) struct Client {
     /// Whether the node closes the connection when the certificate expires or is revoked.
     pub(in crate::api) reconnects: bool,
     pub(in crate::api) share: Arc<Share>,
-    /// Why only the operator's calls are carried out, if the connection is beyond the limit.
+    /// Set if the connection exceeds `connections_max`. Only administrative calls are then served,
+    /// and the others fail with this message.
     pub(in crate::api) beyond: Option<Arc<str>>,
 }
 
+/// One call of etcd's API. Handlers use it to reach the service and to build response headers.
 #[derive(Clone)]
 pub(super) struct Call {
     service: Arc<Service>,
@@ -71,20 +75,25 @@ pub(super) struct Call {
     beyond: Option<Arc<str>>,
     pub(super) is_encrypted: bool,
     caller: Caller,
-    /// The client's own.
+    /// The deadline that the client has set with `grpc-timeout`.
     deadline: Option<Instant>,
     work: Arc<Work>,
     needs_leader: bool,
-    /// Whether it takes a whole connection for any time, as at the gateway.
+    /// Whether the call occupies a whole connection for an unbounded time, as a watch or a lock
+    /// does at the gateway.
     pub(super) keeps_connection: bool,
-    /// The certificate by which a client of gRPC is known.
+    /// The certificate that identifies a gRPC client.
     certificate: Option<ClientCertificate>,
 }
 
-/// See [`Call::lasting`].
-pub(super) type Kept = (Lasting, Option<OwnedSemaphorePermit>);
+/// Marks a call as long-lived until it is dropped: see [`Call::lasting`].
+pub(super) struct Kept {
+    _marker: Lasting,
+    /// Set if the call occupies a whole connection.
+    _connection_permit: Option<OwnedSemaphorePermit>,
+}
 
-/// What the default deadline of a call depends on.
+/// The inputs from which the default deadline of a call is computed.
 #[derive(Default)]
 struct Work {
     is_admin: AtomicBool,
@@ -92,7 +101,7 @@ struct Work {
     waited_ms: AtomicU64,
 }
 
-/// The value of `grpc-timeout`: up to eight digits and a unit.
+/// Parses the value of the header `grpc-timeout`: up to eight digits and a unit.
 pub(super) fn parse_timeout(text: &str) -> Option<Duration> {
     let (count, unit) = text.split_at_checked(text.len().checked_sub(1)?).filter(|(count, _)| count.len() <= 8)?;
     let unit = match unit {
@@ -109,14 +118,15 @@ pub(super) fn parse_timeout(text: &str) -> Option<Duration> {
 
 impl Call {
     pub(super) fn new(service: Arc<Service>, client: &Client, headers: &HeaderMap) -> Call {
-        // A call has few headers, and `get` would parse and hash each name.
+        // A linear search is faster here: a call has few headers, and `get` would parse and hash
+        // each name.
         let text = |name: &str| {
             let found = headers.iter().find(|(other, _)| other.as_str() == name);
             found.map(|(_, value)| String::from_utf8_lossy(value.as_bytes()))
         };
         let token = text("token").or_else(|| text("authorization")).or_else(|| text("grpc-metadata-token"));
         let credentials = match token.as_deref().map(str::trim).filter(|token| !token.is_empty()) {
-            // Our other routes take it after "Bearer".
+            // Also accept "Bearer TOKEN", the form that the native HTTP API uses.
             Some(token) => Credentials::Token(token.rsplit(' ').next().unwrap_or(token).into()),
             None => client.certificate.clone().map_or(Credentials::None, Credentials::Certificate),
         };
@@ -145,25 +155,27 @@ impl Call {
         &self.service
     }
 
-    /// For one operation of the service. It waits for as long as the node's requests advance. So
-    /// a node that is cut off answers soon enough for the client to ask another.
+    /// Returns the context for one operation of the service. Its deadline is extended only while
+    /// the node's requests make progress, so a partitioned node fails the call early enough for the
+    /// client to try another node.
     pub(super) fn context(&self) -> Context<'_> {
         let context = self.context_without_deadline();
         let now = Instant::now();
-        let within_own = |end: Instant| self.deadline.map_or(end, |own| own.min(end));
+        let cap_at_client_deadline = |end: Instant| self.deadline.map_or(end, |own| own.min(end));
         let waiter = match context.waiter {
             Waiter::ExtendableDeadline => Waiter::Sliding(SlidingDeadline {
                 timeout: context.deadline - now,
-                limit: within_own(context.deadline.max(now + CALL_TIME_MAX)).into_std(),
+                limit: cap_at_client_deadline(context.deadline.max(now + CALL_TIME_MAX)).into_std(),
                 waited: Duration::from_millis(self.work.waited_ms.load(Relaxed)),
             }),
-            // The operator has chosen the timeout.
+            // The operator has configured a fixed timeout.
             fixed => fixed,
         };
-        Context { deadline: within_own(context.deadline), waiter, ..context }
+        Context { deadline: cap_at_client_deadline(context.deadline), waiter, ..context }
     }
 
-    /// For tidying up after the client has given up.
+    /// Returns a context that ignores the client's deadline, for cleanup after the client has given
+    /// up.
     pub(super) fn context_without_deadline(&self) -> Context<'_> {
         let time = match self.work.is_admin.load(Relaxed) {
             true => self.service.admin_time(),
@@ -177,36 +189,41 @@ impl Call {
         }
     }
 
+    /// Records the request's size and the time it was queued, on which its default deadline
+    /// depends.
     pub(super) fn note_request(&self, bytes: usize, waited: Duration) {
         self.work.request_bytes.store(bytes, Relaxed);
         self.work.waited_ms.store(waited.as_millis() as u64, Relaxed);
     }
 
-    /// Call this when a request arrives on a stream.
+    /// Keeps the caller's login from expiring. Call this when a request arrives on a stream.
     pub(super) fn extend_login(&self) {
         self.service.extend_login(&self.caller);
     }
 
-    /// Marks the call as a watch, a lock or a lease stream, until the result is dropped.
+    /// Marks the call as long-lived (a watch, a lock or a lease stream) until the result is
+    /// dropped.
     pub(super) fn lasting(&self) -> Result<Kept, Status> {
         let permit = self.keeps_connection.then(|| self.service.watches.keep_connection()).transpose()?;
-        Ok((self.activity.stalls.lasting(), permit))
+        Ok(Kept { _marker: self.activity.stalls.lasting(), _connection_permit: permit })
     }
 
-    /// Resolves when a stream that does nothing must end.
+    /// Resolves when an idle stream must end to relieve a shortage of memory.
     pub(super) async fn until_yields(&self) {
         self.activity.stalls.until_yields(Instant::now()).await;
     }
 
-    /// Call this once the store has allowed something of this call.
+    /// Marks the connection as authorized. Call this once the store has authorized any part of this
+    /// call.
     pub(super) fn note_authorized(&self) {
         self.activity.stalls.note_authorized();
     }
 
-    /// Repeats `attempt` while the node lacks a quorum or is busy, and while `goes_on` is true.
+    /// Retries `attempt` while the node lacks a quorum or is busy, as long as `should_retry`
+    /// returns true.
     pub(super) async fn despite_faults<T, E: Into<Status>, F: Future<Output = Result<T, E>>>(
         &self,
-        mut goes_on: impl FnMut() -> bool,
+        mut should_retry: impl FnMut() -> bool,
         attempt: impl Fn() -> F,
     ) -> Result<T, Status> {
         loop {
@@ -214,23 +231,25 @@ impl Call {
                 Ok(done) => return Ok(done),
                 Err(error) => error.into(),
             };
-            let is_passing = error.code == Code::Unavailable || error == TOO_MANY_REQUESTS;
-            if !is_passing || self.service.monitor.is_excluded() || *self.service.stop().borrow() || !goes_on() {
+            let is_transient = error.code == Code::Unavailable || error == TOO_MANY_REQUESTS;
+            if !is_transient || self.service.monitor.is_excluded() || *self.service.stop().borrow() || !should_retry() {
                 return Err(error);
             }
             sleep(RETRY_PAUSE).await;
         }
     }
 
-    /// Tells the connection whose call this is.
+    /// Records the caller in the connection's load statistics.
     fn note_user(&self) {
         self.activity.load.note_user(self.caller.user_of_token(), || self.caller.user_of_certificate());
     }
 
+    /// Builds the header of a response at `revision`.
     pub(super) fn header(&self, revision: Revision) -> Option<Header> {
-        // Not at the end of the call: a stream may last for days.
+        // Record the user now rather than at the end of the call, because a stream may last for
+        // days.
         self.note_user();
-        // A stranger is shown no revision.
+        // Only authorized callers are shown a revision.
         if revision > 0 {
             self.note_authorized();
         }
@@ -251,8 +270,9 @@ impl Call {
         self.beyond.as_ref().map_or(Ok(()), |why| Err(Code::Unavailable.because(why)))
     }
 
-    /// After an invalid token, clients log in and try again. One that has only a certificate would
-    /// do so for ever.
+    /// Replaces "invalid auth token" with "permission denied" for a caller without a token. Clients
+    /// react to the former by logging in and retrying, and a client that has only a certificate
+    /// would retry for ever.
     pub(super) fn for_this_caller(&self, error: Status) -> Status {
         if error == INVALID_TOKEN && !self.caller.has_token() { DENIED } else { error }
     }
@@ -263,10 +283,11 @@ impl Call {
         }
     }
 
-    /// Answers the call, and counts it. Returns whether the client must connect again.
+    /// Runs the call to its end, and updates the metrics. Returns whether the client must
+    /// reconnect.
     pub(super) async fn run(&self, method: &Method, inbox: &mut Inbox, outbox: Outbox) -> bool {
-        let begun = Instant::now();
-        let calls = Calls::of(method);
+        let started_at = Instant::now();
+        let calls = Calls::for_method(method);
         calls.started.increment(1);
         self.activity.load.count_request();
         let result = tokio::select! {
@@ -278,11 +299,11 @@ impl Call {
             self.note_user();
             self.note_if_denied(method.path, error);
         }
-        // A client reads its renewed certificate only for a new connection.
+        // A client presents its renewed certificate only on a new connection.
         let must_reconnect = result == Err(NO_CREDENTIALS) && self.has_lost_certificate();
         let result = if must_reconnect { Err(LOST_CERTIFICATE) } else { result };
-        let time = begun.elapsed();
-        calls.ended(&result, time);
+        let time = started_at.elapsed();
+        calls.record_result(&result, time);
         if result != Err(CLIENT_GONE) {
             match &result {
                 Ok(()) => DONE.increment(1),
@@ -297,46 +318,56 @@ impl Call {
         must_reconnect
     }
 
+    /// Applies admission control, and then runs the handler.
     async fn answer(&self, method: &Method, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
         if self.beyond.is_some() && !method.runs_over_connection_limit() {
             return self.check_connection();
         }
         self.work.is_admin.store(method.admission == Admission::Admin, Relaxed);
-        let _turn = match method.admission {
+        let _permit = match method.admission {
             Admission::Admin | Admission::Unqueued => None,
             Admission::Write => {
-                inbox.queue(Inbox::announced_bytes, self.share.turn(true, self.service.writes_under_way())).await?
+                inbox
+                    .queue(
+                        Inbox::announced_bytes,
+                        self.share.acquire_call_permit(true, self.service.writes_under_way()),
+                    )
+                    .await?
             }
             Admission::Read | Admission::ReadOrHealthCheck => {
-                self.share.turn(false, self.service.writes_under_way()).await
+                self.share.acquire_call_permit(false, self.service.writes_under_way()).await
             }
         };
         if self.needs_leader && !self.service().leader.knows_leader() {
             if self.service().leader.has_known_leader() {
                 return Err(NO_LEADER);
             }
-            // etcd serves nobody before its first election, so watches outlast a restart there.
+            // Wait for the first leader instead of failing. etcd serves no client before its first
+            // election, and watches rely on that to survive a restart.
             Box::pin(timeout_at(self.context().deadline, self.service().leader.led())).await.map_err(|_| STARTING)?;
         }
         let answered = (method.handler)(self, inbox, outbox);
         if method.shape == Shape::Unary {
-            // The service keeps the deadline, and says whether a write may have been done.
+            // The service enforces the deadline, since only it knows whether a write may have been
+            // executed.
             let has_leader = |error: &Status| *error == NO_LEADER && self.service.leader.knows_leader();
             return answered.await.map_err(|error| if has_leader(&error) { NOT_IN_TIME } else { error });
         }
-        // The box keeps the future of a unary call small.
+        // Boxed, so that the future of a unary call stays small.
         Box::pin(self.until_ended(answered)).await
     }
 
-    /// The result of a call that may take any time, unless something ends it early.
+    /// Runs a long-lived call until it finishes, the node stops, a required leader is lost, or the
+    /// client's deadline passes.
     async fn until_ended(&self, answered: impl Future<Output = Result<(), Status>>) -> Result<(), Status> {
         let mut stop = self.service().stop().clone();
         let leaderless = self.needs_leader.then(|| self.service().leader.leaderless());
         tokio::select! {
             result = answered => match result {
-                // Go clients give up a watch after this text, and resume it after any other.
+                // Go clients abandon a watch after etcd's "no leader" message, but resume it after
+                // any other.
                 Err(error) if error == NO_LEADER && !self.needs_leader => {
-                    Err(error.code.of("this node has lost contact with the leader: ask another one"))
+                    Err(error.code.with_text("this node has lost contact with the leader: try another node"))
                 }
                 Err(error) if error == TOO_MANY_REQUESTS => Err(OVERLOADED),
                 result => result,

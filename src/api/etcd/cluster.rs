@@ -1,4 +1,4 @@
-//! The service Cluster: etcd's members are our nodes.
+//! etcd's `Cluster` service: lists and changes the members. Each node appears as one etcd member.
 
 use super::call::{Call, member_id};
 use super::messages::{
@@ -12,7 +12,7 @@ use paxos_runtime::options::check_address;
 use stateright::actor::Id;
 use std::sync::Arc;
 
-/// The members, without those that are leaving, and without a new one that has no address yet.
+/// Returns the members, except those that are leaving and new learners that have no address yet.
 pub(super) async fn members(call: &Call, consistency: Consistency) -> Result<Vec<ListedMember>, Status> {
     let mut members = call.service().cluster.members_for_clients(&call.context(), consistency).await?;
     members.retain(|member| match member.standing {
@@ -23,7 +23,7 @@ pub(super) async fn members(call: &Call, consistency: Consistency) -> Result<Vec
     Ok(members)
 }
 
-fn find(prepared: &Prepared, id: u64) -> Result<&ListedMember, Status> {
+fn find_member(prepared: &Prepared, id: u64) -> Result<&ListedMember, Status> {
     prepared
         .members
         .iter()
@@ -31,7 +31,8 @@ fn find(prepared: &Prepared, id: u64) -> Result<&ListedMember, Status> {
         .ok_or(MEMBER_NOT_FOUND)
 }
 
-/// The node with this ID. That of no member gives a number that no node has.
+/// Converts an etcd member ID to a node ID. An unknown member ID yields the ID of a node that does
+/// not exist.
 fn node_of(id: u64) -> Id {
     Id::from(id.wrapping_sub(member_id(0)) as usize)
 }
@@ -41,8 +42,9 @@ fn to_member(call: &Call, ListedMember { node, standing, addresses, store, label
     let list = |urls: Arc<str>| Vec::from_iter(urls.split(',').map(str::to_owned));
     let [name, peer_urls, client_urls] = labels;
     let is_learner = standing != Standing::Voter;
-    // `kv member set-address` changes the address alone.
-    let is_current = |urls: &Vec<String>| match address(urls) {
+    // `kv member set-address` changes the address but not the stored peer URLs, which may therefore
+    // be outdated.
+    let is_current = |urls: &Vec<String>| match peer_address(urls) {
         Ok(address) => address == addresses.rpc || addresses.rpc.is_empty(),
         // The URL is a Unix socket. Such a member has an address without a port.
         Err(_) => addresses.rpc.ends_with(":0") || addresses.rpc.is_empty(),
@@ -50,11 +52,13 @@ fn to_member(call: &Call, ListedMember { node, standing, addresses, store, label
     let derived = || vec![url(call.service().encrypts_peers().unwrap_or(call.is_encrypted), &addresses.rpc)];
     let peer_urls = peer_urls.map(list).filter(is_current).unwrap_or_else(derived);
     let mut member = Member { id: member_id(node), peer_urls, is_learner, ..Member::default() };
-    // As in etcd, a new member has neither until it has started.
+    // As in etcd, a new member has no name and no client URLs until it has started.
     if let Some(name) = name {
-        (member.name, member.client_urls) = (name.to_string(), client_urls.map(list).unwrap_or_default());
+        member.name = name.to_string();
+        member.client_urls = client_urls.map(list).unwrap_or_default();
     } else if !call.service().is_like_etcd() && (!is_learner || store.is_some()) {
-        (member.name, member.client_urls) = (format!("node{node}"), vec![url(call.is_encrypted, &addresses.store)]);
+        member.name = format!("node{node}");
+        member.client_urls = vec![url(call.is_encrypted, &addresses.store)];
     }
     member
 }
@@ -64,28 +68,29 @@ fn listed(call: &Call, members: Vec<ListedMember>) -> MemberListResponse {
     MemberListResponse { header: call.header(0), members }
 }
 
-/// The answer to a change that is made.
+/// Builds the response to a successful membership change.
 async fn changed(call: &Call) -> MemberListResponse {
-    // A node that has removed itself knows no members, and an error would deny the change.
+    // A node that has removed itself cannot list the members. Return an empty list, because an
+    // error would suggest that the change had failed.
     listed(call, members(call, Consistency::Local).await.unwrap_or_default())
 }
 
-/// The `host:port` of the first of a node's URLs, which its peers call.
-fn address(urls: &[String]) -> Result<String, Status> {
+/// Validates a member's peer URLs, and returns the `host:port` of the first one, which peers dial.
+fn peer_address(urls: &[String]) -> Result<String, Status> {
     let address = |url: &String| {
         let address = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"));
         address.filter(|address| check_address(address).is_ok()).map(str::to_owned)
     };
     let are_valid = urls.iter().all(|url| address(url).is_some()) && urls.join(",").len() <= LABEL_BYTES_MAX;
-    let invalid = Code::InvalidArgument.of("etcdserver: given member URLs are invalid");
+    let invalid = Code::InvalidArgument.with_text("etcdserver: given member URLs are invalid");
     urls.first().filter(|_| are_valid).and_then(address).ok_or(invalid)
 }
 
-/// Refuses the address of a member other than `node`.
+/// Fails if the peer address `rpc` belongs to a member other than `node`.
 fn refuse_taken(prepared: &Prepared, rpc: &str, node: Option<u64>) -> Result<(), Status> {
     let mut known = prepared.members.iter().filter(|member| member.standing != Standing::Leaving);
     if known.any(|member| member.addresses.rpc == rpc && Some(member.node) != node) {
-        return Err(Code::FailedPrecondition.of("etcdserver: Peer URLs already exists"));
+        return Err(Code::FailedPrecondition.with_text("etcdserver: Peer URLs already exists"));
     }
     Ok(())
 }
@@ -96,7 +101,7 @@ pub(super) async fn list(call: &Call, request: MemberListRequest) -> Result<Memb
 }
 
 pub(super) async fn add(call: &Call, request: MemberAddRequest) -> Result<MemberAddResponse, Status> {
-    let rpc = address(&request.peer_urls)?;
+    let rpc = peer_address(&request.peer_urls)?;
     let new =
         NewMember { rpc: rpc.clone(), http: None, role: request.is_learner.then_some(Role::Learner), replaces: None };
     let mut prepared = call.service().cluster.prepare_to_add(&call.context(), new, How::default()).await?;
@@ -104,7 +109,7 @@ pub(super) async fn add(call: &Call, request: MemberAddRequest) -> Result<Member
     prepared.peer_urls = Some(request.peer_urls.join(","));
     let added = call.service().cluster.carry_out(&call.context(), prepared).await?;
     if let Some(command) = added.command.filter(|_| !call.service().is_like_etcd()) {
-        tracing::info!("a member was added through etcd's API. This starts it: {command}");
+        tracing::info!("a member was added through etcd's API. Start it with: {command}");
     }
     let MemberListResponse { header, members } = changed(call).await;
     let member = members.iter().find(|member| Some(member.id) == added.node.map(member_id)).cloned();
@@ -114,18 +119,19 @@ pub(super) async fn add(call: &Call, request: MemberAddRequest) -> Result<Member
 pub(super) async fn remove(call: &Call, request: MemberRequest) -> Result<MemberListResponse, Status> {
     let desired = Desired::Gone(node_of(request.id));
     let prepared = call.service().cluster.prepare(&call.context(), desired, How::default()).await?;
-    find(&prepared, request.id)?;
+    find_member(&prepared, request.id)?;
     call.service().cluster.carry_out(&call.context(), prepared).await?;
     Ok(changed(call).await)
 }
 
 pub(super) async fn update(call: &Call, request: MemberRequest) -> Result<MemberListResponse, Status> {
-    let rpc = address(&request.peer_urls)?;
+    let rpc = peer_address(&request.peer_urls)?;
     let desired = Desired::At { node: node_of(request.id), rpc: Some(rpc.clone()), http: None };
-    // Operators of etcd restart a member at its new address afterwards.
+    // With etcd, operators update the address first and restart the member there afterwards, so the
+    // member cannot be required to answer at the new address yet.
     let how = How { force: call.service().is_like_etcd(), ..How::default() };
     let mut prepared = call.service().cluster.prepare(&call.context(), desired, how).await?;
-    refuse_taken(&prepared, &rpc, Some(find(&prepared, request.id)?.node))?;
+    refuse_taken(&prepared, &rpc, Some(find_member(&prepared, request.id)?.node))?;
     prepared.peer_urls = Some(request.peer_urls.join(","));
     call.service().cluster.carry_out(&call.context(), prepared).await?;
     Ok(changed(call).await)
@@ -134,13 +140,13 @@ pub(super) async fn update(call: &Call, request: MemberRequest) -> Result<Member
 pub(super) async fn promote(call: &Call, request: MemberRequest) -> Result<MemberListResponse, Status> {
     let desired = Desired::Votes(node_of(request.id));
     let prepared = call.service().cluster.prepare(&call.context(), desired, How::default()).await?;
-    let member = find(&prepared, request.id)?;
+    let member = find_member(&prepared, request.id)?;
     if member.standing == Standing::Voter {
-        return Err(Code::FailedPrecondition.of("etcdserver: can only promote a learner member"));
+        return Err(Code::FailedPrecondition.with_text("etcdserver: can only promote a learner member"));
     }
     if member.store.is_none() {
         let text = "etcdserver: can only promote a learner member which is in sync with leader";
-        return Err(Code::FailedPrecondition.of(text));
+        return Err(Code::FailedPrecondition.with_text(text));
     }
     call.service().cluster.carry_out(&call.context(), prepared).await?;
     Ok(changed(call).await)

@@ -1,4 +1,4 @@
-//! The services Lock and Election. They run the transactions of [`mvcc::lock`].
+//! etcd's `Lock` and `Election` services, built on the transactions in [`mvcc::lock`].
 
 use super::call::Call;
 use super::inbox::Inbox;
@@ -16,19 +16,20 @@ use paxos_model::mvcc::lock::{self, Turn};
 use paxos_model::mvcc::{self, Bytes, KeyRange, OperationResponse, Range, Record, Revision, Txn, TxnResponse};
 use tokio::sync::oneshot;
 
-/// The TTL of the lease that a contender gets who names none, in seconds.
+/// The TTL of the lease that is granted to a contender that supplies none, in seconds.
 const OWN_TTL: i64 = 60;
-/// How often a contender tries to delete its key. Without a quorum, each takes a request's time.
+/// Maximum number of attempts to delete a contender's key. Without a quorum, each attempt lasts one
+/// request timeout.
 const WITHDRAWALS_MAX: usize = 12;
-const NO_LEADER_KEY: Status = Code::Unknown.of("\"leader\" field must be provided");
+const NO_LEADER_KEY: Status = Code::Unknown.with_text("\"leader\" field must be provided");
 
-/// All records of the next range of a response that has few.
+/// Collects all records of the next range in a response. Use this only for ranges with few records.
 fn few(stored: &mut Stored, listed: Vec<Record>) -> Vec<Record> {
     let mut records = stored.next_or(listed);
     std::iter::from_fn(|| records.next_page()).flatten().collect()
 }
 
-/// Performs a transaction whose ranges have few records. Finding them may take many keys.
+/// Executes a transaction whose ranges return few records, although they may scan many keys.
 async fn transact(call: &Call, txn: Txn) -> Result<AtRevision<TxnResponse>, Status> {
     let done = call.service().store.transact(&call.context(), txn, Consistency::Linearizable, None).await?;
     let AtRevision { revision, repeated, value: (mut value, mut stored) } = done;
@@ -42,24 +43,26 @@ async fn transact(call: &Call, txn: Txn) -> Result<AtRevision<TxnResponse>, Stat
     Ok(AtRevision { revision, repeated, value })
 }
 
-/// Waits until one of `keys` changes after `revision`, or a compaction hides whether one has.
+/// Waits until one of `keys` changes after `revision`, or until a compaction makes it impossible to
+/// tell.
 async fn until_changed(call: &Call, keys: KeyRange, revision: Revision) -> Result<(), Status> {
     let mut group = call.service().watches.group();
     let confirmed = call.service().watches.confirm(&call.context()).await?;
-    group.add(&call.context(), confirmed, (keys, revision + 1), false).await?;
+    group.add(&call.context(), confirmed, keys, revision + 1, false).await?;
     match group.next().await.1 {
         Ok(_) | Err(Error::Store(mvcc::Error::Compacted(_))) => Ok(()),
         Err(error) => Err(error.into()),
     }
 }
 
-/// Waits until `own` is the oldest contender. Returns a revision at which it was.
+/// Waits until the key `own` is the oldest contender. Returns a revision at which it was the
+/// oldest.
 async fn until_first(call: &Call, name: &[u8], own: &Record) -> Result<Revision, Status> {
     loop {
         let seen = transact(call, lock::look(name, own)).await?;
         let [one, other] = match lock::turn(own, seen.value) {
             Turn::Won => return Ok(seen.revision),
-            Turn::Lost => return Err(Code::Unknown.of("mutex: session is expired")),
+            Turn::Lost => return Err(Code::Unknown.with_text("mutex: session is expired")),
             Turn::Wait(keys) => keys.map(KeyRange::one),
         };
         tokio::select! {
@@ -69,11 +72,20 @@ async fn until_first(call: &Call, name: &[u8], own: &Record) -> Result<Revision,
     }
 }
 
-type Won = Result<(Revision, Record), Status>;
+/// A lock or a leadership that a contender has acquired.
+struct Acquisition {
+    /// A revision at which the contender was the holder.
+    revision: Revision,
+    /// The record of the contender's key.
+    own: Record,
+}
 
-/// Contends until it has won, or until nobody waits for the `answer`. Then it withdraws its key.
-async fn contend(call: Call, request: CampaignRequest, mut answer: oneshot::Sender<Won>) {
-    let own = match call.despite_faults(|| !answer.is_closed(), || enter(&call, &request)).await {
+type ContendResult = Result<Acquisition, Status>;
+
+/// Competes for a lock or a leadership, and sends the outcome to `answer`. If the attempt fails, or
+/// the receiver of `answer` is dropped, it deletes the contender's key.
+async fn contend(call: Call, request: CampaignRequest, mut answer: oneshot::Sender<ContendResult>) {
+    let own = match call.despite_faults(|| !answer.is_closed(), || create_contender_key(&call, &request)).await {
         Ok(own) => own,
         Err(error) => return drop(answer.send(Err(error))),
     };
@@ -83,7 +95,7 @@ async fn contend(call: Call, request: CampaignRequest, mut answer: oneshot::Send
         () = answer.closed() => None,
     };
     if let Some(Ok(revision)) = won {
-        if answer.send(Ok((revision, own.clone()))).is_err() {
+        if answer.send(Ok(Acquisition { revision, own: own.clone() })).is_err() {
             withdraw(&call, &request.name, &own).await;
         }
         return;
@@ -94,19 +106,20 @@ async fn contend(call: Call, request: CampaignRequest, mut answer: oneshot::Send
     }
 }
 
-/// Puts the contender's key, and returns it.
-async fn enter(call: &Call, request: &CampaignRequest) -> Result<Record, Status> {
+/// Creates the contender's key, and returns its record.
+async fn create_contender_key(call: &Call, request: &CampaignRequest) -> Result<Record, Status> {
     let lease = match request.lease {
-        0 => call.service().store.grant_lease(&call.context(), (0, OWN_TTL), None).await?.value.0,
+        0 => call.service().store.grant_lease(&call.context(), 0, OWN_TTL, None).await?.value.0,
         lease => lease,
     };
     let entered = transact(call, lock::enter(&request.name, lease, request.value[..].into())).await?;
     lock::found(entered.value).ok_or(OUTCOME_UNKNOWN)
 }
 
+/// Deletes the contender's key.
 async fn withdraw(call: &Call, name: &[u8], own: &Record) {
     let txn = lock::withdraw(name, own);
-    // If this fails, the key goes with its lease.
+    // If all attempts fail, the key is deleted when its lease expires.
     let attempt = || async {
         call.service()
             .store
@@ -117,16 +130,16 @@ async fn withdraw(call: &Call, name: &[u8], own: &Record) {
     let _ = call.despite_faults(|| attempts.next().is_some(), attempt).await;
 }
 
-async fn win(call: &Call, request: CampaignRequest) -> Won {
+async fn win(call: &Call, request: CampaignRequest) -> ContendResult {
     let (answer, answered) = oneshot::channel();
     let _lasting = call.lasting()?;
-    // A task of its own, which goes on when the client gives up.
+    // Use a separate task, so that the key is still deleted if the client cancels the call.
     tokio::spawn(contend(call.clone(), request, answer));
     answered.await.unwrap_or(Err(OUTCOME_UNKNOWN))
 }
 
 pub(super) async fn lock(call: &Call, request: CampaignRequest) -> Result<LockResponse, Status> {
-    let (revision, own) = win(call, CampaignRequest { value: bytes::Bytes::new(), ..request }).await?;
+    let Acquisition { revision, own } = win(call, CampaignRequest { value: bytes::Bytes::new(), ..request }).await?;
     Ok(LockResponse { header: call.header(revision), key: shared(own.key) })
 }
 
@@ -138,7 +151,7 @@ pub(super) async fn unlock(call: &Call, UnlockRequest { key }: UnlockRequest) ->
 
 pub(super) async fn campaign(call: &Call, request: CampaignRequest) -> Result<CampaignResponse, Status> {
     let name = request.name.clone();
-    let (revision, own) = win(call, request).await?;
+    let Acquisition { revision, own } = win(call, request).await?;
     let leader = LeaderKey { name, key: shared(own.key), rev: own.create_revision, lease: own.lease };
     Ok(CampaignResponse { header: call.header(revision), leader: Some(leader) })
 }
@@ -148,7 +161,7 @@ pub(super) async fn proclaim(call: &Call, request: ProclaimRequest) -> Result<He
     let key = Bytes::from(&leader.key[..]);
     let done = transact(call, lock::proclaim(&key, leader.rev, leader.lease, request.value[..].into())).await?;
     let response = HeaderResponse { header: call.header(done.revision) };
-    if done.value.succeeded { Ok(response) } else { Err(Code::Unknown.of("election: not leader")) }
+    if done.value.succeeded { Ok(response) } else { Err(Code::Unknown.with_text("election: not leader")) }
 }
 
 pub(super) async fn resign(call: &Call, request: ProclaimRequest) -> Result<HeaderResponse, Status> {
@@ -158,10 +171,11 @@ pub(super) async fn resign(call: &Call, request: ProclaimRequest) -> Result<Head
     Ok(HeaderResponse { header: call.header(done.revision) })
 }
 
-/// The leader at `revision`, or with 0 now, and the present revision.
+/// Returns the leader's record at `revision` (0 means the latest), and the store's current
+/// revision.
 async fn leader_at(call: &Call, name: &[u8], revision: Revision) -> Result<(Option<Record>, Revision), Status> {
     let first = Range { revision, ..lock::holder(name) };
-    // What a past revision shows never changes.
+    // A local read suffices for a past revision, whose content never changes.
     let consistency = if revision > 0 { Consistency::Local } else { Consistency::Linearizable };
     let found = call.service().store.range(&call.context(), first, consistency).await?;
     let (range, mut stored) = found.value;
@@ -170,27 +184,27 @@ async fn leader_at(call: &Call, name: &[u8], revision: Revision) -> Result<(Opti
 
 pub(super) async fn leader(call: &Call, request: LeaderRequest) -> Result<LeaderResponse, Status> {
     let (leader, revision) = leader_at(call, &request.name, 0).await?;
-    let leader = leader.ok_or(Code::Unknown.of("election: no leader"))?;
+    let leader = leader.ok_or(Code::Unknown.with_text("election: no leader"))?;
     Ok(LeaderResponse { header: call.header(revision), kv: Some(leader.into()) })
 }
 
-/// Sends each leader, and each value that it proclaims.
+/// Streams each new leader, and each value that a leader proclaims.
 pub(super) async fn observe(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
     let LeaderRequest { name } = inbox.only().await?;
-    let mut shown = None;
+    let mut last_sent = None;
     loop {
-        // After a compaction, a slow observer goes on with the present leader.
-        match Box::pin(show_leaders(call, &name, &mut shown, outbox)).await {
+        // If the history was compacted, a slow observer restarts from the current leader.
+        match Box::pin(show_leaders(call, &name, &mut last_sent, outbox)).await {
             Err(error) if error == COMPACTED => {}
             ended => return ended,
         }
     }
 }
 
-async fn show_leaders(call: &Call, name: &[u8], shown: &mut Option<Record>, outbox: &Outbox) -> Result<(), Status> {
+async fn show_leaders(call: &Call, name: &[u8], last_sent: &mut Option<Record>, outbox: &Outbox) -> Result<(), Status> {
     let mut group = call.service().watches.group();
     let confirmed = confirm(call).await?;
-    let mut revision = group.add(&call.context(), confirmed, (lock::contenders(name), 0), false).await?.revision;
+    let mut revision = group.add(&call.context(), confirmed, lock::contenders(name), 0, false).await?.revision;
     let mut leader = call.despite_faults(|| true, || leader_at(call, name, revision)).await?.0;
     call.note_authorized();
     let _lasting = call.lasting()?;
@@ -198,9 +212,9 @@ async fn show_leaders(call: &Call, name: &[u8], shown: &mut Option<Record>, outb
     let mut pages = None::<Events>;
     let mut events = Vec::new().into_iter();
     loop {
-        if leader.is_some() && leader != *shown {
+        if leader.is_some() && leader != *last_sent {
             outbox.send(LeaderResponse { header: call.header(revision), kv: leader.clone().map(Into::into) }).await?;
-            shown.clone_from(&leader);
+            last_sent.clone_from(&leader);
         }
         let Some(mvcc::Event { record, .. }) = events.next() else {
             match pages.as_mut().and_then(Paged::next_page) {

@@ -1,7 +1,7 @@
-//! The two encodings of a message: protobuf, by `prost`, and the gateway's JSON.
+//! The two encodings of etcd's messages: protobuf (using `prost`) and the gateway's JSON.
 //!
-//! Two bytes of either can stand for a hundred in memory. So the fields of a request are counted,
-//! and its depth is measured, before anything is allocated for them.
+//! In either encoding, two bytes of input can decode to a hundred bytes in memory. The number of
+//! fields and the nesting depth of a request are therefore checked before it is decoded.
 
 use crate::api::body::Body;
 use base64::Engine;
@@ -12,13 +12,14 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 use serde_json::Value;
 use std::fmt::Write;
 
-/// The most fields of a request within the default limits. The largest transaction has less than
-/// half as many.
+/// Maximum number of fields in a request under the default limits. The largest valid transaction
+/// has fewer than half as many.
 pub(super) const FIELDS_MAX: usize = 1 << 16;
-/// The deepest request. A nested transaction takes two levels, and in JSON three.
+/// Maximum nesting depth of a request. A nested transaction adds two levels in protobuf, and three
+/// in JSON.
 const DEPTH_MAX: usize = 64;
 
-/// The names of an enum's values, by their numbers.
+/// The names of an enum's values, indexed by their numbers.
 type Names = &'static [&'static str];
 
 pub(super) trait Message: prost::Message + Field + Default + 'static {}
@@ -39,13 +40,13 @@ impl Form {
         json.into_bytes().into()
     }
 
-    /// What stands between the elements of a list.
-    pub(super) fn between(self) -> &'static str {
+    /// Returns the separator between the elements of a list.
+    pub(super) fn list_separator(self) -> &'static str {
         if self == Form::Json { "," } else { "" }
     }
 }
 
-/// What the node sends.
+/// A response that can be encoded as protobuf or JSON.
 pub(super) trait Answer: Send + 'static {
     fn encode(self, form: Form) -> impl Future<Output = Body> + Send;
 }
@@ -56,33 +57,36 @@ impl<M: Message> Answer for M {
     }
 }
 
-/// The most fields of a request within `limits`.
+/// Returns the maximum number of fields in a request under `limits`.
 pub(super) fn fields_max(limits: RequestLimits) -> usize {
     FIELDS_MAX.max(8 * limits.operations_in_all())
 }
 
-/// What a message consists of.
+/// A type that a field of a message can have.
 pub(super) trait Field: Sized {
     fn write_json(&self, names: Names, to: &mut String);
 
     fn from_json(value: Value, names: Names) -> Result<Self, String>;
 
-    /// Takes those within `protobuf`, one occurrence of this field, from the `fields` left.
+    /// Subtracts the fields nested in `protobuf`, which is one occurrence of this field, from the
+    /// remaining budget `fields`.
     fn count(_protobuf: &[u8], _depth: usize, _fields: &mut usize) -> Result<(), String> {
         Ok(())
     }
 }
 
-/// Takes one field at `depth` from those that are `left`.
+/// Subtracts one field from the budget `left`. Fails if the budget is exhausted or `depth` is too
+/// great.
 fn count_field(depth: usize, left: &mut usize) -> Result<(), String> {
     if depth > DEPTH_MAX {
         return Err(format!("it nests deeper than {DEPTH_MAX} levels"));
     }
-    *left = left.checked_sub(1).ok_or("it has more fields than a transaction within max_txn_ops")?;
+    *left = left.checked_sub(1).ok_or("it has more fields than max_txn_ops allows")?;
     Ok(())
 }
 
-/// Counts the fields of a message, and hands those that may be messages to `inner`.
+/// Subtracts the fields of a message from the budget `fields`, and calls `inner` for each field
+/// that may be a nested message.
 pub(super) fn count_fields(
     mut protobuf: &[u8],
     depth: usize,
@@ -110,12 +114,12 @@ pub(super) fn from_protobuf<M: Message>(protobuf: Bytes, mut fields_max: usize) 
     M::decode(protobuf).map_err(|error| error.to_string())
 }
 
-/// Reads an object whose end a [`JsonScanner`] has found.
+/// Decodes a JSON object whose end a [`JsonScanner`] has found.
 pub(super) fn from_json<M: Message>(json: &[u8]) -> Result<M, String> {
     M::from_json(serde_json::from_slice(json).map_err(|error| error.to_string())?, &[])
 }
 
-/// Finds the end of a JSON object that arrives in pieces, and looks at each byte once.
+/// Finds the end of a JSON object that arrives in pieces, scanning each byte only once.
 #[derive(Default)]
 pub(super) struct JsonScanner {
     scanned: usize,
@@ -126,8 +130,8 @@ pub(super) struct JsonScanner {
 }
 
 impl JsonScanner {
-    /// The length of the object at the start of `json` once it is whole. `json` only grows between
-    /// calls.
+    /// Returns the length of the object at the start of `json`, or `None` if it is still
+    /// incomplete. Until a length is returned, `json` may only grow between calls.
     pub(super) fn length(&mut self, json: &[u8], fields_max: usize) -> Result<Option<usize>, String> {
         for byte in &json[self.scanned..] {
             self.scanned += 1;
@@ -136,7 +140,7 @@ impl JsonScanner {
                 b'\\' if self.is_in_string => self.is_escaped = true,
                 b'"' if self.depth > 0 => self.is_in_string = !self.is_in_string,
                 _ if self.is_in_string || byte.is_ascii_whitespace() => {}
-                _ if self.depth == 0 && *byte != b'{' => return Err("it is no JSON object".into()),
+                _ if self.depth == 0 && *byte != b'{' => return Err("it is not a JSON object".into()),
                 b'{' | b'[' | b',' => {
                     self.depth += usize::from(*byte != b',');
                     count_field(self.depth, &mut (fields_max - self.fields))?;
@@ -151,7 +155,7 @@ impl JsonScanner {
     }
 }
 
-/// Whether `key` is the `name` of a field, as it is or in camel case.
+/// Whether `key` matches the field `name`, either exactly or in camel case.
 pub(super) fn is_name(key: &str, name: &str) -> bool {
     let capital = |part: &'_ str| part[..1].to_ascii_uppercase() + &part[1..];
     let camel = |(first, rest): (&str, &str)| first.to_owned() + &rest.split('_').map(capital).collect::<String>();
@@ -163,7 +167,8 @@ fn expected(what: &str) -> String {
     format!("must be {what}")
 }
 
-/// A number, which may be in a string, and may have a fraction or an exponent if it is whole.
+/// Parses an integer from a JSON number or string. A fraction or an exponent is accepted if the
+/// value is whole.
 fn integer<T: TryFrom<i128>>(value: &Value) -> Result<T, String> {
     let text = value.as_str().map_or_else(|| value.as_number().map(ToString::to_string), |text| Some(text.into()));
     let exact = |number: &f64| number.fract() == 0.0 && number.abs() < 2_f64.powi(53);
@@ -171,8 +176,10 @@ fn integer<T: TryFrom<i128>>(value: &Value) -> Result<T, String> {
     text.and_then(parse).and_then(|number| T::try_from(number).ok()).ok_or_else(|| expected("a whole number in range"))
 }
 
-/// Reads the field `name` of an object. etcdctl pads the ID of a lease with zeros, in hexadecimal.
-/// Such an ID is refused, since as a decimal number it names another lease.
+/// Parses the value of the field `name`.
+///
+/// etcdctl prints lease IDs in hexadecimal, padded with zeros. An ID in that form is refused,
+/// because read as a decimal number it would identify a different lease.
 pub(super) fn read_field<T: Field>(name: &str, value: Value, names: Names) -> Result<T, String> {
     let is_padded = |text: &str| text.len() == 16 && text.trim_start_matches('-').starts_with('0');
     if matches!(name, "ID" | "lease") && value.as_str().is_some_and(is_padded) {
@@ -181,7 +188,8 @@ pub(super) fn read_field<T: Field>(name: &str, value: Value, names: Names) -> Re
     T::from_json(value, names)
 }
 
-/// Numbers of 64 bits are strings, since not every reader of JSON has such numbers.
+/// Implements [`Field`] for integers. 64-bit integers are written as strings, since some JSON
+/// parsers cannot represent them.
 macro_rules! integers {
     ($($type:ty: $format:literal),*) => {$(
         impl Field for $type {
@@ -198,7 +206,8 @@ macro_rules! integers {
 
 integers!(i64: "\"{}\"", u64: "\"{}\"", u32: "{}");
 
-/// An enum. etcd reads an unknown name as the first value, and then does what nobody has asked.
+/// An enum. An unknown name is an error here. etcd reads it as the first value, and so executes a
+/// request that the client did not intend.
 impl Field for i32 {
     fn write_json(&self, names: Names, to: &mut String) {
         let _ = write!(to, "\"{}\"", names[*self as usize]);
@@ -244,7 +253,7 @@ impl Field for Bytes {
 
     fn from_json(value: Value, _: Names) -> Result<Self, String> {
         let mut text = String::from_json(value, &[])?;
-        // Encoders for mail break their lines, and Go's decoder takes that.
+        // MIME encoders insert line breaks, and Go's decoder accepts them.
         if text.contains(['\n', '\r']) {
             text.retain(|character| !matches!(character, '\n' | '\r'));
         }
@@ -294,7 +303,7 @@ impl<T: Field> Field for Vec<T> {
 
     fn from_json(value: Value, names: Names) -> Result<Self, String> {
         let Value::Array(values) = value else { return Err(expected("a list")) };
-        // As in etcd, a list ignores the names that it does not know.
+        // As in etcd, unknown enum names in a list are ignored.
         let is_known = |value: &Value| names.is_empty() || value.as_str().is_none_or(|name| names.contains(&name));
         values.into_iter().filter(is_known).map(|value| T::from_json(value, names)).collect()
     }

@@ -1,7 +1,7 @@
-//! The JSON gateway: each call as a `POST` of HTTP.
+//! etcd's JSON gateway, which offers each call as an HTTP `POST`.
 //!
-//! A stream has one message in each line, and in each chunk, as some clients demand. Only a line
-//! for which the connection has no memory comes in several chunks.
+//! A streaming response has one message per line and per HTTP chunk, as some clients require. A
+//! line is split into several chunks only if the connection cannot reserve the memory for it.
 
 use super::call::Call;
 pub(in crate::api) use super::call::Client;
@@ -26,13 +26,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
 
-/// How long the rest of a request is read after its call has ended.
+/// How long the rest of a request is read and discarded after its call has ended.
 const DRAIN_TIME: Duration = Duration::from_secs(1);
 
 /// The longest line that is sent as one chunk, in bytes.
 const LINE_BYTES: usize = 32 << 20;
 
-/// The rest of `path`, if it is the gateway's.
+/// Strips the gateway's prefix from `path`. Returns `None` if the path does not belong to the
+/// gateway.
 pub(in crate::api) fn below_prefix(path: &str) -> Option<&str> {
     path.strip_prefix("/v3/").or_else(|| path.strip_prefix("/v3beta/"))
 }
@@ -43,14 +44,14 @@ fn as_json(mut response: HttpResponse) -> HttpResponse {
     response
 }
 
-/// The body of an error, or in a stream its last line.
+/// Formats an error as a response body, or as the last line of a stream.
 fn error_text(Status { code, message }: &Status, is_stream: bool) -> String {
     let number = *code as u16;
-    let http = code.http();
+    let http = code.http_status();
     if !is_stream {
         return json!({"error": message, "code": number, "message": message}).to_string();
     }
-    // Builds of etcd differ in these fields.
+    // Different builds of etcd send different subsets of these fields, so send them all.
     let reason = StatusCode::from_u16(http).ok().and_then(|status| status.canonical_reason());
     let error =
         json!({"code": number, "grpc_code": number, "http_code": http, "message": message, "http_status": reason});
@@ -60,29 +61,30 @@ fn error_text(Status { code, message }: &Status, is_stream: bool) -> String {
 fn failure(error: Status, is_stream: bool) -> HttpResponse {
     let body = error_text(&error, is_stream);
     let mut response = as_json(HttpResponse::new(body.into()));
-    *response.status_mut() = StatusCode::from_u16(error.code.http()).expect("a status");
+    *response.status_mut() = StatusCode::from_u16(error.code.http_status()).expect("a status");
     response
 }
 
 fn method_of(service: &Service, request: &Request<AnyBody>) -> Result<&'static Method, Status> {
     let method = methods::of_gateway(below_prefix(request.uri().path()).unwrap_or_default())?;
     if request.method() != http::Method::POST {
-        return Err(Code::Unimplemented.of("Method Not Allowed"));
+        return Err(Code::Unimplemented.with_text("Method Not Allowed"));
     }
     let refused = refuse_foreign_page(request.headers(), || service.monitor.addresses());
     refused.map(|()| method).map_err(|error| Code::PermissionDenied.because(error.message))
 }
 
-/// Each of `lines` as one chunk, if the connection may hold that much.
+/// Converts each of `lines` to one chunk, or to several if the connection cannot reserve enough
+/// memory.
 fn in_chunks(
     lines: impl Stream<Item = Body> + Send + Sync + Unpin + 'static,
     share: Arc<Share>,
 ) -> impl Stream<Item = Result<Bytes, String>> + Send + Sync + 'static {
-    // HTTP's library would take some hundred KiB for a client that reads nothing.
-    let turns = Arc::new(Semaphore::new(1));
-    unfold((lines, Body::default(), (share, turns)), |(mut lines, mut line, kept)| async move {
-        let share = &kept.0;
-        let turn = kept.1.clone().acquire_owned().await.ok()?;
+    // Allow only one unsent chunk. hyper would buffer several hundred KiB for a client that does
+    // not read.
+    let chunk_permits = Arc::new(Semaphore::new(1));
+    unfold((lines, Body::default(), share, chunk_permits), |(mut lines, mut line, share, chunk_permits)| async move {
+        let permit = chunk_permits.clone().acquire_owned().await.ok()?;
         if line.is_empty() {
             line = lines.next().await?;
         }
@@ -92,7 +94,7 @@ fn in_chunks(
             let part = line.next_chunk(CHUNK_BYTES);
             chunk.extend_from_slice(&part);
             if let Err(why) = line.pause().await {
-                return Some((Err(why), (lines, Body::default(), kept)));
+                return Some((Err(why), (lines, Body::default(), share, chunk_permits)));
             }
             if !held.as_mut().is_some_and(|held| held.grow(part.len())) && chunk.len() >= CHUNK_BYTES {
                 break;
@@ -100,11 +102,11 @@ fn in_chunks(
         }
         metrics::counter!("paxos_http_sent_bytes_total").increment(chunk.len() as u64);
         chunk.shrink_to_fit();
-        Some((Ok(guarded(chunk.into(), (held, turn))), (lines, line, kept)))
+        Some((Ok(guarded(chunk.into(), (held, permit))), (lines, line, share, chunk_permits)))
     })
 }
 
-/// Answers a request whose path is [`below_prefix`].
+/// Answers a request for one of the gateway's paths: see [`below_prefix`].
 pub(in crate::api) async fn answer(
     service: Arc<Service>,
     client: Client,
@@ -118,22 +120,24 @@ pub(in crate::api) async fn answer(
             return failure(error, false);
         }
     };
-    let (waits, is_stream) = match method.shape {
+    let (is_long_lived, is_stream) = match method.shape {
         Shape::Unary => (false, false),
         Shape::Waiting => (true, false),
         Shape::Stream(_) => (false, true),
         Shape::Endless(_) => (true, true),
     };
-    if waits {
-        // The call takes its permit only once it is authorized: see `Call::lasting`.
+    if is_long_lived {
+        // Only check that a permit is available. The call takes one after it is authorized: see
+        // `Call::lasting`.
         if let Err(error) = service.watches.keep_connection() {
             return failure(error.into(), is_stream);
         }
-        // Nothing may be sent for hours, and nothing else would show that the client is gone.
+        // The call may send nothing for hours, so a half-close is the only sign that the client is
+        // gone.
         activity.end_at_half_close();
     }
     let mut call = Call::new(service.clone(), &client, request.headers());
-    call.keeps_connection = waits;
+    call.keeps_connection = is_long_lived;
     let mut inbox = call.inbox(method, Source::Gateway(request.into_body(), JsonScanner::default()));
     let (lines, mut sent) = mpsc::channel(1);
     let sink = Sink::Gateway { lines, is_stream };
@@ -143,7 +147,7 @@ pub(in crate::api) async fn answer(
         inbox.drain(DRAIN_TIME).await;
     };
     if is_stream {
-        // It ends when the response is dropped.
+        // The task ends when the response is dropped.
         tokio::spawn(run);
     } else {
         run.await;
@@ -154,7 +158,8 @@ pub(in crate::api) async fn answer(
     };
     if !is_stream {
         let body = first.unwrap_or_default();
-        // It is written again, since a client that reads nothing would keep all that was tried.
+        // Keep a copy to encode a large body again from its start. Otherwise a client that does not
+        // read would keep the chunks that `json_body` has encoded in memory.
         let large = (!body.is_written()).then(|| body.clone());
         let mut response = json_body(200, body);
         if let Some(large) = large.filter(|_| response.extensions().get::<Body>().is_some()) {
@@ -172,7 +177,7 @@ pub(in crate::api) async fn answer(
     let rest = poll_fn(move |cx| sent.poll_recv(cx))
         .map(|line| line.unwrap_or_else(|error| error_text(&error, true).into_bytes().into()));
     let lines = in_chunks(iter(first).chain(rest), client.share);
-    // No `connection: close`: with it, Python lets go of the socket, so Patroni could not interrupt
-    // its watch at a node that hangs, and would demote its primary.
-    as_json(if waits { endless(lines) } else { stream(lines) })
+    // Do not send `connection: close`. It makes Python release the socket, so Patroni could not
+    // interrupt its watch on a hung node, and would demote its primary.
+    as_json(if is_long_lived { endless(lines) } else { stream(lines) })
 }

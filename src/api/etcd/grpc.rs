@@ -1,8 +1,8 @@
-//! HTTP/2 on one connection of a client, and how that connection ends. It carries the calls of
-//! gRPC, and any other request.
+//! Serves one HTTP/2 connection until it closes. The connection carries gRPC calls as well as plain
+//! HTTP requests.
 //!
-//! All streams of a connection run in its task. So none outlives it, and answers that are ready
-//! together leave in one write.
+//! All streams of a connection run in the connection's task. No stream can therefore outlive the
+//! connection, and responses that are ready together are sent in one write.
 
 use super::authority::AnyAuthority;
 use super::call::{Call, Client};
@@ -37,27 +37,28 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep, timeout};
 
-/// How a client of HTTP/2 begins. A server of HTTP/1.1 gives up after these bytes.
+/// The start of the HTTP/2 connection preface. The HTTP/1.1 parser fails after reading these bytes.
 pub(in crate::api) const PREFACE: &[u8] = b"PRI * HTTP/2";
-/// How many streams that the node has ended are remembered, for the frames that are under way.
+/// The number of locally reset streams that `h2` remembers, in order to ignore their frames that
+/// are still in flight.
 const ENDED_MAX: usize = 1024;
-/// About what an open stream takes of memory beside its head, in bytes.
+/// The approximate memory of an open stream, excluding its headers, in bytes.
 const STREAM_BYTES: usize = 3 << 10;
-/// How many bytes of a stream may wait to be written.
+/// Maximum number of unsent bytes that `h2` buffers for one stream.
 const SEND_BUFFER_BYTES: usize = 128 << 10;
-/// The time for the last frames of a connection that closes and has no call.
+/// How long a closing connection without calls stays open for its last frames.
 const CLOSE_TIME: Duration = Duration::from_secs(1);
 
 type Route<'a> = dyn Fn(Request<AnyBody>) -> BoxFuture<'a, HttpResponse> + Send + Sync + 'a;
 
-/// What the listener knows of a connection.
+/// The properties of an accepted connection that [`serve`] needs.
 pub(in crate::api) struct Accepted<'a> {
     pub(in crate::api) client: Client,
     pub(in crate::api) activity: &'a ConnectionActivity,
     pub(in crate::api) idle_timeout: Duration,
-    /// Why no call is carried out on this connection.
+    /// If set, every gRPC call on this connection fails with this message.
     pub(in crate::api) refusal: Option<String>,
-    /// Answers a request that is no call of gRPC.
+    /// Answers requests that are not gRPC calls.
     pub(in crate::api) route: &'a Route<'a>,
 }
 
@@ -70,7 +71,8 @@ pub(in crate::api) async fn serve(
     let Accepted { mut client, activity, idle_timeout, refusal, route } = accepted;
     client.reconnects = client.certificate.as_ref().is_some_and(|certificate| certificate.holder().is_some());
     let refusal = refusal.map(|why| Code::Unavailable.because(why));
-    // A client spreads its calls over all nodes that take its connection, and repeats no write.
+    // A removed or fenced node closes the connection. Clients balance their calls over all nodes
+    // that accept a connection, and do not retry writes.
     if service.monitor.is_excluded() {
         return;
     }
@@ -83,16 +85,17 @@ pub(in crate::api) async fn serve(
         .initial_window_size(windows.narrow)
         .initial_connection_window_size(windows.wide)
         .max_send_buffer_size(SEND_BUFFER_BYTES)
-        // These three guards would close the connection of a client that sends many small messages,
-        // gives up many calls, or sends on in calls that the node has ended. No finite limit will
-        // do, since two of them count over the connection's life. `PacedSocket` bounds the memory.
+        // Disable three of `h2`'s protections. They would close the connection of a client that
+        // sends many small messages, cancels many calls, or keeps sending on calls that the node
+        // has ended. No finite limit works, since two of them count over the connection's whole
+        // lifetime. `PacedSocket` bounds the memory instead.
         .data_frame_budget(usize::MAX)
         .max_pending_accept_reset_streams(usize::MAX)
         .max_local_error_reset_streams(None)
         .max_concurrent_reset_streams(ENDED_MAX)
         .handshake::<_, Bytes>(&socket);
     let mut connection = tokio::select! {
-        shaken = timeout(idle_timeout, handshake) => match shaken {
+        handshake_result = timeout(idle_timeout, handshake) => match handshake_result {
             Ok(Ok(connection)) => connection,
             _ => return,
         },
@@ -110,13 +113,15 @@ pub(in crate::api) async fn serve(
         let accept = poll_fn(|cx| {
             windows.adapt(cx, &mut connection, &client.share);
             let accepted = connection.poll_accept(cx);
-            // The client may have acknowledged the previous windows just now.
+            // Adapt again, since this poll may have received the client's acknowledgement of the
+            // previous window size.
             windows.adapt(cx, &mut connection, &client.share);
-            let is_written = socket.send(cx)?;
-            // Until a stream is accepted, no call takes its frames.
+            let is_flushed = socket.send(cx)?;
+            // Begin the next burst only when all new streams are accepted, since nothing consumes a
+            // stream's frames before that.
             if accepted.is_pending() {
                 socket.restart_burst(cx);
-                if is_written {
+                if is_flushed {
                     backlog.clear();
                 }
             }
@@ -128,7 +133,7 @@ pub(in crate::api) async fn serve(
             accepted = accept => match accepted {
                 Some(Ok((request, response))) => {
                     let response = ResponseStream::new(response, backlog.clone(), client.activity.clone());
-                    calls.push(answer((&service, route), &client, refusal.as_ref(), request, response));
+                    calls.push(answer(&service, route, &client, refusal.as_ref(), request, response));
                     is_closing |= service.monitor.is_excluded();
                 }
                 Some(Err(error)) => return tracing::debug!(%error, "a client's connection broke off"),
@@ -136,7 +141,8 @@ pub(in crate::api) async fn serve(
             },
             () = &mut stopped, if !is_closing => is_closing = true,
             () = &mut gives_way, if !is_closing => is_closing = true,
-            // Otherwise a call could race with the closing, and no client repeats a write.
+            // An idle etcd client keeps its connection. Closing it could race with a new call, and
+            // clients do not retry writes.
             () = &mut idle, if was_idle && (is_closing || client.beyond.is_some() || !activity.stalls.is_of_etcd()) => {
                 if is_closing {
                     return;
@@ -156,9 +162,10 @@ pub(in crate::api) async fn serve(
     }
 }
 
-/// Returns whether the client must connect again.
+/// Serves one HTTP/2 stream. Returns whether the client must reconnect.
 async fn answer(
-    (service, route): (&Arc<Service>, &Route<'_>),
+    service: &Arc<Service>,
+    route: &Route<'_>,
     client: &Client,
     refusal: Option<&Status>,
     request: Request<RecvStream>,
@@ -181,8 +188,8 @@ async fn answer(
     }
     let outbox = Outbox { sink: Sink::Grpc(response), service: service.clone(), share: client.share.clone() };
     let method = refusal.cloned().map_or_else(|| methods::of_grpc(request.uri().path()), Err);
-    let overdrawn = |shape| if shape == Shape::Unary { TOO_MANY_REQUESTS } else { OVERLOADED };
-    let (method, held) = match method.and_then(|method| Ok((method, held.ok_or(overdrawn(method.shape))?))) {
+    let out_of_memory_error = |shape| if shape == Shape::Unary { TOO_MANY_REQUESTS } else { OVERLOADED };
+    let (method, held) = match method.and_then(|method| Ok((method, held.ok_or(out_of_memory_error(method.shape))?))) {
         Ok(admitted) => admitted,
         Err(error) => {
             if error == TOO_MANY_REQUESTS {
@@ -199,7 +206,8 @@ async fn answer(
     body.receive_during(pin!(call.run(method, &mut inbox, outbox))).await
 }
 
-/// Answers a request as HTTP/1.1 would. Returns false, as [`answer`] does.
+/// Answers a request that is not a gRPC call, using the HTTP/1.1 routes. Always returns false,
+/// which means to [`answer`] that the client need not reconnect.
 async fn answer_plain(route: &Route<'_>, held: Held, request: Request<RecvStream>, mut stream: ResponseStream) -> bool {
     stream.is_of_etcd = below_prefix(request.uri().path()).is_some();
     let (mut head, body) = request.into_parts();

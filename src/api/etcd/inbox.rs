@@ -1,4 +1,5 @@
-//! The messages that a client sends in one call.
+//! Receives and decodes the request messages of one call, within limits on their size, memory and
+//! arrival time.
 
 use super::encoding::{self, JsonScanner, Message};
 use super::request_body::RequestBody;
@@ -20,22 +21,25 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// A message may have this many bytes more than the limit of a request, as in etcd.
+/// As in etcd, a message may exceed the request size limit by this many bytes.
 const OVERHEAD_BYTES: usize = 512 << 10;
-/// The flag of compression and the length that come before a message of gRPC, in bytes.
-pub(super) const PREFIX: usize = 5;
-/// An authorized client is not taken for stalled while its request waits so long for its memory.
+/// The length of the prefix of a gRPC message, in bytes: a compression flag and the message length.
+pub(super) const GRPC_PREFIX_BYTES: usize = 5;
+/// An authorized client's request may wait this long for upload memory before the wait counts as a
+/// stall.
 const UPLOAD_WAIT: Duration = Duration::from_secs(10);
-/// An upload may be so many times slower than one of our own API.
+/// An upload may be this many times slower than an upload to the native HTTP API.
 const SLOWNESS: usize = 4;
-/// A unary call waits at most so long for its turn, and as long for the cluster.
+/// The longest time that a unary call waits in the queue. The same limit applies again to its wait
+/// for the cluster.
 pub(super) const CALL_TIME_MAX: Duration = Duration::from_secs(120);
-const LATE: Status = Code::Unavailable.of("the request did not arrive in time, and was not carried out");
+const LATE: Status = Code::Unavailable.with_text("the request did not arrive in time, and was not carried out");
 static RECEIVED_BYTES: LazyLock<Counter> = LazyLock::new(|| metrics::counter!("paxos_http_received_bytes_total"));
 
-/// The body of a request of either version of HTTP.
+/// A request body of either HTTP/1.1 or HTTP/2.
 pub(in crate::api) type AnyBody = http_body_util::combinators::BoxBody<Bytes, String>;
 
+/// The transport from which the bytes of the requests are read.
 pub(super) enum Source {
     Grpc { body: RequestBody, takes_gzip: bool },
     Gateway(AnyBody, JsonScanner),
@@ -44,19 +48,21 @@ pub(super) enum Source {
 pub(super) struct Inbox {
     source: Source,
     limits: RequestLimits,
-    /// What has arrived of the next messages.
+    /// Received bytes that have not been decoded yet.
     buffer: BytesMut,
     service: Arc<Service>,
     activity: Arc<ConnectionActivity>,
-    /// For a large message in `buffer`, and then until it is answered.
+    /// The memory reserved for a large message in `buffer`. It is kept until the message is
+    /// answered.
     upload: Option<Upload>,
-    /// Whether the client owes bytes. Between two messages of a stream it owes none.
+    /// Whether the node expects more bytes from the client. This is false between two messages of a
+    /// stream.
     is_due: bool,
-    /// Since when the node has waited for them.
+    /// When the node began to wait for the expected bytes.
     due_since: Option<Instant>,
-    /// That of a unary call, if its client has set one.
+    /// The client's deadline, if the call is unary and has one.
     pub(super) deadline: Option<Instant>,
-    /// How long the node has let the request wait.
+    /// The total time that the request has spent in queues.
     pub(super) waited: Duration,
 }
 
@@ -64,15 +70,15 @@ fn unreadable(why: String) -> Status {
     Code::InvalidArgument.because(format!("the request cannot be read: {why}"))
 }
 
-fn check_length(length: usize, most: usize) -> Result<usize, Status> {
-    if length <= most {
+fn check_length(length: usize, max: usize) -> Result<usize, Status> {
+    if length <= max {
         return Ok(length);
     }
-    Err(Code::ResourceExhausted.because(format!("grpc: received message larger than max ({length} vs. {most})")))
+    Err(Code::ResourceExhausted.because(format!("grpc: received message larger than max ({length} vs. {max})")))
 }
 
-/// The result of `work`, or `None` if `end` comes first. Most work is done at once, and sets no
-/// timer.
+/// Returns the result of `work`, or `None` if the future created by `end` resolves first. `end` is
+/// called only if `work` is not ready immediately, which usually saves a timer.
 pub(super) async fn within<T, F: Future>(end: impl FnOnce() -> F, work: impl Future<Output = T>) -> Option<T> {
     let mut work = pin!(work);
     match poll_fn(|cx| Poll::Ready(work.as_mut().poll(cx))).await {
@@ -85,7 +91,7 @@ pub(super) async fn within<T, F: Future>(end: impl FnOnce() -> F, work: impl Fut
     }
 }
 
-/// The length that a `compressed` message says it has.
+/// Returns the uncompressed length stated in the trailer of a gzip message.
 fn stated_length(compressed: &[u8]) -> usize {
     compressed.last_chunk().map_or(0, |length| u32::from_le_bytes(*length) as usize)
 }
@@ -93,10 +99,11 @@ fn stated_length(compressed: &[u8]) -> usize {
 fn decompress(compressed: &[u8]) -> Result<Bytes, Status> {
     let length = stated_length(compressed);
     let mut message = Vec::new();
-    // The decoder checks the length, if it gets that far.
+    // Read at most one byte more than the stated length. The decoder itself checks the length only
+    // at the end of the data.
     match GzDecoder::new(compressed).take(length as u64 + 1).read_to_end(&mut message) {
         Ok(read) if read == length => Ok(message.into()),
-        Ok(_) => Err(unreadable("gzip: it has another length than it says".into())),
+        Ok(_) => Err(unreadable("gzip: the decompressed length differs from the stated length".into())),
         Err(error) => Err(unreadable(format!("gzip: {error}"))),
     }
 }
@@ -116,11 +123,22 @@ impl Source {
 impl Inbox {
     pub(super) fn new(source: Source, service: Arc<Service>, activity: Arc<ConnectionActivity>) -> Inbox {
         let limits = service.request_limits().unwrap_or_default();
-        let (buffer, upload, due_since, deadline, waited) = Default::default();
-        Inbox { source, limits, buffer, service, activity, upload, is_due: true, due_since, deadline, waited }
+        Inbox {
+            source,
+            limits,
+            buffer: BytesMut::new(),
+            service,
+            activity,
+            upload: None,
+            is_due: true,
+            due_since: None,
+            deadline: None,
+            waited: Duration::ZERO,
+        }
     }
 
-    /// Whether the client has ended its half of the stream, or has said where it will.
+    /// Whether the client has closed its half of the stream, or has announced the length of the
+    /// body.
     pub(super) fn has_ended(&self) -> bool {
         match &self.source {
             Source::Grpc { body, .. } => body.has_ended(),
@@ -128,7 +146,7 @@ impl Inbox {
         }
     }
 
-    /// The size of the first message, as far as the client has told it.
+    /// Returns the size that the client has announced for the first message, or 0 if it is unknown.
     pub(super) fn announced_bytes(&self) -> usize {
         let bytes = match &self.source {
             Source::Grpc { body, .. } => body.announced_bytes(),
@@ -137,11 +155,12 @@ impl Inbox {
         bytes.unwrap_or(0).min(self.message_max())
     }
 
-    /// Waits for the `turn` of a request of `bytes`, while the node has a leader.
+    /// Waits for `permit`, and meanwhile counts the request in the node's write queues with the
+    /// size that `bytes` returns. Fails if the deadline passes or the node loses its leader.
     pub(super) async fn queue<T>(
         &mut self,
         bytes: impl FnOnce(&Inbox) -> usize,
-        turn: impl Future<Output = T>,
+        permit: impl Future<Output = T>,
     ) -> Result<T, Status> {
         let inbox = &*self;
         let mut since = None;
@@ -150,15 +169,15 @@ impl Inbox {
             let queued = inbox.service.write_queues().enter(bytes(inbox));
             async move {
                 let _queued = queued;
-                let most = now + CALL_TIME_MAX;
-                let _ = timeout_at(inbox.deadline.map_or(most, |own| own.min(most)), inbox.service.leader.leaderless())
-                    .await;
+                let latest = now + CALL_TIME_MAX;
+                let deadline = inbox.deadline.map_or(latest, |own| own.min(latest));
+                let _ = timeout_at(deadline, inbox.service.leader.leaderless()).await;
                 inbox.service.write_queues().note_refusal();
             }
         };
-        let turn = within(end, turn).await.ok_or(TOO_MANY_REQUESTS);
+        let permit = within(end, permit).await.ok_or(TOO_MANY_REQUESTS);
         self.waited += since.map_or(Duration::ZERO, |since| since.elapsed());
-        turn
+        permit
     }
 
     async fn begin_upload(&mut self, bytes: usize) -> Result<Upload, Status> {
@@ -169,28 +188,31 @@ impl Inbox {
             .ok_or(TOO_MANY_REQUESTS)?
     }
 
-    /// The largest message, in bytes of protobuf. In JSON it may have twice as many.
+    /// Returns the maximum size of a message in protobuf, in bytes. Its JSON form may be twice as
+    /// large.
     fn message_max(&self) -> usize {
         self.limits.bytes + OVERHEAD_BYTES
     }
 
-    /// The next message, or `None` at the end. None is lost if the future is dropped.
+    /// Returns the next message, or `None` at the end of the stream. This method is cancel safe.
     pub(super) async fn receive<M: Message>(&mut self) -> Result<Option<M>, Status> {
         loop {
-            let needed = self.needed()?;
+            let needed = self.bytes_needed()?;
             if needed <= SMALL_BYTES {
                 self.upload = None;
             } else if self.upload.as_ref().is_none_or(|upload| upload.bytes < needed) {
-                (self.upload, self.due_since) = (None, None);
+                self.upload = None;
+                self.due_since = None;
                 self.upload = Some(Box::pin(self.begin_upload(needed)).await?);
-                self.buffer.reserve((PREFIX + needed).saturating_sub(self.buffer.len()));
+                self.buffer.reserve((GRPC_PREFIX_BYTES + needed).saturating_sub(self.buffer.len()));
             }
-            if let Some(message) = self.take()? {
-                (self.is_due, self.due_since) = (false, None);
+            if let Some(message) = self.decode_next()? {
+                self.is_due = false;
+                self.due_since = None;
                 return Ok(Some(message));
             }
             if self.is_empty() {
-                // An idle stream keeps no memory.
+                // Free the buffer while the stream is idle.
                 self.buffer = BytesMut::new();
             } else {
                 self.is_due = true;
@@ -214,11 +236,11 @@ impl Inbox {
         }
         let end = move || async move {
             let _pending = activity.stalls.share.pending(upload.as_ref().map_or(buffer.capacity(), |it| it.bytes));
-            let in_the_way = upload.as_ref().map(|upload| upload.is_in_the_way(SLOWNESS * buffer.len()));
+            let too_slow = upload.as_ref().map(|upload| upload.is_in_the_way(SLOWNESS * buffer.len()));
             tokio::select! {
                 () = activity.stalls.until_yields(*due_since.get_or_insert_with(Instant::now)) => {}
                 Some(()) = OptionFuture::from(deadline.map(sleep_until)) => {}
-                Some(()) = OptionFuture::from(in_the_way) => {}
+                Some(()) = OptionFuture::from(too_slow) => {}
             }
         };
         within(end, source.next()).await.ok_or(LATE)?
@@ -228,14 +250,15 @@ impl Inbox {
         self.buffer.is_empty()
     }
 
-    /// Whether the next message of gRPC is compressed, and its length.
+    /// Parses the prefix of the next gRPC message. Returns whether the message is compressed, and
+    /// its length.
     fn prefix(&self) -> Option<(bool, usize)> {
-        let [is_compressed, length @ ..] = self.buffer.first_chunk::<PREFIX>()?;
+        let [is_compressed, length @ ..] = self.buffer.first_chunk::<GRPC_PREFIX_BYTES>()?;
         Some((*is_compressed != 0, u32::from_be_bytes(*length) as usize))
     }
 
-    /// The memory that the next message needs, as far as that is known.
-    fn needed(&self) -> Result<usize, Status> {
+    /// Returns the number of bytes that the next message needs, as far as that is known yet.
+    fn bytes_needed(&self) -> Result<usize, Status> {
         match (&self.source, self.prefix()) {
             (Source::Gateway(..), _) if self.buffer.len() <= SMALL_BYTES => Ok(0),
             (Source::Gateway(body, _), _) => {
@@ -244,47 +267,52 @@ impl Inbox {
             }
             (Source::Grpc { .. }, None) => Ok(0),
             (Source::Grpc { takes_gzip: false, .. }, Some((true, _))) => {
-                Err(Code::Unimplemented.of("grpc: messages may be compressed only with gzip"))
+                Err(Code::Unimplemented.with_text("grpc: messages may be compressed only with gzip"))
             }
             (Source::Grpc { .. }, Some((is_compressed, length))) => {
-                let whole = self.buffer[PREFIX..].get(..length).filter(|_| is_compressed);
+                let whole = self.buffer[GRPC_PREFIX_BYTES..].get(..length).filter(|_| is_compressed);
                 check_length(length.max(whole.map_or(0, stated_length)), self.message_max())
             }
         }
     }
 
-    fn take<M: Message>(&mut self) -> Result<Option<M>, Status> {
+    /// Decodes and removes the next message from the buffer. Returns `None` if it is incomplete.
+    fn decode_next<M: Message>(&mut self) -> Result<Option<M>, Status> {
         let prefix = self.prefix();
-        let most = self.message_max();
+        let max = self.message_max();
         let fields = encoding::fields_max(self.limits);
         match &mut self.source {
             Source::Grpc { .. } => {
-                let Some((is_compressed, length)) = prefix.filter(|(_, length)| self.buffer.len() >= PREFIX + length)
+                let Some((is_compressed, length)) =
+                    prefix.filter(|(_, length)| self.buffer.len() >= GRPC_PREFIX_BYTES + length)
                 else {
                     return Ok(None);
                 };
-                self.buffer.advance(PREFIX);
+                self.buffer.advance(GRPC_PREFIX_BYTES);
                 let message = self.buffer.split_to(length).freeze();
                 if self.buffer.is_empty() {
-                    // The message alone keeps the memory.
+                    // Drop the buffer's reference, so that the allocation is freed with the
+                    // message.
                     self.buffer = BytesMut::new();
                 }
                 let message = if is_compressed { decompress(&message)? } else { message };
                 encoding::from_protobuf(message, fields).map(Some).map_err(unreadable)
             }
             Source::Gateway(_, scanner) => {
-                // The scanner has seen nothing yet if the buffer begins with white space.
+                // Skip leading white space. This keeps the scanner's offset valid, because the
+                // scanner has not started if the buffer begins with white space.
                 self.buffer.advance(self.buffer.len() - self.buffer.trim_ascii_start().len());
                 let length = scanner.length(&self.buffer, fields).map_err(unreadable)?;
-                check_length(length.unwrap_or(self.buffer.len()), 2 * most)?;
+                check_length(length.unwrap_or(self.buffer.len()), 2 * max)?;
                 let Some(length) = length else { return Ok(None) };
                 let message: M = encoding::from_json(&self.buffer.split_to(length)).map_err(unreadable)?;
-                check_length(message.encoded_len(), most).map(|_| Some(message))
+                check_length(message.encoded_len(), max).map(|_| Some(message))
             }
         }
     }
 
-    /// The request of a call that has one. In JSON, it may be left out, and anything may follow.
+    /// Receives the request of a call that takes exactly one. At the gateway, the request may be
+    /// omitted, and anything after it is ignored.
     pub(super) async fn only<M: Message>(&mut self) -> Result<M, Status> {
         let message = self.receive().await?;
         if let Source::Gateway(..) = self.source {
@@ -294,22 +322,28 @@ impl Inbox {
         self.is_due = true;
         while let Some(more) = self.next_bytes().await? {
             if !more.is_empty() {
-                return Err(unreadable("the call takes one message".into()));
+                return Err(unreadable("this call requires exactly one request message".into()));
             }
         }
-        message.filter(|_| self.is_empty()).ok_or_else(|| unreadable("the call takes one message".into()))
+        message
+            .filter(|_| self.is_empty())
+            .ok_or_else(|| unreadable("this call requires exactly one request message".into()))
     }
 
-    /// Gives back the memory of a request that is done. Its client may be slow to take the answer.
+    /// Releases the upload memory of a finished request, without waiting for the client to read the
+    /// response.
     pub(super) fn release(&mut self) {
         self.upload = None;
     }
 
-    /// Reads and drops the rest. Most clients of HTTP/1.1 read a response only after they have sent
-    /// their whole request.
+    /// Reads and discards the rest of the request, for at most `time`. Most HTTP/1.1 clients read
+    /// the response only after they have sent their whole request.
     pub(super) async fn drain(mut self, time: Duration) {
         let end = Instant::now() + time;
-        (self.buffer, self.upload, self.is_due, self.deadline) = (BytesMut::new(), None, true, Some(end));
+        self.buffer = BytesMut::new();
+        self.upload = None;
+        self.is_due = true;
+        self.deadline = Some(end);
         while Instant::now() < end && matches!(self.next_bytes().await, Ok(Some(_))) {}
     }
 }

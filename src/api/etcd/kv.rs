@@ -1,4 +1,4 @@
-//! The service KV: ranges, puts, deletions, transactions and compaction.
+//! etcd's `KV` service: ranges, puts, deletions, transactions and compaction.
 
 use super::answers::Done;
 use super::call::Call;
@@ -29,8 +29,10 @@ fn consistency(is_serializable: bool) -> Consistency {
     if is_serializable { Consistency::Local } else { Consistency::Linearizable }
 }
 
+/// Returns the variant in `all` with the protobuf enum value `number`, or fails with the message
+/// `wrong`.
 fn numbered<T: Clone>(all: &[T], number: i32, wrong: &'static str) -> Result<T, Status> {
-    usize::try_from(number).ok().and_then(|at| all.get(at)).cloned().ok_or(Code::InvalidArgument.of(wrong))
+    usize::try_from(number).ok().and_then(|at| all.get(at)).cloned().ok_or(Code::InvalidArgument.with_text(wrong))
 }
 
 pub(super) fn to_range(request: &RangeRequest) -> Result<Range, Status> {
@@ -77,9 +79,12 @@ fn to_compare(compare: &Compare) -> Result<mvcc::Compare, Status> {
     })
 }
 
-/// `in_place_of_empty` is set if an operation is empty, which the store has no form for. etcd
-/// reports that unless another mistake comes first. So the operation becomes a mistake that etcd
-/// doesn't have, a key that is too long, and the store finds the first.
+/// Converts a transaction. Sets `in_place_of_empty` if it contains an empty operation, which the
+/// store cannot represent.
+///
+/// etcd reports an empty operation unless another error comes first. To reproduce this order, the
+/// empty operation is replaced by a put whose key is too long, an error that etcd does not have.
+/// The store's validation then finds the first error.
 fn to_txn(request: TxnRequest, in_place_of_empty: &mut Option<Operation>) -> Result<Txn, Status> {
     let too_long = || Operation::Put(Put { key: vec![0; KEY_BYTES_MAX + 1].into(), ..Put::default() });
     let mut operation = |operation| match operation {
@@ -96,33 +101,39 @@ fn to_txn(request: TxnRequest, in_place_of_empty: &mut Option<Operation>) -> Res
     })
 }
 
-fn done<T>(call: &Call, done: AtRevision<(T, Stored)>, as_operation: impl FnOnce(T) -> OperationResponse) -> Done {
+fn to_kv_response<T>(
+    call: &Call,
+    done: AtRevision<(T, Stored)>,
+    as_operation: impl FnOnce(T) -> OperationResponse,
+) -> Done {
     let header = call.header(done.revision).unwrap_or_default();
     let (response, stored) = done.value;
     Done { header, response: as_operation(response), stored }
 }
 
 pub(super) async fn range(call: &Call, request: RangeRequest) -> Result<Done, Status> {
-    // `etcdctl endpoint health` reads this key.
+    // `etcdctl endpoint health` reads this key, so that read is served even beyond
+    // `connections_max`.
     if *request.key != *b"health" || !request.range_end.is_empty() {
         call.check_connection()?;
     }
     let found =
         call.service().store.range(&call.context(), to_range(&request)?, consistency(request.serializable)).await?;
-    Ok(done(call, found, OperationResponse::Range))
+    Ok(to_kv_response(call, found, OperationResponse::Range))
 }
 
-/// Does one write as a transaction.
+/// Executes a single write as a transaction.
 async fn write(call: &Call, operation: Operation) -> Result<Done, Status> {
     let txn = Txn::of(vec![operation]);
     let written = call.service().store.transact(&call.context(), txn, Consistency::Linearizable, None).await?;
-    Ok(done(call, written, |mut txn| txn.responses.pop().unwrap_or(OperationResponse::Txn(txn))))
+    Ok(to_kv_response(call, written, |mut txn| txn.responses.pop().unwrap_or(OperationResponse::Txn(txn))))
 }
 
 pub(super) async fn put(call: &Call, request: PutRequest) -> Result<Done, Status> {
     let lease = request.lease;
     match write(call, to_put(request)).await {
-        // If both are missing, etcd names the key in a transaction, and here the lease.
+        // If both the key and the lease are missing, etcd reports the key in a transaction, but the
+        // lease in a plain put.
         Err(error) if error == KEY_NOT_FOUND && lease != 0 => {
             let found = Box::pin(call.service().store.lease(&call.context(), lease, false, Consistency::Local)).await;
             Err(if found.is_ok_and(|found| found.value.is_none()) { LEASE_NOT_FOUND } else { error })
@@ -149,7 +160,7 @@ pub(super) async fn txn(call: &Call, request: TxnRequest) -> Result<Done, Status
         return Err(other.map_or(KEY_NOT_FOUND, Status::from));
     }
     let answer = call.service().store.transact(&call.context(), txn, consistency, None).await?;
-    Ok(done(call, answer, OperationResponse::Txn))
+    Ok(to_kv_response(call, answer, OperationResponse::Txn))
 }
 
 pub(super) async fn compact(call: &Call, request: RevisionRequest) -> Result<HeaderResponse, Status> {

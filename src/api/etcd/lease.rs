@@ -1,4 +1,4 @@
-//! The service Lease.
+//! etcd's `Lease` service: grants, renews, revokes and lists leases.
 
 use super::answers::WithKeys;
 use super::call::Call;
@@ -17,11 +17,12 @@ use futures_util::future::join_all;
 use paxos_model::mvcc::limits::LEASE_BATCH_MAX;
 use std::collections::BTreeMap;
 
-/// A denied batch of renewals is repeated in so many parts. Halves would take many round trips.
+/// A denied batch of renewals is split into this many parts, which are retried separately.
+/// Splitting in halves would take many more round trips.
 const PARTS: usize = 32;
 
 pub(super) async fn grant(call: &Call, request: LeaseGrantRequest) -> Result<LeaseResponse, Status> {
-    let granted = call.service().store.grant_lease(&call.context(), (request.id, request.ttl), None).await?;
+    let granted = call.service().store.grant_lease(&call.context(), request.id, request.ttl, None).await?;
     let (id, ttl) = granted.value;
     Ok(LeaseResponse { header: call.header(granted.revision), id, ttl })
 }
@@ -37,11 +38,12 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut Inbox, outbox: &Outbox) 
     let mut refusal = None;
     let mut lasting = None;
     while ended.is_none() {
-        // A refusal ends the stream, but only after the renewals that have arrived with it.
+        // A denial ends the stream, but the renewals that have already arrived are processed first.
         let next = if refusal.is_some() { inbox.receive().now_or_never() } else { Some(inbox.receive().await) };
         let Some(LeaseId { id }) = next.transpose()?.flatten() else { break };
         call.extend_login();
-        // A client sends the renewals of all its leases together, and they share a slot of the log.
+        // A client sends the renewals of all its leases together. Batch them, so that they share
+        // one log slot.
         let mut ids = vec![id];
         let delay_of = |id| call.service().store.delay_renewal(id, call.context().deadline);
         let mut delay = delay_of(id);
@@ -53,7 +55,8 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut Inbox, outbox: &Outbox) 
             match next {
                 Some(Ok(Some(LeaseId { id }))) => {
                     ids.push(id);
-                    // Answers keep their order, so an urgent renewal takes the others along.
+                    // Responses must stay in order, so one urgent renewal ends the delay for the
+                    // whole batch.
                     delay = delay.filter(|_| delay_of(id).is_some());
                 }
                 Some(last) => ended = Some(last.map(drop)),
@@ -63,12 +66,13 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut Inbox, outbox: &Outbox) 
         if let Some(mut delay) = delay.filter(|_| ended.is_some()) {
             delay.wait().await;
         }
-        // A client that has sent its last renewal waits as in a unary call. At a node that is cut
-        // off, it must get an error in time to ask another.
+        // Stop retrying once the client has sent its last renewal. It then waits as in a unary
+        // call, and a partitioned node must fail early enough for it to try another node.
         let inbox = &*inbox;
-        let goes_on = || ended.is_none() && !inbox.has_ended();
-        // The box keeps an idle stream small.
-        let (answers, denial) = Box::pin(call.despite_faults(goes_on, || renew(call, &ids, outbox.form()))).await?;
+        let should_retry = || ended.is_none() && !inbox.has_ended();
+        // Boxed, so that the future of an idle stream stays small.
+        let (answers, denial) =
+            Box::pin(call.despite_faults(should_retry, || renew(call, &ids, outbox.form()))).await?;
         refusal = denial.or(refusal);
         if lasting.is_none() {
             lasting = Some(call.lasting()?);
@@ -78,7 +82,8 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut Inbox, outbox: &Outbox) 
     refusal.map(Err).or(ended).unwrap_or(Ok(()))
 }
 
-/// The answers to those renewals that are allowed, and the refusal of the others.
+/// Renews the leases `ids`. Returns the responses for the permitted renewals, and an error if any
+/// renewal was denied.
 async fn renew(call: &Call, ids: &[i64], form: Form) -> Result<(Vec<Body>, Option<Status>), Status> {
     let context = &call.context();
     let renew = |ids: Vec<i64>| async move {
@@ -90,11 +95,12 @@ async fn renew(call: &Call, ids: &[i64], form: Form) -> Result<(Vec<Body>, Optio
         Ok(Vec::from_iter(ids.into_iter().zip(renewed.value).map(answer)))
     };
     let is_denied = |result: &Result<_, Error>| matches!(result, Err(Error::Rejected(Rejection::Denied, _)));
-    let together = renew(ids.into()).await;
-    if !is_denied(&together) {
-        return Ok((together?, None));
+    let whole_batch = renew(ids.into()).await;
+    if !is_denied(&whole_batch) {
+        return Ok((whole_batch?, None));
     }
-    // A read could tell which are allowed, but it would wait for this node's backlog.
+    // Find the permitted renewals by splitting the batch. A read could identify them too, but it
+    // would have to wait until this node has applied its backlog.
     let mut denied = vec![(0, ids)];
     let mut allowed = BTreeMap::new();
     while !denied.is_empty() {
@@ -103,11 +109,16 @@ async fn renew(call: &Call, ids: &[i64], form: Form) -> Result<(Vec<Body>, Optio
             (first..).step_by(length).zip(ids.chunks(length))
         });
         let parts = Vec::from_iter(parts);
-        for (part, renewed) in parts.iter().zip(join_all(parts.iter().map(|part| renew(part.1.into()))).await) {
-            if is_denied(&renewed) { denied.push(*part) } else { _ = allowed.insert(part.0, renewed?) }
+        let results = join_all(parts.iter().map(|&(_, ids)| renew(ids.into()))).await;
+        for (&(first, ids), renewed) in parts.iter().zip(results) {
+            if is_denied(&renewed) {
+                denied.push((first, ids));
+            } else {
+                allowed.insert(first, renewed?);
+            }
         }
     }
-    Ok((allowed.into_values().flatten().collect(), together.err().map(Status::from)))
+    Ok((allowed.into_values().flatten().collect(), whole_batch.err().map(Status::from)))
 }
 
 pub(super) async fn time_to_live(
@@ -118,12 +129,13 @@ pub(super) async fn time_to_live(
     let mut response =
         LeaseTimeToLiveResponse { header: call.header(found.revision), id, ttl: -1, ..Default::default() };
     if let Some(lease) = found.value {
-        // A timer that has just begun has counted nothing yet, and some of the TTL has passed.
+        // Report at most TTL - 1: some time has passed since the grant, even if the timer has not
+        // counted it yet.
         response.ttl = (lease.remaining as i64).min(lease.ttl - 1);
         response.granted_ttl = lease.ttl;
-        return Ok(WithKeys(response, lease.keys));
+        return Ok(WithKeys { response, keys: lease.keys });
     }
-    Ok(WithKeys(response, Vec::new()))
+    Ok(WithKeys { response, keys: Vec::new() })
 }
 
 pub(super) async fn list(call: &Call, _: Empty) -> Result<LeaseLeasesResponse, Status> {

@@ -1,4 +1,5 @@
-//! The service Maintenance.
+//! etcd's `Maintenance` service (status, alarms, hashes, leader transfer, defragmentation and
+//! snapshots), and gRPC's health check.
 
 use super::call::{Call, member_id};
 use super::cluster::members;
@@ -18,13 +19,24 @@ use tokio::time::sleep;
 
 const GET: i32 = 0;
 const ACTIVATE: i32 = 1;
-/// The kinds of alarms, with their numbers and names in etcd's API.
-const ALARMS: [(AlarmKind, i32, &str); 2] = [(AlarmKind::NoSpace, 1, "NOSPACE"), (AlarmKind::Corrupt, 2, "CORRUPT")];
+/// All kinds of alarms, in the order of [`AlarmKind`].
+const ALARMS: [EtcdAlarm; 2] = [
+    EtcdAlarm { kind: AlarmKind::NoSpace, number: 1, name: "NOSPACE" },
+    EtcdAlarm { kind: AlarmKind::Corrupt, number: 2, name: "CORRUPT" },
+];
 const SERVING: i32 = 1;
-/// etcdctl takes a snapshot only if it is whole blocks of this many bytes, and their SHA-256.
+/// etcdctl accepts a snapshot only if it consists of whole blocks of this size, followed by their
+/// SHA-256.
 const BLOCK_BYTES: usize = 512;
-/// The most bytes in one message of a snapshot.
+/// Maximum number of snapshot bytes in one message.
 const BLOB_BYTES: usize = 32 << 10;
+
+/// A kind of alarm, with its enum value and its name in etcd's API.
+struct EtcdAlarm {
+    kind: AlarmKind,
+    number: i32,
+    name: &'static str,
+}
 
 pub(super) async fn status(call: &Call, _: Empty) -> Result<StatusResponse, Status> {
     let service = call.service();
@@ -33,8 +45,8 @@ pub(super) async fn status(call: &Call, _: Empty) -> Result<StatusResponse, Stat
     let members = members(call, Consistency::Local).await?;
     let replica = summary.replica;
     let size = summary.size;
-    let in_words = |alarm: Alarm| format!("memberID:{} alarm:{} ", alarm.member, ALARMS[alarm.kind as usize].2);
-    let alarm = alarms(call).await?.1.into_iter().map(in_words);
+    let describe = |alarm: Alarm| format!("memberID:{} alarm:{} ", alarm.member, ALARMS[alarm.kind as usize].name);
+    let alarm = alarms(call).await?.1.into_iter().map(describe);
     let no_leader = replica.leader.is_none().then(|| "etcdserver: no leader".to_owned());
     Ok(StatusResponse {
         header: call.header(summary.revision),
@@ -53,16 +65,18 @@ pub(super) async fn status(call: &Call, _: Empty) -> Result<StatusResponse, Stat
     })
 }
 
-/// gRPC's own check of health. As in etcd, it says only that the process serves.
+/// Answers gRPC's standard health check. As in etcd, it shows only that the process is serving
+/// requests.
 pub(super) async fn health(_: &Call, request: HealthRequest) -> Result<HealthResponse, Status> {
     if request.service.is_empty() {
         Ok(HealthResponse { status: SERVING })
     } else {
-        Err(Code::NotFound.of("unknown service"))
+        Err(Code::NotFound.with_text("unknown service"))
     }
 }
 
-/// The alarms that were raised, and that of this node for as long as it is full.
+/// Returns the revision and the raised alarms. They include a `NOSPACE` alarm for this node while
+/// it is full.
 async fn alarms(call: &Call) -> Result<(Revision, Vec<Alarm>), Status> {
     let monitor = &call.service().monitor;
     let (revision, mut alarms) = monitor.alarms(&call.context()).await?;
@@ -74,22 +88,22 @@ async fn alarms(call: &Call) -> Result<(Revision, Vec<Alarm>), Status> {
 pub(super) async fn alarm(call: &Call, request: AlarmRequest) -> Result<AlarmResponse, Status> {
     call.service().monitor.catch_up_on_alarms(&call.context()).await?;
     let (revision, mut alarms) = alarms(call).await?;
-    let kind = ALARMS.iter().find(|it| it.1 == request.alarm).map(|it| it.0);
+    let kind = ALARMS.iter().find(|it| it.number == request.alarm).map(|it| it.kind);
     if request.action == GET {
         alarms.retain(|alarm| kind.is_none_or(|kind| alarm.kind == kind));
     } else {
         let named = kind.map(|kind| Alarm { member: request.member_id, kind });
         let is_raised = request.action == ACTIVATE;
-        // Below feature level 3 none was raised.
+        // Below feature level 3 no alarm can have been raised, so there is none to clear.
         if let Some(alarm) = named.filter(|_| is_raised || call.service().request_limits().is_some()) {
             call.service().monitor.set_alarm(&call.context(), alarm, is_raised).await?;
         }
-        // That of a full node ends only when there is space.
-        let is_left = |alarm: &Alarm| alarm.kind == AlarmKind::NoSpace && call.service().monitor.is_full();
-        alarms = named.into_iter().filter(|alarm| is_raised || alarms.contains(alarm) && !is_left(alarm)).collect();
+        // The `NOSPACE` alarm of a full node cannot be cleared until the node has free space.
+        let persists = |alarm: &Alarm| alarm.kind == AlarmKind::NoSpace && call.service().monitor.is_full();
+        alarms = named.into_iter().filter(|alarm| is_raised || alarms.contains(alarm) && !persists(alarm)).collect();
     }
-    let shown = |alarm: Alarm| AlarmMember { member_id: alarm.member, alarm: ALARMS[alarm.kind as usize].1 };
-    Ok(AlarmResponse { header: call.header(revision), alarms: alarms.into_iter().map(shown).collect() })
+    let to_message = |alarm: Alarm| AlarmMember { member_id: alarm.member, alarm: ALARMS[alarm.kind as usize].number };
+    Ok(AlarmResponse { header: call.header(revision), alarms: alarms.into_iter().map(to_message).collect() })
 }
 
 pub(super) async fn hash(call: &Call, _: Empty) -> Result<HashResponse, Status> {
@@ -112,11 +126,11 @@ pub(super) async fn move_leader(call: &Call, request: MoveLeaderRequest) -> Resu
     let context = call.context();
     service.users.check_administrator(&context).await?;
     if service.monitor.summary(&context).await?.replica.role != "leader" {
-        return Err(Code::FailedPrecondition.of("etcdserver: not leader"));
+        return Err(Code::FailedPrecondition.with_text("etcdserver: not leader"));
     }
     let members = members(call, Consistency::Local).await?;
     let to = members.iter().find(|it| member_id(it.node) == request.target_id && it.standing == Standing::Voter);
-    let to = to.ok_or(Code::FailedPrecondition.of("etcdserver: bad leader transferee"))?;
+    let to = to.ok_or(Code::FailedPrecondition.with_text("etcdserver: bad leader transferee"))?;
     service.cluster.move_leader(&context, Some(to.node)).await?;
     Ok(Empty {})
 }
@@ -131,15 +145,18 @@ fn snapshot_part(blob: Vec<u8>, remaining_bytes: u64) -> SnapshotResponse {
     SnapshotResponse { remaining_bytes, blob: blob.into(), version: MINOR_VERSION.into() }
 }
 
-/// A snapshot pins a whole state, and only few are sent at a time. So one that is not read for
-/// long is given up, if the store has compacted meanwhile or if it keeps another one out.
+/// Sends one message of a snapshot.
+///
+/// A snapshot keeps a whole version of the store in memory, and only a few may be sent at a time.
+/// It is therefore aborted if the client reads nothing for [`UNREAD_MAX`], and the store has been
+/// compacted meanwhile or the limit on concurrent backups is reached.
 async fn send_blob(call: &Call, outbox: &Outbox, blob: Vec<u8>, remaining_bytes: u64) -> Result<(), Status> {
     call.note_authorized();
-    let in_the_way = || async {
+    let until_too_slow = || async {
         let _pending = call.share.pending(call.share.pools.held_max());
         tokio::join!(sleep(UNREAD_MAX), until_outdated(call.service(), || call.service().backups.are_at_limit()));
     };
-    let sent = within(in_the_way, outbox.send(snapshot_part(blob, remaining_bytes))).await;
+    let sent = within(until_too_slow, outbox.send(snapshot_part(blob, remaining_bytes))).await;
     sent.unwrap_or_else(|| Err(outbox.break_off()))
 }
 
@@ -157,8 +174,9 @@ async fn etcd_snapshot(call: &Call, outbox: &Outbox) -> Result<(), Status> {
     outbox.send(snapshot_part(sum.finalize().to_vec(), remaining_bytes)).await
 }
 
-/// Unless it is to be etcd's format: a backup, then empty lines up to a whole block, then the
-/// SHA-256 of both.
+/// Streams a snapshot, in etcd's format if the node is configured for that. Otherwise it sends a
+/// native backup, padded with empty lines to a whole block, followed by the SHA-256 of the padded
+/// backup.
 pub(super) async fn snapshot(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
     let Empty {} = inbox.only().await?;
     if call.service().has_etcd_snapshots() {
@@ -166,7 +184,8 @@ pub(super) async fn snapshot(call: &Call, inbox: &mut Inbox, outbox: &Outbox) ->
     }
     let mut length = 0;
     let mut sum = Sha256::new();
-    // The size is not known ahead. Clients that look at this number stop at 0.
+    // The size is not known in advance. Some clients stop reading when `remaining_bytes` is 0, so
+    // it is 1 until the last message.
     let send = |blob: &[u8], remaining_bytes| send_blob(call, outbox, blob.to_vec(), remaining_bytes);
     for part in call.service().backups.backup(&call.context(), BackupFormat::Whole, Default::default()).await? {
         let part = part?;

@@ -1,5 +1,5 @@
-//! The messages of etcd's API, under etcd's names. Their tags and names are facts of the protocol.
-//! Those with records or keys of any number are in `answers.rs`.
+//! Declares the messages of etcd's API. Their tags and field names are fixed by etcd's protocol.
+//! Responses that contain an unbounded number of records or keys are encoded in `answers.rs`.
 
 use super::encoding::{self, messages};
 use bytes::Bytes;

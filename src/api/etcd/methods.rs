@@ -1,4 +1,5 @@
-//! The table of calls, from which both gRPC and the gateway take their paths.
+//! The table of etcd's RPCs, which both gRPC and the gateway use for routing. To add an RPC, follow
+//! "Add an RPC of etcd's API" in `docs/internals/recipes.md`.
 
 use super::call::Call;
 use super::inbox::Inbox;
@@ -109,7 +110,8 @@ macro_rules! handler {
     };
 }
 
-/// As a `const`, its handlers would be compiled again for each module that reads it.
+/// All supported RPCs. This is a `static`, because the handlers of a `const` would be compiled
+/// again for each module that uses it.
 pub(super) static METHODS: &[Method] = methods! {
     "/etcdserverpb.KV/Range" ["kv/range"] Unary ReadOrHealthCheck kv::range;
     "/etcdserverpb.KV/Put" ["kv/put"] Unary Write kv::put;
@@ -162,23 +164,36 @@ pub(super) static METHODS: &[Method] = methods! {
     "/etcdserverpb.Auth/RoleRevokePermission" ["auth/role/revoke"] Unary Admin auth::revoke;
 };
 
-/// Calls that are absent: how their paths begin in gRPC and at the gateway, and what to do instead.
-const ABSENT: [(&str, &str, &str); 1] =
-    [("/etcdserverpb.Maintenance/Downgrade", "maintenance/downgrade", "`kv upgrade status` shows the feature level")];
+/// etcd's RPCs that are deliberately not implemented.
+const ABSENT: [UnsupportedRpc; 1] = [UnsupportedRpc {
+    grpc_prefix: "/etcdserverpb.Maintenance/Downgrade",
+    gateway_prefix: "maintenance/downgrade",
+    advice: "`kv upgrade status` shows the feature level",
+}];
 
-fn absent(advice: Option<&(&str, &str, &str)>) -> Option<Status> {
-    advice.map(|(.., instead)| Code::Unimplemented.because(format!("this store does not have that call: {instead}")))
+struct UnsupportedRpc {
+    grpc_prefix: &'static str,
+    gateway_prefix: &'static str,
+    /// What the user can do instead.
+    advice: &'static str,
+}
+
+impl UnsupportedRpc {
+    fn error(&self) -> Status {
+        Code::Unimplemented.because(format!("this call is not supported: {}", self.advice))
+    }
 }
 
 pub(super) fn of_grpc(path: &str) -> Result<&'static Method, Status> {
     METHODS.iter().find(|method| method.path == path).ok_or_else(|| {
         let unknown = || Code::Unimplemented.because(format!("unknown method {path:.200}"));
-        absent(ABSENT.iter().find(|(start, ..)| path.starts_with(start))).unwrap_or_else(unknown)
+        ABSENT.iter().find(|rpc| path.starts_with(rpc.grpc_prefix)).map_or_else(unknown, UnsupportedRpc::error)
     })
 }
 
 pub(super) fn of_gateway(path: &str) -> Result<&'static Method, Status> {
     METHODS.iter().find(|method| method.at_gateway.contains(&path)).ok_or_else(|| {
-        absent(ABSENT.iter().find(|(_, start, _)| path.starts_with(start))).unwrap_or(Code::NotFound.of("Not Found"))
+        let unsupported = ABSENT.iter().find(|rpc| path.starts_with(rpc.gateway_prefix));
+        unsupported.map_or(Code::NotFound.with_text("Not Found"), UnsupportedRpc::error)
     })
 }

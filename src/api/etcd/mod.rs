@@ -1,12 +1,13 @@
-//! etcd's v3 API, over gRPC and as its JSON gateway. `docs/reference/etcd.md` lists what differs
-//! from etcd.
+//! etcd's v3 API, served over gRPC and through the JSON gateway. `docs/reference/etcd.md` lists the
+//! differences from etcd.
 //!
 //! `grpc.rs` and `gateway.rs` turn a request into a [`call::Call`] with an inbox and an outbox of
-//! messages, and find its handler in [`methods::METHODS`]. A handler, in the file of its service,
-//! translates to the [`Service`](crate::service::Service) and back, and knows neither encoding.
+//! messages, and look up its handler in [`methods::METHODS`]. The handlers are grouped in one file
+//! for each gRPC service. A handler translates between etcd's messages and the
+//! [`Service`](crate::service::Service), independently of the encoding.
 //!
-//! gRPC is spoken directly on `h2`, with `prost` for the messages. `tonic` would keep each answer
-//! whole in memory, and can't give up on a client that grants no window.
+//! gRPC is implemented directly on `h2`, with `prost` for the messages. `tonic` would keep each
+//! response in memory in full, and cannot time out a client that grants no flow-control window.
 
 mod answers;
 mod auth;
@@ -39,11 +40,12 @@ mod windows;
 
 pub(super) use inbox::AnyBody;
 
-/// The version of etcd whose behaviour this is. Clients choose features by it: Kubernetes relies
-/// on the progress of watches from 3.5.13 on, and etcd's Go client can refuse an older cluster.
+/// The version of etcd whose behaviour this API implements. Clients enable features based on it:
+/// Kubernetes relies on watch progress notifications from 3.5.13 on, and etcd's Go client can
+/// refuse an older cluster.
 pub const VERSION: &str = "3.7.1";
-/// What that etcd reports as the version of its cluster and of its storage. Snapshots must not
+/// The cluster version and storage version that etcd [`VERSION`] reports. Snapshot files must not
 /// contain it, or older releases of etcd would refuse them.
 pub(super) const MINOR_VERSION: &str = "3.7.0";
-/// The label `kind` of the metrics.
+/// The value of the metrics label `kind` for requests of this API.
 pub(super) const KIND: &str = "etcd";

@@ -1,7 +1,8 @@
-//! The messages that the node sends in one call. Sending waits for the client, so nothing queues.
+//! Sends the response messages of one call. Sending waits until the client is ready, so messages
+//! never accumulate in memory.
 
 use super::encoding::{Answer, Form};
-use super::inbox::PREFIX;
+use super::inbox::GRPC_PREFIX_BYTES;
 use super::response_stream::ResponseStream;
 use super::slow_reader::for_any_reader;
 use super::status::{CLIENT_GONE, Code, STALLED, Status};
@@ -15,9 +16,9 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use std::sync::{Arc, LazyLock};
 use tokio::sync::mpsc;
 
-/// The largest message that clients of gRPC take, in bytes. It is etcd's limit, too.
+/// The largest message that gRPC clients accept, in bytes. etcd has the same limit.
 const MESSAGE_MAX: usize = i32::MAX as usize;
-/// What is percent-encoded in the text of an error.
+/// The characters that are percent-encoded in the trailer `grpc-message`.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
 static SENT_BYTES: LazyLock<Counter> = LazyLock::new(|| metrics::counter!("paxos_http_sent_bytes_total"));
@@ -28,6 +29,7 @@ pub(super) struct Outbox {
     pub(super) share: Arc<Share>,
 }
 
+/// The transport to which the responses are written.
 pub(super) enum Sink {
     Grpc(ResponseStream),
     Gateway { lines: mpsc::Sender<Result<Body, Status>>, is_stream: bool },
@@ -52,10 +54,10 @@ fn trailers(result: &Result<(), Status>) -> HeaderMap {
     trailers
 }
 
-/// Appends `message` with gRPC's prefix: that it is not compressed, and its length.
+/// Appends `message` with gRPC's prefix: a zero compression flag, and the length.
 pub(super) fn append_framed(message: Body, to: &mut Body) {
-    to.end.push(0);
-    to.end.extend((message.len() as u32).to_be_bytes());
+    to.tail.push(0);
+    to.tail.extend((message.len() as u32).to_be_bytes());
     to.append(message);
 }
 
@@ -64,7 +66,8 @@ impl Outbox {
         if let Sink::Grpc(_) = &self.sink { Form::Protobuf } else { Form::Json }
     }
 
-    /// Tells the client that its stream is accepted. Some wait for that before they send.
+    /// Sends the response headers, which tell the client that its stream is accepted. Some clients
+    /// wait for them before they send a request.
     pub(super) fn open(&self) -> Result<(), Status> {
         if let Sink::Grpc(stream) = &self.sink { stream.open(|| head(HeaderMap::new())) } else { Ok(()) }
     }
@@ -73,17 +76,19 @@ impl Outbox {
         self.send_each([message.encode(self.form()).await]).await
     }
 
-    /// Sends encoded `messages`. In gRPC small ones share their frames, and so their system calls.
+    /// Sends encoded `messages`. Over gRPC, small messages are combined into one frame to save
+    /// system calls.
     pub(super) async fn send_each(&self, messages: impl IntoIterator<Item = Body>) -> Result<(), Status> {
         let mut messages = messages.into_iter().peekable();
         let mut all = Body::default();
         while let Some(message) = messages.next() {
             if let Sink::Gateway { lines, is_stream } = &self.sink {
                 let mut line = Body::default();
-                line.text(if *is_stream { "{\"result\":" } else { "" });
+                line.push_str(if *is_stream { "{\"result\":" } else { "" });
                 line.append(message);
-                line.text(if *is_stream { "}\n" } else { "" });
-                // Base64 adds a third. The gateway measures a single answer itself.
+                line.push_str(if *is_stream { "}\n" } else { "" });
+                // Estimate the size of a line: base64 adds a third. For a unary response, the
+                // gateway measures the size itself.
                 let bytes = line.len() / 3 * 4;
                 let line = if *is_stream { for_any_reader(line, bytes, &self.service, &self.share) } else { line };
                 lines.send(Ok(line)).await.map_err(|_| CLIENT_GONE)?;
@@ -94,10 +99,10 @@ impl Outbox {
                 let why = format!("grpc: trying to send message larger than max ({length} vs. {MESSAGE_MAX})");
                 return Err(Code::ResourceExhausted.because(why));
             }
-            // Those that follow are about as long.
-            let each = PREFIX + message.end.len();
+            // Preallocate on the assumption that the remaining messages have about the same length.
+            let each = GRPC_PREFIX_BYTES + message.tail.len();
             let count = 1 + messages.size_hint().0;
-            all.end.reserve(if all.is_empty() { each.saturating_mul(count).min(CHUNK_BYTES + each) } else { each });
+            all.tail.reserve(if all.is_empty() { each.saturating_mul(count).min(CHUNK_BYTES + each) } else { each });
             append_framed(message, &mut all);
             if all.len() >= CHUNK_BYTES || messages.peek().is_none() {
                 self.send_framed(std::mem::take(&mut all)).await?;
@@ -106,10 +111,10 @@ impl Outbox {
         Ok(())
     }
 
-    /// Sends messages of gRPC that have their prefixes already: see [`append_framed`].
+    /// Sends gRPC messages that already have their prefixes: see [`append_framed`].
     pub(super) async fn send_framed(&self, messages: Body) -> Result<(), Status> {
         let Sink::Grpc(stream) = &self.sink else {
-            return Err(Code::Unimplemented.of("only gRPC has this call"));
+            return Err(Code::Unimplemented.with_text("this call is available only over gRPC"));
         };
         let bytes = messages.len();
         SENT_BYTES.increment(bytes as u64);
@@ -117,12 +122,13 @@ impl Outbox {
         stream.send(for_any_reader(messages, bytes, &self.service, &self.share)).await
     }
 
-    /// The result of a call that is given up, perhaps in the middle of a message.
+    /// Aborts the call, possibly in the middle of a message. Returns the error that the handler
+    /// should return.
     pub(super) fn break_off(&self) -> Status {
         if let Sink::Grpc(stream) = &self.sink { stream.reset() } else { STALLED }
     }
 
-    /// Resolves when the client has given up the call.
+    /// Resolves when the client has canceled the call or disconnected.
     pub(super) async fn closed(&self) {
         match &self.sink {
             Sink::Grpc(stream) => stream.closed().await,
@@ -130,7 +136,7 @@ impl Outbox {
         }
     }
 
-    /// Ends the call.
+    /// Ends the call, and reports `result` to the client.
     pub(super) async fn finish(self, result: Result<(), Status>) {
         match (self.sink, result) {
             (Sink::Grpc(stream), result) => stream.finish(Some(trailers(&result)), head),

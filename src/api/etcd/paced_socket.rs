@@ -1,15 +1,17 @@
 //! Bounds the memory that `h2` spends on the frames of one connection.
 //!
 //! Flow control counts only payload, but `h2` needs about 256 bytes for each frame that it queues.
-//! Its own guards close a connection with many queued frames, and ordinary clients trip them:
-//! etcd's Go client sends a frame for each lease that is due. So those guards are off, and this
-//! socket slows the client down instead:
+//! `h2` protects itself by closing connections with many queued frames, but ordinary clients
+//! trigger that: etcd's Go client sends one frame for each lease that it renews. These protections
+//! are therefore disabled, and this socket slows the client down instead:
 //!
-//! - `h2` gets [`BURST_BYTES`] at a time. Between two bursts, the calls empty its queues.
-//! - Some frames make `h2` queue a reply. So reading pauses if the client takes no replies.
+//! - `h2` may read only [`BURST_BYTES`] at a time. Between two bursts, the calls drain its queues.
+//! - Some frames make `h2` queue a reply, so reading pauses if the client does not read the
+//!   replies.
 //!
-//! `h2` also writes and flushes each frame of 256 bytes or more by itself, which is a system call
-//! for each of Kubernetes' objects. So this socket gathers the writes, until [`PacedSocket::send`].
+//! `h2` also writes and flushes each frame of 256 bytes or more separately, which costs a system
+//! call for each Kubernetes object. This socket therefore buffers writes until
+//! [`PacedSocket::send`] is called.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
@@ -19,14 +21,15 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// A burst ends with the read that reaches this many bytes.
 const BURST_BYTES: usize = 32 << 10;
-/// How many bytes are read while the socket takes no writes.
+/// Maximum number of bytes that are read while writes to the socket are blocked.
 const READ_AHEAD_BYTES: usize = 256 << 10;
-/// Gathered writes are sent once they reach this many bytes.
+/// Buffered writes are sent once they reach this many bytes.
 const GATHERED_BYTES: usize = 64 << 10;
-/// A connection keeps a buffer of this size between two writes.
+/// A write buffer up to this size is kept for reuse. A larger one is freed once it is sent.
 const KEPT_BYTES: usize = 2 << 10;
 
-/// `h2` reads and writes through a reference, and the connection's task keeps another.
+/// A socket that paces reads and buffers writes. It needs a mutex because both `h2` and the
+/// connection's task hold a reference to it.
 pub(super) struct PacedSocket<S>(Mutex<State<S>>);
 
 struct State<S> {
@@ -36,9 +39,9 @@ struct State<S> {
     gathered: Vec<u8>,
     /// Whether the last write to the socket had to wait.
     is_blocked: bool,
-    /// Whether the last write of `h2` had to wait.
+    /// Whether the last write by `h2` returned `Pending`, so that `h2` still has unsent data.
     has_refused: bool,
-    /// The bytes that were read while writes had to wait, less the bytes written since.
+    /// The bytes read while writes were blocked, minus the bytes written since.
     read_ahead: usize,
 }
 
@@ -87,8 +90,8 @@ impl<S> PacedSocket<S> {
 }
 
 impl<S: AsyncWrite + Unpin> PacedSocket<S> {
-    /// Sends what `h2` has written. Call this after each poll of `h2`. Returns whether nothing is
-    /// left, here or in `h2`; otherwise the task is woken to go on.
+    /// Sends the buffered writes. Call this after each poll of `h2`. Returns true if no unsent data
+    /// remains, either here or in `h2`. Otherwise the task is woken when it can continue.
     pub(super) fn send(&self, cx: &mut Context<'_>) -> io::Result<bool> {
         let mut state = self.lock();
         if state.poll_send(cx)?.is_pending() {
@@ -163,7 +166,7 @@ mod tests {
     use std::task::Waker;
     use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex, join, repeat};
 
-    /// How many bytes `socket` gives before it pauses, up to 1 MiB.
+    /// Returns the number of bytes that can be read from `socket` before it pauses, up to 1 MiB.
     fn read_burst(mut socket: impl AsyncRead + Unpin) -> usize {
         (0..1024).map_while(|_| socket.read(&mut [0; 1024]).now_or_never()?.ok()).sum()
     }

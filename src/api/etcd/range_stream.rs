@@ -1,7 +1,8 @@
-//! The call RangeStream: the answer to a range, in many small messages.
+//! The `RangeStream` call, which returns the result of a range in many small messages.
 //!
-//! All messages are one lazy [`Body`], as the single message of a large range is. So they are read
-//! from one state as the client takes them, and `slow_reader.rs` deals with a client that stalls.
+//! All messages form one lazy [`Body`], like the single message of a large `Range` response. They
+//! are therefore read from one version of the store as the client consumes them, and
+//! `slow_reader.rs` handles a client that stalls.
 
 use super::answers::{Done, range_part, record_field_len};
 use super::call::Call;
@@ -15,15 +16,16 @@ use crate::service::{Paged, Pins, Records};
 use paxos_model::mvcc::{OperationResponse, Record};
 use std::collections::VecDeque;
 
-/// The numbers of `ASCEND` and `KEY` in a request. `NONE` is 0.
+/// etcd's enum values for the sort order `ASCEND` and the sort target `KEY`. The sort order `NONE`
+/// is 0.
 const ASCEND: i32 = 1;
 const BY_KEY: i32 = 0;
-/// A part has this many bytes of records at most, unless it has only one record.
+/// Maximum size of the records in one part, in bytes. A part with a single record may be larger.
 const PART_BYTES: usize = CHUNK_BYTES;
-/// As in etcd, the first part has this many records at most, and the limit then doubles.
+/// Maximum number of records in the first part. As in etcd, the limit doubles with each part.
 const FIRST_PART_RECORDS: usize = 10;
 
-/// What only the last part has.
+/// The fields that only the last part contains.
 #[derive(Clone)]
 pub(super) struct Ending {
     pub(super) header: Header,
@@ -38,12 +40,13 @@ struct Part {
     ending: Option<Ending>,
 }
 
-/// Divides records into parts. Only the single part of an empty range has no record, and the last
-/// records come together with the header: Kubernetes stops reading once it has `limit` keys.
+/// Divides records into parts. Every part has a record, unless the range is empty. The header is
+/// sent in the same part as the last records, because Kubernetes stops reading once it has `limit`
+/// keys.
 #[derive(Clone)]
 struct Parts {
     unread: Records,
-    /// Records that are read, and in no part yet.
+    /// Records that have been read from the store, but not yet assigned to a part.
     pending: VecDeque<Record>,
     pending_bytes: usize,
     records_max: usize,
@@ -75,7 +78,8 @@ impl Paged for Parts {
 
     fn next_page(&mut self) -> Option<Vec<Part>> {
         self.ending.as_ref()?;
-        // With a record to spare, a part that is not the last never leaves the last one empty.
+        // Wait for more records than fit in one part, so that at least one remains for the last
+        // part.
         let has_enough = self.pending.len() > 1 && self.pending_bytes > PART_BYTES;
         if has_enough || self.unread.is_empty() {
             return Some(vec![self.take_part()]);
@@ -96,32 +100,32 @@ impl Paged for Parts {
 fn refuse_unsupported(request: &RangeRequest) -> Result<(), Status> {
     let is_in_key_order = request.sort_order == 0 || request.sort_order == ASCEND && request.sort_target == BY_KEY;
     if !is_in_key_order {
-        return Err(Code::Unimplemented.of("RangeStream does not support custom sort orders"));
+        return Err(Code::Unimplemented.with_text("RangeStream does not support custom sort orders"));
     }
     let bounds =
         [request.min_mod_revision, request.max_mod_revision, request.min_create_revision, request.max_create_revision];
     if bounds != [0; 4] {
-        return Err(Code::Unimplemented.of("RangeStream does not support revision filters"));
+        return Err(Code::Unimplemented.with_text("RangeStream does not support revision filters"));
     }
     Ok(())
 }
 
 pub(super) async fn range_stream(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
     let request: RangeRequest = inbox.only().await?;
-    // An empty key and an unknown sort option are reported first, as `Range` reports them.
+    // Report an empty key or an unknown sort option first, with the same error as `Range`.
     if !request.key.is_empty() {
         kv::to_range(&request)?;
         refuse_unsupported(&request)?;
     }
-    // It is a read, and shares the memory of its connection's other reads.
-    let _turn = call.share.turn(false, call.service().writes_under_way()).await;
+    // Queue with the connection's unary reads, since this call needs as much memory as they do.
+    let _permit = call.share.acquire_call_permit(false, call.service().writes_under_way()).await;
     let Done { header, response, mut stored } = kv::range(call, request).await?;
     inbox.release();
     let OperationResponse::Range(range) = response else {
-        return Err(Code::Internal.of("a range has got another answer"));
+        return Err(Code::Internal.with_text("a range request returned a response of the wrong type"));
     };
     let records = stored.next_or(range.records);
-    let bytes = body::sum(&records, record_field_len).await;
+    let bytes = body::total_bytes(&records, record_field_len).await;
     let parts = Parts {
         unread: records,
         pending: VecDeque::new(),
@@ -130,7 +134,8 @@ pub(super) async fn range_stream(call: &Call, inbox: &mut Inbox, outbox: &Outbox
         ending: Some(Ending { header, more: range.more, count: range.count }),
     };
     let mut messages = Body::default();
-    // The length leaves out the few bytes of each part. It only serves to account for memory.
-    messages.list((parts, bytes), "", |part, to| append_framed(range_part(&part.records, part.ending.as_ref()), to));
+    // The length omits the few bytes of framing in each part. It is used only for memory
+    // accounting.
+    messages.push_list(parts, bytes, "", |part, to| append_framed(range_part(&part.records, part.ending.as_ref()), to));
     outbox.send_framed(messages).await
 }

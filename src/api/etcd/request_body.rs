@@ -1,9 +1,9 @@
-//! The receiving half of a stream of HTTP/2.
+//! The receiving half of an HTTP/2 stream.
 //!
-//! A call may be busy while its client sends on. The frames that arrive meanwhile are copied out of
-//! `h2`, where each costs far more than its payload. The client gets its window back only when the
-//! call takes the bytes, so the window bounds this buffer. It counts towards the connection's
-//! share.
+//! A client may keep sending while its call is busy. The frames that arrive meanwhile are copied
+//! out of `h2`, where each frame takes far more memory than its payload. The flow-control window is
+//! replenished only when the call consumes the bytes, so the window bounds this buffer. The buffer
+//! counts towards the connection's memory share.
 
 use super::status::{CLIENT_GONE, Status, TOO_MANY_REQUESTS};
 use crate::api::shares::Held;
@@ -16,7 +16,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-/// Small frames are joined to chunks of up to this many bytes.
+/// Small frames are merged into chunks of up to this many bytes.
 const CHUNK_BYTES: usize = 16 << 10;
 
 #[derive(Clone)]
@@ -25,13 +25,13 @@ pub(super) struct RequestBody(Arc<Mutex<Received>>);
 struct Received {
     stream: RecvStream,
     chunks: VecDeque<BytesMut>,
-    /// How the stream has ended after `chunks`.
+    /// Set once the stream has ended. The reader sees this result after the last of `chunks`.
     end: Option<Result<(), Status>>,
-    /// For the stream and its `chunks`.
+    /// The memory reserved for the stream and its `chunks`.
     held: Held,
-    /// The bytes that are still to be taken, if the client has said how many it sends.
+    /// The number of bytes not yet consumed, if the client has announced a content length.
     left: Option<u64>,
-    /// Of a task that takes the bytes as a [`Body`].
+    /// Wakes the task that reads this stream as a [`Body`].
     reader: Option<Waker>,
 }
 
@@ -56,10 +56,11 @@ impl Received {
         polled
     }
 
-    /// Takes the frames that have arrived. If it `pauses`, it returns true after half a chunk.
-    fn take_frames(&mut self, cx: &mut Context<'_>, pauses: bool) -> bool {
+    /// Moves the received frames from `h2` to `chunks`. If `may_pause` is set, it stops once half a
+    /// chunk is buffered, and returns true.
+    fn take_frames(&mut self, cx: &mut Context<'_>, may_pause: bool) -> bool {
         while self.end.is_none() {
-            if pauses && self.chunks.iter().map(BytesMut::len).sum::<usize>() > CHUNK_BYTES / 2 {
+            if may_pause && self.chunks.iter().map(BytesMut::len).sum::<usize>() > CHUNK_BYTES / 2 {
                 return true;
             }
             match self.poll_data(cx) {
@@ -77,7 +78,8 @@ impl Received {
             }
             self.reader.take().into_iter().for_each(Waker::wake);
         }
-        // The call is over, but `h2` would queue what the client sends until it has been told.
+        // The call has failed. Discard further data, which `h2` would queue until the client learns
+        // of the failure.
         while self.end == Some(Err(TOO_MANY_REQUESTS)) && matches!(self.poll_data(cx), Poll::Ready(Some(Ok(_)))) {}
         false
     }
@@ -99,10 +101,12 @@ impl RequestBody {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs `call`, and receives the frames of the stream whatever the call waits for.
+    /// Runs `call`, and keeps receiving the stream's frames even while the call waits for something
+    /// else.
     pub(super) async fn receive_during<T>(&self, mut call: Pin<&mut impl Future<Output = T>>) -> T {
         poll_fn(|cx| {
-            // A call that keeps up holds one chunk, which fits the least share.
+            // While the call keeps up, buffer only one chunk, which fits in the smallest memory
+            // share.
             let mut keeps_up = true;
             loop {
                 let has_paused = self.lock().take_frames(cx, keeps_up);
@@ -116,18 +120,20 @@ impl RequestBody {
         .await
     }
 
-    /// The length of the next message of gRPC, if its prefix is the next to be taken.
+    /// Returns the length of the next gRPC message. The unread bytes must begin with that message's
+    /// prefix.
     pub(super) fn announced_bytes(&self) -> Option<usize> {
         let [_, length @ ..] = *self.lock().chunks.front()?.first_chunk::<5>()?;
         Some(u32::from_be_bytes(length) as usize)
     }
 
-    /// Whether the client has ended its half of the stream.
+    /// Whether the client has closed its half of the stream.
     pub(super) fn has_ended(&self) -> bool {
         self.lock().end.is_some()
     }
 
-    /// The next bytes, or `None` at the end. Only a call in [`Self::receive_during`] is woken.
+    /// Returns the next bytes, or `None` at the end. No waker is registered, so the caller must run
+    /// inside [`Self::receive_during`].
     pub(super) fn poll_next(&self) -> Poll<Result<Option<Bytes>, Status>> {
         self.lock().poll_next()
     }

@@ -1,4 +1,5 @@
-//! The sending half of a stream of HTTP/2. It makes a chunk only when the client has room for it.
+//! The sending half of an HTTP/2 stream. It generates the next chunk of a response only when the
+//! client's flow-control window allows sending it.
 
 use super::inbox::within;
 use super::status::{CLIENT_GONE, Status};
@@ -16,12 +17,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use tokio::sync::Semaphore;
 
-/// How many bytes of all streams of a connection may always wait for its socket.
+/// The number of unsent bytes that a connection may always buffer, across all its streams.
 const OWN_BYTES: usize = 16 << 10;
-/// How many more it may borrow.
+/// Maximum number of additional bytes that a connection may borrow from the shared pool.
 const BORROWED_BYTES_MAX: usize = 256 << 10;
 
-/// Bounds what `h2` keeps for a connection. A client may grant any window, and read nothing.
+/// Limits the unsent bytes that `h2` buffers for a connection. Flow control is not enough, because
+/// a client can grant a huge window and then read nothing.
 pub(super) struct Backlog {
     shared: &'static Pools,
     free: Semaphore,
@@ -34,8 +36,8 @@ impl Backlog {
         Backlog { shared, free: Semaphore::new(OWN_BYTES), taken: AtomicUsize::new(0), borrowed: AtomicUsize::new(0) }
     }
 
-    /// Takes room for `bytes`, or for fewer, and returns for how many.
-    async fn take(&self, bytes: usize) -> usize {
+    /// Reserves buffer space for up to `bytes` bytes, and returns the amount reserved.
+    async fn reserve(&self, bytes: usize) -> usize {
         let permit = if let Ok(permit) = self.free.try_acquire_many(bytes as u32) {
             permit
         } else if self.borrowed.load(Relaxed) + bytes <= BORROWED_BYTES_MAX && self.shared.borrow_unsent(bytes) {
@@ -51,7 +53,7 @@ impl Backlog {
         bytes
     }
 
-    /// Call this when `h2` has written all that it has.
+    /// Releases all reserved space. Call this when `h2` has no unsent data left.
     pub(super) fn clear(&self) {
         self.free.add_permits(self.taken.swap(0, Relaxed));
         self.shared.return_unsent(self.borrowed.swap(0, Relaxed));
@@ -68,13 +70,14 @@ pub(super) struct ResponseStream {
     halves: Mutex<Halves>,
     backlog: Arc<Backlog>,
     activity: Arc<ConnectionActivity>,
-    /// Otherwise the stream has the timeout of our own API.
+    /// Whether the stream belongs to etcd's API. If not, the write timeout of the native HTTP API
+    /// applies.
     pub(super) is_of_etcd: bool,
 }
 
 struct Halves {
     head: SendResponse<Bytes>,
-    /// Once the head is sent.
+    /// Set once the response headers have been sent.
     body: Option<SendStream<Bytes>>,
 }
 
@@ -95,7 +98,7 @@ impl ResponseStream {
         self.lock().body.as_mut().map(work).ok_or(CLIENT_GONE)
     }
 
-    /// Sends the `head`, unless one was sent.
+    /// Sends the response headers built by `head`, unless headers were already sent.
     pub(super) fn open(&self, head: impl FnOnce() -> Response<()>) -> Result<(), Status> {
         let mut halves = self.lock();
         if halves.body.is_none() {
@@ -104,7 +107,8 @@ impl ResponseStream {
         Ok(())
     }
 
-    /// For how many of the `wanted` bytes the client has room; at least one.
+    /// Returns how many of the `wanted` bytes the flow-control window allows. It is pending until
+    /// that is at least one.
     fn poll_room(&self, cx: &mut Context<'_>, wanted: usize) -> Poll<Result<usize, Status>> {
         self.with_body(|stream| {
             stream.reserve_capacity(wanted);
@@ -115,30 +119,31 @@ impl ResponseStream {
         })?
     }
 
-    /// Waits until `wanted` bytes, or fewer, may be sent.
-    async fn room(&self, wanted: usize) -> Result<usize, Status> {
-        let room =
+    /// Waits until some bytes may be sent, and returns their number, which is at most `wanted`.
+    /// Resets the stream if the client stalls and must be dropped.
+    async fn wait_for_capacity(&self, wanted: usize) -> Result<usize, Status> {
+        let capacity =
             within(|| until_given_up(&self.activity, self.is_of_etcd), poll_fn(|cx| self.poll_room(cx, wanted))).await;
-        let room = room.ok_or_else(|| self.reset())??;
-        Ok(self.backlog.take(room).await)
+        let capacity = capacity.ok_or_else(|| self.reset())??;
+        Ok(self.backlog.reserve(capacity).await)
     }
 
     pub(super) async fn send_bytes(&self, mut bytes: Bytes) -> Result<(), Status> {
         while !bytes.is_empty() {
-            let part = bytes.split_to(self.room(bytes.len().min(2 * CHUNK_BYTES)).await?);
+            let part = bytes.split_to(self.wait_for_capacity(bytes.len().min(2 * CHUNK_BYTES)).await?);
             self.with_body(|stream| stream.send_data(part, false))?.map_err(|_| CLIENT_GONE)?;
         }
         Ok(())
     }
 
     pub(super) async fn send(&self, mut body: Body) -> Result<(), Status> {
-        // Most answers are small, and have been written.
+        // Fast path: most responses are small and already encoded.
         let first = body.next_chunk(1024);
         self.send_bytes(first).await?;
         while !body.is_empty() {
-            let room = self.room(CHUNK_BYTES).await?;
-            let mut chunk = body.next_chunk(room);
-            match chunk.split_to(room.min(chunk.len())) {
+            let capacity = self.wait_for_capacity(CHUNK_BYTES).await?;
+            let mut chunk = body.next_chunk(capacity);
+            match chunk.split_to(capacity.min(chunk.len())) {
                 part if part.is_empty() => self.with_body(|stream| stream.reserve_capacity(0))?,
                 part => self.with_body(|stream| stream.send_data(part, false))?.map_err(|_| CLIENT_GONE)?,
             }
@@ -148,16 +153,17 @@ impl ResponseStream {
         Ok(())
     }
 
-    /// Ends the stream in the middle of a message, which no status can follow. After this code,
-    /// clients resume a watch.
+    /// Resets the stream. This is the only way to end it in the middle of a message, where no
+    /// status can be sent. Clients resume a watch after the code `INTERNAL_ERROR`.
     pub(super) fn reset(&self) -> Status {
         let _ = self.with_body(|stream| stream.send_reset(Reason::INTERNAL_ERROR));
         CLIENT_GONE
     }
 
-    /// Ends the stream with `trailers`. If nothing was sent, `head` makes the head of them.
+    /// Ends the stream with `trailers`. If no headers were sent yet, `head` converts the trailers
+    /// to response headers.
     pub(super) fn finish(&self, trailers: Option<HeaderMap>, head: impl FnOnce(HeaderMap) -> Response<()>) {
-        // Each fails only if the client is gone.
+        // Each of these calls fails only if the client is gone.
         let _ = match (&mut *self.lock(), trailers) {
             (Halves { body: Some(body), .. }, Some(trailers)) => body.send_trailers(trailers),
             (Halves { body: Some(body), .. }, None) => body.send_data(Bytes::new(), true),
@@ -165,7 +171,7 @@ impl ResponseStream {
         };
     }
 
-    /// Resolves when the client has given up the stream.
+    /// Resolves when the client has reset the stream or disconnected.
     pub(super) async fn closed(&self) {
         let reset = |cx: &mut Context<'_>| match &mut *self.lock() {
             Halves { body: Some(body), .. } => body.poll_reset(cx),

@@ -1,9 +1,10 @@
-//! Keeps a slow reader from pinning an old state.
+//! Prevents a slow client from keeping an old version of the store in memory.
 //!
-//! A large answer is made from a state as its client reads. That costs nothing until a compaction
-//! frees what only this state still has. Then the rest of the answer is copied into the share of
-//! its connection, and the state is dropped. If the rest does not fit, and the client reads nothing
-//! for [`UNREAD_MAX`], the answer is given up.
+//! A large response is generated from one version of the store as the client reads it. This costs
+//! no extra memory until a compaction discards data that this version still references. At that
+//! point, the rest of the response is copied into the connection's memory share, and the version is
+//! released. If the rest does not fit, and the client reads nothing for [`UNREAD_MAX`], the
+//! response is aborted.
 
 use crate::api::body::{Body, CHUNK_BYTES, Chunks};
 use crate::api::shares::{Held, Share};
@@ -16,19 +17,21 @@ use std::time::Duration;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
-/// The time between two looks at an answer that is being read.
+/// The interval between two checks of a response that is being read.
 const PAUSE: Duration = Duration::from_secs(2);
+/// How long a client may read nothing while its response keeps compacted data in memory.
 pub(super) const UNREAD_MAX: Duration = Duration::from_secs(30);
-/// While memory is plentiful, an answer may keep so much that the store has let go.
+/// While memory is plentiful, a response may keep this many bytes of compacted data in memory.
 const PINNED_BYTES_MAX: u64 = 16 << 20;
 
+/// A response that is shared between its connection and the task that runs [`unpin`].
 struct Answer(Mutex<Unread>);
 
 struct Unread {
     copied: VecDeque<Bytes>,
-    /// What follows `copied`. `None` if the answer is given up.
+    /// The part of the response that follows `copied`. `None` if the response was aborted.
     rest: Option<Body>,
-    /// The length of both.
+    /// The total length of `copied` and `rest`.
     bytes: usize,
     held: Option<Held>,
     read_at: Instant,
@@ -39,11 +42,12 @@ impl Answer {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns whether there was another chunk to copy.
+    /// Moves one chunk from `rest` to `copied`. Returns false if no chunk was left.
     fn copy_chunk(&self) -> bool {
         let Unread { copied, rest, .. } = &mut *self.lock();
         let chunk = rest.as_mut().filter(|rest| !rest.is_empty()).map(|rest| rest.next_chunk(CHUNK_BYTES));
-        // A chunk's buffer may be twice as large as its content.
+        // Copy into a buffer of the exact size, since the chunk's own may be twice as large as its
+        // content.
         chunk.map(|chunk| copied.push_back(Bytes::copy_from_slice(&chunk))).is_some()
     }
 }
@@ -54,7 +58,8 @@ impl Chunks for Answer {
             return (Bytes::new(), true);
         };
         let chunk = copied.pop_front().unwrap_or_else(|| rest.next_chunk(wanted));
-        (*bytes, *read_at) = (bytes.saturating_sub(chunk.len()), Instant::now());
+        *bytes = bytes.saturating_sub(chunk.len());
+        *read_at = Instant::now();
         (chunk, !(copied.is_empty() && rest.is_empty()))
     }
 
@@ -63,22 +68,28 @@ impl Chunks for Answer {
     }
 }
 
-/// Resolves once a compaction may have freed much of the present state, or once `is_needed`.
+/// Resolves once compaction may have discarded a significant part of the store's current version,
+/// or once `is_needed` returns true.
 pub(super) async fn until_outdated(service: &Service, is_needed: impl Fn() -> bool) {
     let mut before = service.extent().await;
     loop {
         sleep(PAUSE).await;
-        let pinned = service.extent().await.map_or(0, |now @ ([compacted, _], [history_left, _])| {
-            let ([_, revision], [history, keys]) = *before.get_or_insert(now);
-            if compacted > revision { history + keys } else { history.saturating_sub(history_left) }
+        let pinned = service.extent().await.map_or(0, |now| {
+            let then = *before.get_or_insert(now);
+            if now.compacted > then.revision {
+                then.history_bytes + then.key_bytes
+            } else {
+                then.history_bytes.saturating_sub(now.history_bytes)
+            }
         });
-        if is_needed() || pinned > if service.memory().pressure() == Pressure::Low { PINNED_BYTES_MAX } else { 0 } {
+        let allowed_bytes = || if service.memory().pressure() == Pressure::Low { PINNED_BYTES_MAX } else { 0 };
+        if is_needed() || pinned > allowed_bytes() {
             return;
         }
     }
 }
 
-/// The same `body`, of about `bytes`, for a client that may read it at any speed.
+/// Prepares `body`, which is about `bytes` long, for a client that may read it arbitrarily slowly.
 pub(super) fn for_any_reader(mut body: Body, bytes: usize, service: &Arc<Service>, share: &Arc<Share>) -> Body {
     if body.is_written() {
         return body;
@@ -94,21 +105,24 @@ pub(super) fn for_any_reader(mut body: Body, bytes: usize, service: &Arc<Service
     body
 }
 
+/// Waits until the resources that `answer` keeps alive are needed, and then releases them by
+/// copying or aborting the rest of the response.
 async fn unpin(answer: Weak<Answer>, pins: Pins, service: Arc<Service>, share: Arc<Share>) -> Option<()> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     until_outdated(&service, || answer.strong_count() == 0 || pins.is_awaited(service.memory())).await;
     loop {
         {
             let answer = answer.upgrade()?;
             let mut unread = answer.lock();
-            let silence = unread.read_at.elapsed();
-            if silence >= PAUSE || begun.elapsed() >= UNREAD_MAX {
+            let idle_time = unread.read_at.elapsed();
+            if idle_time >= PAUSE || started_at.elapsed() >= UNREAD_MAX {
                 unread.held = share.hold(unread.bytes);
             }
             if unread.held.is_some() {
                 break;
             }
-            if silence >= if pins.is_awaited(service.memory()) { PAUSE } else { UNREAD_MAX } {
+            let timeout = if pins.is_awaited(service.memory()) { PAUSE } else { UNREAD_MAX };
+            if idle_time >= timeout {
                 return unread.rest.take().map(drop);
             }
         }

@@ -1,13 +1,15 @@
-//! How a call fails. Clients recognize etcd's errors by their whole text, so those are exact.
+//! The errors of etcd's API, and their mapping from the service's errors. Clients recognize etcd's
+//! errors by their full text, so these texts must match etcd's exactly.
 //!
 //! A write whose outcome is unknown gets [`OUTCOME_UNKNOWN`], as in etcd. It must never get
-//! [`Code::DeadlineExceeded`]: after that, Go clients repeat any call while they have time left.
+//! [`Code::DeadlineExceeded`], because Go clients retry any call after that code while they have
+//! time left.
 
 use crate::service::{Error, Rejection, Unavailable};
 use paxos_model::mvcc;
 use std::borrow::Cow;
 
-/// The codes of gRPC.
+/// gRPC's status codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Code {
     Unknown = 2,
@@ -31,30 +33,33 @@ pub(super) struct Status {
     pub(super) message: Cow<'static, str>,
 }
 
-pub(super) const NO_LEADER: Status = Code::Unavailable.of("etcdserver: no leader");
-pub(super) const STOPPED: Status = Code::Unavailable.of("etcdserver: server stopped");
-pub(super) const TOO_MANY_REQUESTS: Status = Code::ResourceExhausted.of("etcdserver: too many requests");
-/// Stands for [`TOO_MANY_REQUESTS`] in a stream. Only after this code do clients resume a watch.
-pub(super) const OVERLOADED: Status = Code::Unavailable.of("etcdserver: too many requests");
-pub(super) const OUTCOME_UNKNOWN: Status = Code::Unavailable.of("etcdserver: request timed out");
-pub(super) const DEADLINE_EXCEEDED: Status = Code::DeadlineExceeded.of("context deadline exceeded");
-pub(super) const KEY_NOT_FOUND: Status = Code::InvalidArgument.of("etcdserver: key not found");
-pub(super) const LEASE_NOT_FOUND: Status = Code::NotFound.of("etcdserver: requested lease not found");
-pub(super) const MEMBER_NOT_FOUND: Status = Code::NotFound.of("etcdserver: member not found");
-pub(super) const COMPACTED: Status = Code::OutOfRange.of("etcdserver: mvcc: required revision has been compacted");
-pub(super) const NO_CREDENTIALS: Status = Code::InvalidArgument.of("etcdserver: user name is empty");
+pub(super) const NO_LEADER: Status = Code::Unavailable.with_text("etcdserver: no leader");
+pub(super) const STOPPED: Status = Code::Unavailable.with_text("etcdserver: server stopped");
+pub(super) const TOO_MANY_REQUESTS: Status = Code::ResourceExhausted.with_text("etcdserver: too many requests");
+/// Replaces [`TOO_MANY_REQUESTS`] in a stream, because clients resume a watch only after the code
+/// `Unavailable`.
+pub(super) const OVERLOADED: Status = Code::Unavailable.with_text("etcdserver: too many requests");
+pub(super) const OUTCOME_UNKNOWN: Status = Code::Unavailable.with_text("etcdserver: request timed out");
+pub(super) const DEADLINE_EXCEEDED: Status = Code::DeadlineExceeded.with_text("context deadline exceeded");
+pub(super) const KEY_NOT_FOUND: Status = Code::InvalidArgument.with_text("etcdserver: key not found");
+pub(super) const LEASE_NOT_FOUND: Status = Code::NotFound.with_text("etcdserver: requested lease not found");
+pub(super) const MEMBER_NOT_FOUND: Status = Code::NotFound.with_text("etcdserver: member not found");
+pub(super) const COMPACTED: Status =
+    Code::OutOfRange.with_text("etcdserver: mvcc: required revision has been compacted");
+pub(super) const NO_CREDENTIALS: Status = Code::InvalidArgument.with_text("etcdserver: user name is empty");
 pub(super) const WRONG_PASSWORD: Status =
-    Code::InvalidArgument.of("etcdserver: authentication failed, invalid user ID or password");
-pub(super) const INVALID_TOKEN: Status = Code::Unauthenticated.of("etcdserver: invalid auth token");
-pub(super) const DENIED: Status = Code::PermissionDenied.of("etcdserver: permission denied");
-/// See `listener/stalls.rs`.
-pub(super) const STALLED: Status = Code::Unavailable
-    .of("the client has stalled, and the node needs the memory; a request that had not arrived was not carried out");
-/// Nobody receives it.
-pub(super) const CLIENT_GONE: Status = Code::Unknown.of("the client is gone");
+    Code::InvalidArgument.with_text("etcdserver: authentication failed, invalid user ID or password");
+pub(super) const INVALID_TOKEN: Status = Code::Unauthenticated.with_text("etcdserver: invalid auth token");
+pub(super) const DENIED: Status = Code::PermissionDenied.with_text("etcdserver: permission denied");
+/// Ends the call of a stalled client when memory is short: see `listener/stalls.rs`.
+pub(super) const STALLED: Status = Code::Unavailable.with_text(
+    "the client has stalled, and the node needs the memory; any incompletely received request was not carried out",
+);
+/// The result of a call whose client has disconnected. It is never delivered.
+pub(super) const CLIENT_GONE: Status = Code::Unknown.with_text("the client is gone");
 
 impl Code {
-    pub(super) const fn of(self, message: &'static str) -> Status {
+    pub(super) const fn with_text(self, message: &'static str) -> Status {
         Status { code: self, message: Cow::Borrowed(message) }
     }
 
@@ -62,8 +67,8 @@ impl Code {
         Status { code: self, message: message.to_string().into() }
     }
 
-    /// The status that the gateway answers with.
-    pub(super) fn http(self) -> u16 {
+    /// Returns the HTTP status with which the gateway reports this code.
+    pub(super) fn http_status(self) -> u16 {
         match self {
             Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => 400,
             Code::Unauthenticated => 401,
@@ -84,7 +89,7 @@ impl Status {
             || [NO_CREDENTIALS, WRONG_PASSWORD].contains(self)
     }
 
-    /// The label `outcome` of the metrics.
+    /// Returns the value of the metrics label `outcome`.
     pub(super) fn outcome(&self) -> &'static str {
         match self.code {
             _ if self.is_denial() => "denied",
@@ -101,7 +106,7 @@ impl Status {
 impl From<mvcc::Error> for Status {
     fn from(error: mvcc::Error) -> Status {
         use mvcc::{Error as E, RoleError};
-        let invalid = |text| Code::InvalidArgument.of(text);
+        let invalid = |text| Code::InvalidArgument.with_text(text);
         match error {
             E::EmptyKey => invalid("etcdserver: key is not provided"),
             E::RequestTooLarge => invalid("etcdserver: request is too large"),
@@ -111,11 +116,11 @@ impl From<mvcc::Error> for Status {
             E::ValueProvided => invalid("etcdserver: value is provided"),
             E::LeaseProvided => invalid("etcdserver: lease is provided"),
             E::LeaseNotFound => LEASE_NOT_FOUND,
-            E::LeaseExists => Code::FailedPrecondition.of("etcdserver: lease already exists"),
-            E::TtlTooLarge => Code::OutOfRange.of("etcdserver: too large lease TTL"),
+            E::LeaseExists => Code::FailedPrecondition.with_text("etcdserver: lease already exists"),
+            E::TtlTooLarge => Code::OutOfRange.with_text("etcdserver: too large lease TTL"),
             E::Compacted(_) => COMPACTED,
-            E::FutureRevision => Code::OutOfRange.of("etcdserver: mvcc: required revision is a future revision"),
-            E::Alarm(_) => Code::DataLoss.of("etcdserver: corrupt cluster"),
+            E::FutureRevision => Code::OutOfRange.with_text("etcdserver: mvcc: required revision is a future revision"),
+            E::Alarm(_) => Code::DataLoss.with_text("etcdserver: corrupt cluster"),
             E::Roles(RoleError::EmptyUser | RoleError::EmptyRole | RoleError::Invalid) => {
                 Code::InvalidArgument.because(format!("etcdserver: {error}"))
             }
@@ -137,8 +142,10 @@ impl From<Error> for Status {
                 Rejection::UnknownCaller => INVALID_TOKEN,
                 Rejection::Denied => DENIED,
                 Rejection::LevelTooLow => Code::FailedPrecondition.because(why),
-                Rejection::NoSuchUser => Code::FailedPrecondition.of("etcdserver: user name not found"),
-                Rejection::NoUsers => Code::FailedPrecondition.because(format!("{why}, unless nodes have --etcd-auth")),
+                Rejection::NoSuchUser => Code::FailedPrecondition.with_text("etcdserver: user name not found"),
+                Rejection::NoUsers => {
+                    Code::FailedPrecondition.because(format!("{why}, unless the nodes are started with --etcd-auth"))
+                }
                 Rejection::NoSuchNode => MEMBER_NOT_FOUND,
                 _ => Code::InvalidArgument.because(why),
             },
@@ -146,10 +153,11 @@ impl From<Error> for Status {
                 Unavailable::Busy => TOO_MANY_REQUESTS,
                 Unavailable::NoLeader => NO_LEADER,
                 Unavailable::Stopping => STOPPED,
-                Unavailable::StoreFull => Code::ResourceExhausted.of("etcdserver: mvcc: database space exceeded"),
-                Unavailable::TooFewVoters | Unavailable::WrongAddress => {
-                    Code::FailedPrecondition.because(format!("{why}. `kv member` has the option --force"))
+                Unavailable::StoreFull => {
+                    Code::ResourceExhausted.with_text("etcdserver: mvcc: database space exceeded")
                 }
+                Unavailable::TooFewVoters | Unavailable::WrongAddress => Code::FailedPrecondition
+                    .because(format!("{why}. To override this check, use `kv member` with --force")),
                 _ => Code::Unavailable.because(why),
             },
             Error::Unknown(..) => OUTCOME_UNKNOWN,

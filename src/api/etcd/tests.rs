@@ -1,4 +1,4 @@
-//! The decoding, on random and on damaged input, and the table of calls.
+//! Tests the decoding of random and corrupted messages, and the table of RPCs.
 
 use super::call::parse_timeout;
 use super::encoding::{FIELDS_MAX, Field, JsonScanner, Message, from_json, from_protobuf};
@@ -42,11 +42,12 @@ fn json_of(message: &impl Field) -> Vec<u8> {
     json.into()
 }
 
-fn damaged(mut bytes: Vec<u8>, random: &mut StdRng) -> Vec<u8> {
-    const TELLING: &[u8] = b"{}[]\",:\\ 0-e.\x00\x0b\x0c\x12\x22\x7f\x80\xff";
+fn corrupt(mut bytes: Vec<u8>, random: &mut StdRng) -> Vec<u8> {
+    const SYNTAX_BYTES: &[u8] = b"{}[]\",:\\ 0-e.\x00\x0b\x0c\x12\x22\x7f\x80\xff";
     for _ in 0..random.random_range(1..4) {
         let at = random.random_range(0..=bytes.len());
-        let byte = if random.random() { TELLING[random.random_range(0..TELLING.len())] } else { random.random() };
+        let byte =
+            if random.random() { SYNTAX_BYTES[random.random_range(0..SYNTAX_BYTES.len())] } else { random.random() };
         match random.random_range(0..4) {
             0 => bytes.truncate(at),
             1 if at < bytes.len() => drop(bytes.remove(at)),
@@ -57,7 +58,7 @@ fn damaged(mut bytes: Vec<u8>, random: &mut StdRng) -> Vec<u8> {
     bytes
 }
 
-/// As an inbox reads it, in pieces of `piece` bytes.
+/// Decodes `json` as an inbox does, in pieces of `piece` bytes.
 fn read_json<M: Message>(json: &[u8], piece: usize) -> Result<Option<M>, String> {
     let mut scanner = JsonScanner::default();
     for end in (0..json.len()).step_by(piece).chain([json.len()]) {
@@ -68,12 +69,13 @@ fn read_json<M: Message>(json: &[u8], piece: usize) -> Result<Option<M>, String>
     Ok(None)
 }
 
-/// `FUZZ_CASES` makes it longer, and `TEST_SEED` is the seed of the first case.
+/// `FUZZ_CASES` sets the number of cases, and `TEST_SEED` sets the seed of the first case.
 #[test]
-fn messages_come_back_as_they_were_and_damaged_ones_are_read_as_the_libraries_do() {
+fn messages_round_trip_and_corrupted_ones_decode_as_with_prost_and_serde() {
     let first: u64 = std::env::var("TEST_SEED").map_or(0, |seed| seed.parse().expect("a number"));
     let cases: u64 = std::env::var("FUZZ_CASES").map_or(5000, |cases| cases.parse().expect("a number"));
-    let mut taken = [0, 0];
+    let mut protobuf_accepted = 0;
+    let mut json_accepted = 0;
     for seed in first..first + cases {
         let random = &mut StdRng::seed_from_u64(seed);
         let txn = random_txn(random, 0);
@@ -82,26 +84,30 @@ fn messages_come_back_as_they_were_and_damaged_ones_are_read_as_the_libraries_do
         assert_eq!(from_protobuf(protobuf.clone().into(), FIELDS_MAX).as_ref(), Ok(&txn), "seed {seed}");
         assert_eq!(read_json(&json, 7), Ok(Some(txn)), "seed {seed}");
 
-        let protobuf = Bytes::from(damaged(protobuf, random));
+        let protobuf = Bytes::from(corrupt(protobuf, random));
         let read = from_protobuf::<TxnRequest>(protobuf.clone(), FIELDS_MAX).ok();
         assert_eq!(read, TxnRequest::decode(protobuf.clone()).ok(), "seed {seed}");
         assert_eq!(
             from_protobuf::<WatchRequest>(protobuf.clone(), FIELDS_MAX).ok(),
             WatchRequest::decode(protobuf).ok()
         );
-        taken[0] += u64::from(read.is_some());
+        protobuf_accepted += u64::from(read.is_some());
 
-        let json = damaged(json, random);
+        let json = corrupt(json, random);
         let first = serde_json::Deserializer::from_slice(&json).into_iter::<Value>().next().and_then(Result::ok);
         let read = read_json::<TxnRequest>(&json, random.random_range(1..40)).ok().flatten();
         assert_eq!(read, first.and_then(|value| TxnRequest::from_json(value, &[]).ok()), "seed {seed}");
-        taken[1] += u64::from(read.is_some());
+        json_accepted += u64::from(read.is_some());
     }
-    assert!(taken.iter().all(|taken| (cases / 100..cases).contains(taken)), "both outcomes occur: {taken:?}");
+    let accepted = [protobuf_accepted, json_accepted];
+    assert!(
+        accepted.iter().all(|accepted| (cases / 100..cases).contains(accepted)),
+        "both outcomes occur: {accepted:?}"
+    );
 }
 
 #[test]
-fn json_is_taken_in_each_of_its_spellings() {
+fn json_accepts_alternative_field_names_and_value_formats() {
     let read = |json: &str| read_json::<RangeRequest>(json.as_bytes(), 1);
     let range = RangeRequest { range_end: vec![0xff].into(), limit: 10, sort_order: 2, ..Default::default() };
     for json in [
@@ -123,7 +129,7 @@ fn json_is_taken_in_each_of_its_spellings() {
 }
 
 #[test]
-fn a_timeout_is_read_or_ignored() {
+fn grpc_timeout_is_parsed_and_ignored_if_invalid() {
     assert_eq!(
         ["5S", "250m", "2H"].map(|text| parse_timeout(text).map(|time| time.as_millis())),
         [5000, 250, 7_200_000].map(Some)
@@ -133,14 +139,14 @@ fn a_timeout_is_read_or_ignored() {
 }
 
 #[test]
-fn no_write_that_may_have_been_done_gets_a_code_after_which_clients_repeat_it() {
+fn a_write_with_an_unknown_outcome_gets_a_code_that_clients_do_not_retry() {
     let Status { code, message } = Error::Unknown(Unknown::NoAnswer, String::new()).into();
     assert_eq!((code, &*message), (Code::Unavailable, "etcdserver: request timed out"));
     assert_eq!(Status::from(Error::Internal(String::new())).code, Code::Internal);
 }
 
 #[test]
-fn the_page_lists_every_call() {
+fn the_reference_page_lists_every_rpc() {
     let page = include_str!("../../../docs/reference/etcd.md");
     for method in METHODS {
         let name = method.path.rsplit('/').next().expect("a name");

@@ -1,10 +1,11 @@
-//! The service Watch: one stream carries any number of watches.
+//! etcd's `Watch` service. One stream carries any number of watches.
 //!
-//! The store decides what each watch is shown, and what its progress is. The revision in the header
-//! of events or of progress is one up to which all events were sent. But as in etcd, events from
-//! before their watch was created have the store's revision there under `paxos-etcd`.
+//! The store determines the events and the progress of each watch. In a response with events or
+//! progress, the header's revision means that all events up to that revision have been sent. There
+//! is one exception under `paxos-etcd`, as in etcd: a response with events that are older than
+//! their watch carries the store's current revision.
 
-use super::answers::{DELETE, Events, PUT, event_len, kind};
+use super::answers::{DELETE, Events, PUT, event_len, event_type};
 use super::call::{Call, Kept};
 use super::encoding::Form;
 use super::inbox::Inbox;
@@ -27,110 +28,138 @@ use tokio::sync::watch::Receiver;
 use tokio::task::yield_now;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 
-/// The ID in an answer that is about no watch, or about all.
+/// The watch ID in a response that concerns no watch, or all watches.
 const NO_ID: i64 = -1;
-/// The most bytes of events in a fragment.
+/// Maximum size of the events in one fragment, in bytes.
 const FRAGMENT_BYTES: usize = 1 << 20;
-/// The most events in a fragment.
+/// Maximum number of events in one fragment.
 const FRAGMENT_EVENTS: usize = 4096;
-/// How many batches each watch may need to catch up before a request for progress is dropped.
+/// Maximum number of batches that a watch may need to catch up. If it needs more, a progress
+/// request gets no response.
 const CATCH_UP_MAX: usize = 16;
-/// The batches of a watch that catches up are joined until they have so many bytes, or as many as
-/// any client takes.
+/// While a watch catches up, its batches are merged into responses of about this many bytes, if the
+/// client can accept large responses.
 const JOINED_BYTES: usize = 16 << 20;
+/// The size of a merged response that every client accepts, in bytes.
 const JOINED_BYTES_FOR_ANY: usize = 256 << 10;
-/// About what an event takes of memory beside its keys and values, in bytes.
+/// The approximate memory of an event, excluding its keys and values, in bytes.
 const EVENT_BYTES: usize = 2 * size_of::<Event>();
 
 struct Watch {
     id: i64,
-    /// Whether the client has chosen the ID.
+    /// Whether the client chose the watch ID.
     is_named: bool,
-    /// Whether it wants puts, and deletions.
-    wants: [bool; 2],
+    /// The types of events that the client wants.
+    wants: EventFilter,
     wants_progress: bool,
     takes_fragments: bool,
-    /// Whether it has had no event since the last time for progress.
+    /// Whether the watch has had no events since the last progress interval.
     is_quiet: bool,
-    /// The store's revision at its creation.
+    /// The store's revision when the watch was created.
     created: Revision,
-    /// Its client would resume it after this revision, or a later one.
+    /// The revision last reported to the client. After a reconnect, the client resumes after this
+    /// revision or a later one.
     reported: Revision,
     _held: Held,
 }
 
 impl Watch {
     fn note_events(&mut self, last: Option<Revision>) {
-        (self.is_quiet, self.reported) = (false, last.unwrap_or(self.reported));
+        self.is_quiet = false;
+        self.reported = last.unwrap_or(self.reported);
     }
 }
 
-/// The events of the kinds that a watch wants.
+/// The types of events that a watch receives.
+#[derive(Clone, Copy)]
+struct EventFilter {
+    puts: bool,
+    deletes: bool,
+}
+
+impl EventFilter {
+    fn accepts(self, event: &Event) -> bool {
+        if event_type(event) == PUT { self.puts } else { self.deletes }
+    }
+
+    fn accepts_all(self) -> bool {
+        self.puts && self.deletes
+    }
+}
+
+/// A batch of events, restricted to the types that a watch wants.
 #[derive(Clone)]
-struct Wanted(service::Events, [bool; 2]);
+struct Wanted {
+    events: service::Events,
+    filter: EventFilter,
+}
 
 impl Paged for Wanted {
     type Item = Event;
 
     fn next_page(&mut self) -> Option<Vec<Event>> {
-        let mut page = self.0.next_page()?;
-        page.retain(|event| self.1[kind(event) as usize]);
+        let mut page = self.events.next_page()?;
+        page.retain(|event| self.filter.accepts(event));
         Some(page)
     }
 
     fn pins(&self) -> Pins {
-        self.0.pins()
+        self.events.pins()
     }
 }
 
 impl Wanted {
-    /// Takes the events out of their state, if they fit into the share of the connection.
+    /// Copies the remaining events, so that they no longer keep their version of the store in
+    /// memory. Returns `None` if they do not fit in the connection's memory share.
     async fn copy(&mut self, call: &Call) -> Option<Held> {
-        let held = call.share.hold(body::sum(self, |event| EVENT_BYTES + event_len(event)).await)?;
+        let held = call.share.hold(body::total_bytes(self, |event| EVENT_BYTES + event_len(event)).await)?;
         let mut all = Vec::new();
         while let Some(page) = self.next_page() {
             all.extend(page);
             yield_now().await;
         }
-        self.0.replace_pages(all);
+        self.events.replace_pages(all);
         Some(held)
     }
 }
 
+/// The state of one `Watch` call.
 struct Stream<'a> {
     call: &'a Call,
     outbox: &'a Outbox,
     group: WatchGroup,
-    /// By their numbers in `group`.
+    /// The watches, by their number in `group`.
     watches: BTreeMap<u64, Watch>,
-    /// The numbers by ID.
+    /// Maps the client's watch IDs to numbers in `group`.
     numbers: BTreeMap<i64, u64>,
     next_id: i64,
-    /// While it has watches.
+    /// Marks the call as long-lived while the stream has watches.
     lasting: Option<Kept>,
 }
 
 pub(super) async fn watch(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
     outbox.open()?;
     let group = call.service().watches.group();
-    let every = call.service().watches.progress_interval();
+    let progress_interval = call.service().watches.progress_interval();
     let mut stream =
         Stream { call, outbox, group, watches: BTreeMap::new(), numbers: BTreeMap::new(), next_id: 0, lasting: None };
-    let mut ticks = interval_at(Instant::now() + every, every);
+    let mut ticks = interval_at(Instant::now() + progress_interval, progress_interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut requests = Requests::new(call, inbox);
     let mut has_requests = true;
     let mut expiring = None;
-    let mut unused = None;
+    let mut idle_eviction = None;
     let mut was_used = false;
-    // Watches go on after the last request, and a stream after its last watch. Java's client ends a
-    // stream by ending both, and waits for the node to end it, too.
+    // Watches continue after the client's last request, and a stream continues after its last
+    // watch. The Java client closes a stream by ending both its requests and its watches, and then
+    // waits for the node to end the stream.
     while has_requests || !stream.watches.is_empty() || outbox.form() == Form::Json && was_used {
         if stream.watches.is_empty() {
             stream.lasting = None;
-            unused.get_or_insert_with(|| Box::pin(call.until_yields()));
+            idle_eviction.get_or_insert_with(|| Box::pin(call.until_yields()));
         } else {
-            (unused, was_used) = (None, true);
+            idle_eviction = None;
+            was_used = true;
         }
         let needs_ticks = expiring.is_some();
         tokio::select! {
@@ -149,7 +178,7 @@ pub(super) async fn watch(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Re
             (numbers, batch) = stream.group.next() => stream.deliver_to_all(numbers, batch).await?,
             _ = ticks.tick(), if needs_ticks => stream.report(|watch| replace(&mut watch.is_quiet, true)).await?,
             Some(revision) = next_value(&mut expiring) => stream.report(|watch| watch.reported < revision).await?,
-            Some(()) = OptionFuture::from(unused.as_mut()) => return Err(STALLED),
+            Some(()) = OptionFuture::from(idle_eviction.as_mut()) => return Err(STALLED),
         }
     }
     Ok(())
@@ -161,7 +190,8 @@ async fn next_value(values: &mut Option<Receiver<Revision>>) -> Option<Revision>
     Some(*values.borrow())
 }
 
-/// Why a watch is canceled, as Go clients expect it, or else the error that ends its stream.
+/// Formats `error` as a `cancel_reason`, in the form that Go clients expect. Returns `Err` if the
+/// error must end the whole stream instead.
 fn reason(call: &Call, error: Error) -> Result<String, Status> {
     let cancels = matches!(error, Error::Rejected(..) | Error::Store(_)) && !call.has_lost_certificate();
     let status = call.for_this_caller(error.into());
@@ -177,13 +207,13 @@ impl Stream<'_> {
         WatchResponse { header: self.call.header(revision), watch_id, ..WatchResponse::default() }
     }
 
-    /// Whether `events` begin before the creation of their watch, under `paxos-etcd`.
+    /// Whether the node runs as `paxos-etcd` and `events` begin before their watch was created.
     fn is_in_past(&self, number: u64, events: &service::Events) -> bool {
         let first = events.batch.events.first().map(|event| event.record.mod_revision);
         self.call.service().is_like_etcd() && first.is_some_and(|first| first <= self.watches[&number].created)
     }
 
-    /// Whether `events` may grow to more than the 4 MiB that most clients take.
+    /// Whether the response with `events` may exceed the 4 MiB that most clients accept.
     fn joins_many(&self, number: u64, events: &service::Events) -> bool {
         self.watches[&number].takes_fragments || self.is_in_past(number, events)
     }
@@ -199,7 +229,7 @@ impl Stream<'_> {
 
     async fn create(&mut self, request: WatchCreateRequest, held: Held, confirmed: Confirmed) -> Result<(), Status> {
         let keys = key_range(if request.key.is_empty() { &[0] } else { &request.key }, &request.range_end);
-        let mistake = match () {
+        let invalid_reason = match () {
             () if request.start_revision < 0 => Some(COMPACTED.message),
             () if !keys.contains(&keys.key) => Some("mvcc: watcher range is empty".into()),
             () if request.watch_id != 0 && self.numbers.contains_key(&request.watch_id) => {
@@ -208,10 +238,10 @@ impl Stream<'_> {
             () => None,
         };
         let context = self.call.context();
-        let added = match mistake {
-            None => self.group.add(&context, confirmed, (keys, request.start_revision), request.prev_kv).await,
-            Some(mistake) => match self.call.service().monitor.revision(&context).await {
-                Ok(revision) => return self.refuse(revision, mistake.into()).await,
+        let added = match invalid_reason {
+            None => self.group.add(&context, confirmed, keys, request.start_revision, request.prev_kv).await,
+            Some(invalid_reason) => match self.call.service().monitor.revision(&context).await {
+                Ok(revision) => return self.refuse(revision, invalid_reason.into()).await,
                 Err(error) => Err(error),
             },
         };
@@ -224,12 +254,13 @@ impl Stream<'_> {
             while self.numbers.contains_key(&self.next_id) {
                 self.next_id += 1;
             }
-            (id, self.next_id) = (self.next_id, self.next_id + 1);
+            id = self.next_id;
+            self.next_id += 1;
         }
         let watch = Watch {
             id,
             is_named: request.watch_id != 0,
-            wants: [PUT, DELETE].map(|kind| !request.filters.contains(&kind)),
+            wants: EventFilter { puts: !request.filters.contains(&PUT), deletes: !request.filters.contains(&DELETE) },
             wants_progress: request.progress_notify,
             takes_fragments: request.fragment,
             is_quiet: true,
@@ -257,13 +288,14 @@ impl Stream<'_> {
         self.outbox.send(WatchResponse { canceled: true, ..self.response(id, revision) }).await
     }
 
-    /// [`Stream::deliver`] for several watches. If all get the same, their messages share frames.
+    /// Delivers `events` to several watches. If all of them receive the same events, their messages
+    /// share frames.
     async fn deliver_to_all(
         &mut self,
         numbers: Vec<u64>,
         events: Result<service::Events, Error>,
     ) -> Result<(), Status> {
-        let wants_all = |number| self.watches.get(number).is_some_and(|watch| watch.wants == [true; 2]);
+        let wants_all = |number| self.watches.get(number).is_some_and(|watch| watch.wants.accepts_all());
         let is_whole = |it: &service::Events| {
             (it.batch.progress.is_some() || numbers.len() > 1)
                 && it.batch.rest.is_none()
@@ -288,15 +320,16 @@ impl Stream<'_> {
         }
         let is_in_past = numbers.iter().all(|number| self.is_in_past(*number, &whole));
         let head = self.head(NO_ID, is_in_past, &whole);
-        let events = Events::of(form, whole.batch.events);
+        let events = Events::new(form, whole.batch.events);
         let message = move |watch_id| events.message(form, &WatchResponse { watch_id, ..head.clone() });
         self.outbox.send_each(ids.into_iter().map(message)).await
     }
 
-    /// Sends the events of a batch, or says why its watch has ended.
+    /// Sends the events of a batch, or tells the client why its watch has ended.
     ///
-    /// etcd gives a watch that starts in the past all it has missed in one answer. That may be more
-    /// than a client takes, so `node` does it only for one that takes fragments.
+    /// etcd sends all missed events of a watch that starts in the past in one response. That may
+    /// exceed the client's size limit, so the `node` binary does the same only for watches that
+    /// accept fragments.
     async fn deliver(&mut self, (number, events): Polled) -> Result<(), Status> {
         if !self.watches.contains_key(&number) {
             return Ok(());
@@ -305,16 +338,16 @@ impl Stream<'_> {
             Ok(events) => events,
             Err(error) => return self.end(number, error).await,
         };
-        // They are encoded at once, and stay in memory until the client has read them.
+        // Merged events are encoded all at once, and stay in memory until the client has read them.
+        // So merge many only while memory is plentiful.
         let joins_many = self.joins_many(number, &events) && self.call.service().memory().pressure() == Pressure::Low;
-        let most = if joins_many { JOINED_BYTES } else { JOINED_BYTES_FOR_ANY };
+        let max_bytes = if joins_many { JOINED_BYTES } else { JOINED_BYTES_FOR_ANY };
         for _ in 0..CATCH_UP_MAX {
             let batch = &mut events.batch;
-            let has_room = batch.events.iter().map(event_len).sum::<usize>() < most;
-            match (has_room && batch.progress.is_none() && batch.rest.is_none())
-                .then(|| self.group.poll(number))
-                .flatten()
-            {
+            let has_capacity = batch.events.iter().map(event_len).sum::<usize>() < max_bytes;
+            let can_merge = has_capacity && batch.progress.is_none() && batch.rest.is_none();
+            let next_batch = if can_merge { self.group.poll(number) } else { None };
+            match next_batch {
                 Some(Ok(mut next)) => {
                     next.batch.events.splice(..0, std::mem::take(&mut batch.events));
                     events = next;
@@ -332,7 +365,8 @@ impl Stream<'_> {
     async fn send(&mut self, number: u64, mut events: service::Events) -> Result<(), Status> {
         let is_large =
             events.batch.rest.is_some() || events.batch.events.iter().map(event_len).sum::<usize>() > FRAGMENT_BYTES;
-        // The last revision may just fit into a message by itself.
+        // Send the earlier revisions separately, since the last revision alone may still fit in one
+        // message.
         if is_large
             && !self.joins_many(number, &events)
             && let Some(earlier) = events.split_off_earlier()
@@ -344,25 +378,25 @@ impl Stream<'_> {
 
     async fn send_as_one(&mut self, number: u64, events: service::Events) -> Result<(), Status> {
         let Watch { id, wants, takes_fragments, .. } = self.watches[&number];
-        let shown = events.batch.events.iter().rfind(|it| wants[kind(it) as usize]).map(|it| it.record.mod_revision);
+        let last_revision = events.batch.events.iter().rfind(|it| wants.accepts(it)).map(|it| it.record.mod_revision);
         let form = self.outbox.form();
         let head = self.head(id, self.is_in_past(number, &events), &events);
-        let mut wanted = Wanted(events, wants);
+        let mut wanted = Wanted { events, filter: wants };
         let last = if takes_fragments {
             let events = Box::pin(self.send_fragments(wanted, &head)).await?;
-            (!events.is_empty()).then(|| Events::of(form, events).message(form, &head))
-        } else if wanted.0.batch.rest.is_some() {
+            (!events.is_empty()).then(|| Events::new(form, events).message(form, &head))
+        } else if wanted.events.batch.rest.is_some() {
             Events::of_pages(wanted).await.map(|events| events.message(form, &head))
         } else {
-            wanted.next_page().filter(|it| !it.is_empty()).map(|events| Events::of(form, events).message(form, &head))
+            wanted.next_page().filter(|it| !it.is_empty()).map(|events| Events::new(form, events).message(form, &head))
         };
         if last.is_some() {
-            self.watches.entry(number).and_modify(|watch| watch.note_events(shown));
+            self.watches.entry(number).and_modify(|watch| watch.note_events(last_revision));
         }
         self.outbox.send_each(last).await
     }
 
-    /// Sends all fragments but the last, and returns the events of that.
+    /// Sends all fragments except the last, and returns the events for the last one.
     async fn send_fragments(&self, mut wanted: Wanted, head: &WatchResponse) -> Result<Vec<Event>, Status> {
         let form = self.outbox.form();
         let head = WatchResponse { fragment: true, ..head.clone() };
@@ -376,31 +410,37 @@ impl Stream<'_> {
             for event in page {
                 bytes += event_len(&event);
                 if !events.is_empty() && (bytes > FRAGMENT_BYTES || events.len() == FRAGMENT_EVENTS) {
-                    let fragment = Events::of(form, std::mem::take(&mut events)).message(form, &head);
+                    let fragment = Events::new(form, std::mem::take(&mut events)).message(form, &head);
                     let mut sent = pin!(self.outbox.send_each([fragment]));
                     loop {
-                        // As in `slow_reader.rs`.
-                        let is_in_the_way = outdated.is_none() && wanted.pins() != Pins::Nothing;
+                        // As in `slow_reader.rs`: after a compaction, copy the remaining events. If
+                        // they do not fit, abort the call once the client stops reading.
+                        let keeps_old_version = outdated.is_none() && wanted.pins() != Pins::Nothing;
                         tokio::select! {
                             sent = &mut sent => break sent?,
-                            Some(()) = OptionFuture::from(outdated.as_mut()) => (outdated, _copied) = (None, wanted.copy(self.call).await),
-                            () = sleep(UNREAD_MAX), if is_in_the_way => return Err(self.outbox.break_off()),
+                            Some(()) = OptionFuture::from(outdated.as_mut()) => {
+                                _copied = wanted.copy(self.call).await;
+                                outdated = None;
+                            }
+                            () = sleep(UNREAD_MAX), if keeps_old_version => return Err(self.outbox.break_off()),
                         }
                     }
                     bytes = event_len(&event);
                 }
                 events.push(event);
             }
-            if wanted.0.batch.rest.is_some() {
+            if wanted.events.batch.rest.is_some() {
                 yield_now().await;
             }
         }
         Ok(events)
     }
 
+    /// Cancels a watch because of `error`, and notifies the client.
     async fn end(&mut self, number: u64, error: Error) -> Result<(), Status> {
         let Watch { id, is_named, .. } = self.watches[&number];
-        // As in etcd, such an ID stays in use until the client cancels it.
+        // As in etcd, an ID that the client chose stays in use after a compaction, until the client
+        // cancels it.
         if is_named && matches!(error, Error::Store(mvcc::Error::Compacted(_))) {
             self.group.remove(number);
         } else {
@@ -414,7 +454,8 @@ impl Stream<'_> {
         self.outbox.send(response).await
     }
 
-    /// Reports the progress of each watch that wants it and `needs_it`.
+    /// Sends a progress notification to each watch that has asked for them and for which `needs_it`
+    /// returns true.
     async fn report(&mut self, needs_it: impl Fn(&mut Watch) -> bool) -> Result<(), Status> {
         let is_due = |watch: &mut Watch| needs_it(watch) && watch.wants_progress;
         let due = self.watches.iter_mut().filter_map(|(number, watch)| is_due(watch).then_some((*number, watch.id)));
@@ -431,8 +472,8 @@ impl Stream<'_> {
         Ok(())
     }
 
-    /// Reports the revision that all watches have reached. As in etcd, nothing is reported if there
-    /// is no watch, or one that lags or starts in the future.
+    /// Answers a progress request with the revision that all watches have reached. As in etcd,
+    /// there is no response if the stream has no watch, or if a watch lags or starts in the future.
     async fn report_all(&mut self) -> Result<(), Status> {
         self.group.catch_up(&self.call.context()).await;
         for _ in 0..CATCH_UP_MAX {

@@ -1,7 +1,8 @@
-//! The requests of a watch stream, from their arrival until their turn.
+//! Queues the requests of a watch stream until they can be processed.
 //!
-//! A watch begins after a read barrier. All creations that arrive together share one, and later
-//! ones begin theirs at once. Requests keep their order, and the stream's events wait for none.
+//! A watch is created only after a read barrier. Create requests that arrive together share one
+//! barrier, and later requests start their own barrier without waiting for it. Requests are
+//! processed in order, and never delay the delivery of events.
 
 use super::call::Call;
 use super::inbox::Inbox;
@@ -14,13 +15,13 @@ use futures_util::future::OptionFuture;
 use std::collections::VecDeque;
 use tokio::task::JoinSet;
 
-/// About what a watch takes of memory beside its keys, in bytes.
+/// The approximate memory of a watch, excluding its keys, in bytes.
 const WATCH_BYTES: usize = 1 << 10;
-/// The same for any other request while it waits.
+/// The approximate memory of any other queued request, in bytes.
 const REQUEST_BYTES: usize = 256;
-/// The most requests that are read before their barrier begins.
+/// Maximum number of requests that share one read barrier.
 const BATCH_MAX: usize = 1024;
-/// No request is read while so many are waiting.
+/// Reading pauses while this many requests are queued.
 const WAITING_MAX: usize = 64 << 10;
 
 pub(super) enum Request {
@@ -30,7 +31,8 @@ pub(super) enum Request {
 }
 
 enum Waiting {
-    /// A task, because the result of a barrier holds a state, and the stream may be stalled.
+    /// A read barrier. It runs in its own task, because its result keeps a version of the store in
+    /// memory, and the stream may be stalled.
     Barrier(JoinSet<Result<Confirmed, Status>>),
     Request(WatchRequest, Held),
 }
@@ -39,13 +41,13 @@ pub(super) struct Requests<'a> {
     call: &'a Call,
     inbox: &'a mut Inbox,
     waiting: VecDeque<Waiting>,
-    /// By the latest barrier that has left `waiting`.
+    /// The result of the most recent barrier that was removed from `waiting`.
     confirmed: Option<Confirmed>,
-    /// How the requests end after those that wait.
+    /// Set once no more requests will be read. This result is returned after the queued requests.
     end: Option<Result<(), Status>>,
 }
 
-/// Passes a read barrier, however long the node has no quorum or is behind.
+/// Waits for a read barrier, retrying for as long as the node lacks a quorum or lags behind.
 pub(super) async fn confirm(call: &Call) -> Result<Confirmed, Status> {
     call.despite_faults(|| true, || async { call.service().watches.confirm(&call.context()).await }).await
 }
@@ -55,8 +57,8 @@ impl<'a> Requests<'a> {
         Requests { call, inbox, waiting: VecDeque::new(), confirmed: None, end: None }
     }
 
-    /// The next request whose turn has come, or `None` at the end. None is lost if the future is
-    /// dropped.
+    /// Returns the next request that is ready to be processed, or `None` at the end of the stream.
+    /// This method is cancel safe.
     pub(super) async fn next(&mut self) -> Result<Option<Request>, Status> {
         loop {
             if let Some(request) = self.take() {
@@ -76,13 +78,13 @@ impl<'a> Requests<'a> {
         }
     }
 
-    /// The first request, unless a barrier comes before it.
+    /// Removes and returns the first request, unless a barrier precedes it.
     fn take(&mut self) -> Option<Request> {
         while let Some(Waiting::Request(request, held)) =
             self.waiting.pop_front_if(|it| matches!(it, Waiting::Request(..)))
         {
             if self.waiting.is_empty() {
-                // An idle stream keeps no memory.
+                // Free the queue's memory while the stream is idle.
                 self.waiting = VecDeque::new();
             }
             match request {
@@ -101,7 +103,8 @@ impl<'a> Requests<'a> {
         None
     }
 
-    /// Queues `first`, and all requests that have arrived behind it.
+    /// Queues `first` and the requests that have already arrived after it, and starts one barrier
+    /// for the create requests among them.
     fn read_batch(&mut self, first: Result<Option<WatchRequest>, Status>) {
         let before = self.waiting.len();
         let mut first_creation = None;

@@ -1,14 +1,15 @@
-//! The HTTP/2 receive windows of one connection.
+//! Sizes the HTTP/2 receive windows of one connection.
 //!
-//! A client sends one stream window in a round trip, so a large request needs a wide one. But each
-//! call that waits buffers its whole window, so a burst of calls needs narrow ones. `h2` has one
-//! size for all streams, and a connection switches between two states:
+//! A client can send one stream window per round trip, so a large request needs a wide window. But
+//! each queued call buffers a whole window, so a burst of calls needs narrow windows. `h2` has one
+//! window size for all streams, so a connection switches between two states:
 //!
-//! - **Narrow.** The connection window grows by the unread bytes, so that no stream waits for the
-//!   window that others have used.
-//! - **Wide**, after a large request got its memory, and while the calls keep up. The connection
-//!   window is fixed, and bounds what arrives before the client learns of a narrow window. Only so
-//!   many connections are wide that their windows fit in half of what all may hold.
+//! - **Narrow.** The connection window grows by the number of unread bytes, so that no stream is
+//!   blocked because other streams have used up the window.
+//! - **Wide.** This state begins when a large request is granted its memory, and lasts while the
+//!   calls keep up. The connection window is fixed, which bounds the data that arrives before the
+//!   client learns of a switch to narrow. The windows of all wide connections together may take
+//!   half of the memory pool for connections.
 
 use crate::api::shares::Share;
 use bytes::Bytes;
@@ -22,20 +23,25 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Sleep, sleep};
 
-/// How long a connection stays wide after its last large request has begun, if no other could
-/// become wide meanwhile.
+/// How long a connection stays wide after its last large request began. The time is extended if
+/// enough permits remain for another connection to become wide.
 const WIDE_TIME: Duration = Duration::from_secs(10);
 /// The largest window that HTTP/2 allows.
 const WINDOW_MAX: usize = i32::MAX as usize;
 
 pub(super) struct Windows {
-    /// The two sizes of a stream window. The wide one is also the least connection window.
+    /// The two sizes of a stream window, in bytes. `wide` is also the minimum connection window.
     pub(super) narrow: u32,
     pub(super) wide: u32,
     is_wide: bool,
     of_connection: u32,
-    /// The right to be wide, and its end.
-    permit: Option<(SemaphorePermit<'static>, Pin<Box<Sleep>>)>,
+    /// Set while the connection may use wide windows.
+    permit: Option<WideWindowPermit>,
+}
+
+struct WideWindowPermit {
+    memory: SemaphorePermit<'static>,
+    expiry: Pin<Box<Sleep>>,
 }
 
 impl Windows {
@@ -45,29 +51,33 @@ impl Windows {
         Windows { narrow, wide, is_wide: false, of_connection: wide, permit: None }
     }
 
-    /// Adapts the windows to the calls of `share`, and wakes the task if `h2` must tell the client.
+    /// Adapts the windows to the uploads and unread bytes of `share`. Wakes the task if `h2` must
+    /// announce a new size to the client.
     pub(super) fn adapt<S>(&mut self, cx: &mut Context<'_>, connection: &mut Connection<S, Bytes>, share: &Share)
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let permits = || share.pools.window_permits(self.wide);
         if share.take_largest_upload() >= self.narrow as usize {
-            let kept = self.permit.take().map(|(permit, _)| permit);
-            let permit = kept.or_else(|| share.pools.wide_windows.try_acquire_many(permits()).ok());
-            self.permit = permit.map(|permit| (permit, Box::pin(sleep(WIDE_TIME))));
+            let existing = self.permit.take().map(|permit| permit.memory);
+            let permit = existing.or_else(|| share.pools.wide_windows.try_acquire_many(permits()).ok());
+            self.permit = permit.map(|memory| WideWindowPermit { memory, expiry: Box::pin(sleep(WIDE_TIME)) });
         }
-        self.permit.take_if(|(_, end)| {
-            if end.as_mut().poll(cx).is_ready() && share.pools.wide_windows.available_permits() >= permits() as usize {
-                end.set(sleep(WIDE_TIME));
+        self.permit.take_if(|WideWindowPermit { expiry, .. }| {
+            if expiry.as_mut().poll(cx).is_ready() && share.pools.wide_windows.available_permits() >= permits() as usize
+            {
+                expiry.set(sleep(WIDE_TIME));
             }
-            end.as_mut().poll(cx).is_ready()
+            expiry.as_mut().poll(cx).is_ready()
         });
         let unread = share.unread();
         let wide = self.wide as usize;
-        let is_wide = self.permit.is_some() && unread <= if self.is_wide { wide / 2 } else { wide / 8 };
-        let of_streams = if is_wide { self.wide } else { self.narrow };
+        // Two thresholds keep the connection from switching back and forth.
+        let unread_max = if self.is_wide { wide / 2 } else { wide / 8 };
+        let is_wide = self.permit.is_some() && unread <= unread_max;
+        let stream_window = if is_wide { self.wide } else { self.narrow };
         // This fails until the client has acknowledged the previous size.
-        if is_wide != self.is_wide && connection.set_initial_window_size(of_streams).is_ok() {
+        if is_wide != self.is_wide && connection.set_initial_window_size(stream_window).is_ok() {
             self.is_wide = is_wide;
             cx.waker().wake_by_ref();
         }

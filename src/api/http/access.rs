@@ -1,5 +1,6 @@
-//! Refuses a caller before its request is parsed, so that a stranger is told nothing about the
-//! request and costs little. The service authorizes each operation again, and has the last word.
+//! Checks the caller's permissions before its request is parsed, so that an unauthorized caller
+//! learns nothing about the request and uses few resources. This is only an early check: the
+//! service authorizes each operation again.
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::{HttpRequest, SESSION};
@@ -11,36 +12,36 @@ use std::sync::Arc;
 /// What a route requires of its caller, once the cluster has users.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
-    /// No credentials.
+    /// No credentials are required.
     Public,
-    /// To be any user. The store decides the rest.
+    /// Any authenticated user. The store checks the permissions for the operation.
     User,
-    /// To be any user that this node knows, also without a quorum.
+    /// Any user that this node knows. The check works without a quorum.
     Identity,
     /// The permission `health`.
     Health,
-    /// The same, unless the node's metrics are open.
+    /// The permission `health`, unless the node's metrics are public.
     Metrics,
-    /// To read the requested key.
+    /// Read access to the requested key.
     ReadKey,
-    /// To read all keys under the parameter `prefix`.
+    /// Read access to all keys under the parameter `prefix`.
     ReadPrefix,
-    /// To read all keys.
+    /// Read access to all keys.
     ReadAll,
-    /// To write the requested key.
+    /// Write access to the requested key.
     WriteKey,
-    /// To write the keys in the body.
+    /// Write access to the keys in the body.
     Restore,
-    /// To write anything.
+    /// Write access to at least one key.
     OpenSession,
-    /// To write anything, and to own the session in the path.
+    /// Write access to at least one key, and ownership of the session in the path.
     EndSession,
     /// The permission `admin`.
     Admin,
 }
 
-/// Refuses a request that its caller may not make. `rest` is the part of the path that matches the
-/// braces of its route.
+/// Refuses a request whose caller lacks the required `access`. `rest` is the part of the path that
+/// matches the route's placeholder.
 pub(super) async fn admit(
     service: &Service,
     request: &HttpRequest,
@@ -52,9 +53,9 @@ pub(super) async fn admit(
     }
     request.refuse_if_late()?;
     let consistency = match access {
-        // The state of a node can be seen even if it reaches no other.
+        // A node's status must be available even if the node cannot reach its peers.
         Access::Identity | Access::Health | Access::Metrics => Consistency::Local,
-        // A transaction may be a read, too.
+        // A transaction is a POST, but may be read-only, and then it may ask for a local read.
         _ if request.is_read() || access == Access::User => request.consistency().unwrap_or(Consistency::Linearizable),
         _ => Consistency::Linearizable,
     };
@@ -83,7 +84,7 @@ fn required(request: &HttpRequest, access: Access, rest: &str) -> Result<Vec<Req
     }])
 }
 
-/// The keys in a part of a backup, whatever else is wrong with it.
+/// Extracts the keys from the body of a restore request, without validating the rest of it.
 fn restored_keys(request: &HttpRequest) -> Result<Vec<Arc<str>>, HttpError> {
     #[derive(Deserialize)]
     struct Body {

@@ -1,4 +1,4 @@
-//! `/backup` and `/restore`.
+//! `/backup` and `/restore`: streams a backup, and restores one part by part.
 
 use super::errors::{ErrorCode, HttpError, StoreCode};
 use super::request::HttpRequest;
@@ -20,15 +20,15 @@ use std::sync::Arc;
 enum RestoreBody {
     /// Entries to write with their versions.
     Entries(Vec<Object<RestoredEntry>>),
-    /// The version that absent keys show. It follows the keys.
+    /// The version that absent keys report. This part is sent after the keys.
     Floor(u64),
-    /// Raises the revision.
+    /// Begins a restore, and raises the store's revision.
     Begin(Object<Begin>),
-    /// Leases, which come before their keys.
+    /// Leases to grant. They are sent before their keys.
     Leases(Vec<Object<Lease>>),
     /// Keys to write with their revisions.
     Records(Vec<Object<Key>>),
-    /// Brings the users, and ends the restore.
+    /// Restores the users, and ends the restore.
     End(Object<End>),
 }
 
@@ -55,7 +55,7 @@ struct RestoredEntry {
     ver: u64,
 }
 
-/// `GET /backup`: streams the whole store as it is at one moment.
+/// `GET /backup`: streams a consistent copy of the whole store.
 pub(super) async fn backup(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&["format", "consistency", "unfinished"])?;
     let bad = |message| HttpError::new(ErrorCode::BadParameter, message);
@@ -80,7 +80,7 @@ pub(super) async fn backup(service: &Service, request: &HttpRequest, _: &str) ->
     Ok(response::stream(stream::iter(parts)))
 }
 
-/// `GET /restore/status`: whether a restore is unfinished.
+/// `GET /restore/status`: reports whether a restore has begun but not finished.
 pub(super) async fn restore_status(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;
     Ok(json_of(200, &json!({"unfinished": service.backups.is_restoring(&request.context()).await?})))

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use warp::http::{HeaderMap, Request};
 
-/// Refuses a write that a web page of another site sends.
+/// Refuses a write sent by a web page of another site.
 pub(in crate::api) fn refuse_foreign_page(
     headers: &HeaderMap,
     members: impl FnOnce() -> BTreeMap<u64, Member>,
@@ -36,21 +36,22 @@ pub(in crate::api) fn refuse_foreign_page(
     Err(HttpError::new(ErrorCode::ForeignPage, message))
 }
 
-/// Applies `--host-whitelist`, which also keeps a page from reading after DNS rebinding.
+/// Enforces `--host-whitelist`, which also prevents a web page from reading data after DNS
+/// rebinding.
 pub(super) fn refuse_unlisted_host<B>(request: &Request<B>, allowed: &[String]) -> Result<(), HttpError> {
     if allowed.is_empty() {
         return Ok(());
     }
-    // HTTP/2 has the host in the request's target, and no header.
+    // In HTTP/2, the host is part of the request's URI rather than a header.
     let host = request.uri().host().or(header(request.headers(), "host")?).unwrap_or_default();
     let name = name_of(host).trim_matches(['[', ']']);
     if allowed.iter().any(|allowed| allowed.trim_matches(['[', ']']).eq_ignore_ascii_case(name)) {
         return Ok(());
     }
-    Err(HttpError::new(ErrorCode::Forbidden, "the host that the request names is not in --host-whitelist"))
+    Err(HttpError::new(ErrorCode::Forbidden, "the request's host is not in --host-whitelist"))
 }
 
-/// Whether `origin` is that of the node itself, which the client reached as `host`.
+/// Whether `origin` is the node itself, which the client reached as `host`.
 fn is_own(origin: &str, host: &str, members: impl FnOnce() -> BTreeMap<u64, Member>) -> bool {
     let same = origin.split_once("://").is_some_and(|(_, authority)| authority.eq_ignore_ascii_case(host));
     let name = name_of(host);
@@ -60,13 +61,13 @@ fn is_own(origin: &str, host: &str, members: impl FnOnce() -> BTreeMap<u64, Memb
     };
     let is_local = || name.eq_ignore_ascii_case("localhost") || name.to_ascii_lowercase().ends_with(".localhost");
     let is_configured = || {
-        let is_there = |address: &String| name_of(address).eq_ignore_ascii_case(name);
-        members().values().any(|member| is_there(&member.rpc) || is_there(&member.store))
+        let has_same_host = |address: &String| name_of(address).eq_ignore_ascii_case(name);
+        members().values().any(|member| has_same_host(&member.rpc) || has_same_host(&member.store))
     };
     same && !name.is_empty() && (is_address() || is_local() || is_configured())
 }
 
-/// The host in `host:port`, or in `host` alone.
+/// Strips the port, if any, from `address`.
 fn name_of(address: &str) -> &str {
     match address.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
@@ -79,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_is_the_nodes_own_only_under_a_name_that_nobody_else_can_have() {
+    fn an_origin_is_trusted_only_for_hosts_that_an_attacker_cannot_control() {
         let member = Member { rpc: "kv1.example:3000".into(), store: "kv1.example:4000".into() };
         let members = || BTreeMap::from([(1, member.clone())]);
         for (origin, host, own) in [

@@ -22,7 +22,8 @@ fn to_response(ClusterSettings { node, level, in_force, of_store, file }: &Clust
     json_of(200, &body)
 }
 
-/// `GET /config`: the settings that hold for all nodes, and where this node's file differs.
+/// `GET /config`: returns the cluster-wide settings, and those in which this node's configuration
+/// file differs.
 pub(super) async fn config(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;
     Ok(to_response(&service.cluster.settings(&request.context()).await?))

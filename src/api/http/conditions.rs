@@ -15,8 +15,9 @@ use warp::http::HeaderValue;
 const IF_MATCH: &str = "if-match";
 const IF_NONE_MATCH: &str = "if-none-match";
 
-/// The versions that the values of all headers of one name list. A weak tag counts only if `weak`
-/// says so, and a tag that no entry can have does not count.
+/// Parses the `values` of all headers of one name into a set of versions. Weak tags are ignored
+/// unless `weak` is set, and so are tags that are not a version. Returns `None` if the syntax is
+/// invalid.
 fn parse(values: &[&str], weak: bool) -> Option<Versions> {
     if values == ["*"] {
         return Some(Versions::Any);
@@ -37,8 +38,8 @@ fn parse(values: &[&str], weak: bool) -> Option<Versions> {
     (!tags.is_empty()).then(|| Versions::Listed(tags.into_iter().flatten().collect()))
 }
 
-/// The condition of a request; `None` if it has none.
-pub(super) fn of(request: &HttpRequest) -> Result<Option<Condition>, HttpError> {
+/// Parses the condition of a request. Returns `None` if it has none.
+pub(super) fn from_request(request: &HttpRequest) -> Result<Option<Condition>, HttpError> {
     if !request.has_special_headers {
         return Ok(None);
     }
@@ -56,14 +57,15 @@ pub(super) fn of(request: &HttpRequest) -> Result<Option<Condition>, HttpError> 
     Ok((condition != Condition::default()).then_some(condition))
 }
 
-/// The values of both headers. Their checksum is stored with an idempotency key, in this order.
+/// Returns the raw values of `If-Match` and then `If-None-Match`. The order must not change,
+/// because their checksum is stored with an idempotency key.
 pub(super) fn as_sent(request: &HttpRequest) -> Vec<&[u8]> {
     let values = [IF_MATCH, IF_NONE_MATCH].into_iter().flat_map(|name| request.headers.get_all(name));
     values.map(HeaderValue::as_bytes).collect()
 }
 
-/// Refuses a write with a header that changes its meaning and is not supported. `conditions` says
-/// whether the route takes `If-Match` and `If-None-Match`.
+/// Refuses a write with an unsupported header that would change its meaning. `conditions` says
+/// whether the route supports `If-Match` and `If-None-Match`.
 pub(super) fn refuse_unsupported(request: &HttpRequest, conditions: bool) -> Result<(), HttpError> {
     let is_refused = |name: &str| {
         let identity = || request.headers.get_all(name).iter().all(|value| value.as_bytes() == b"identity");

@@ -1,8 +1,9 @@
-//! HTTP/1.1 on one connection of a client, and how that connection ends. One that turns out to be
-//! HTTP/2 goes to etcd's API, which hands back the requests that are not gRPC.
+//! Serves one HTTP/1.1 connection until it closes. If the client turns out to use HTTP/2, the
+//! connection is passed to `etcd/grpc.rs`, which routes requests other than gRPC calls back to this
+//! module.
 //!
-//! A connection beyond `connections_max` gets one response. That is an error, except on the
-//! operator's routes.
+//! A connection beyond `connections_max` gets a single response. That response is an error, except
+//! on the administrative routes.
 
 use super::browsers::refuse_unlisted_host;
 use super::errors::{ErrorCode, HttpError};
@@ -33,16 +34,16 @@ use tokio::time::{sleep, timeout};
 use warp::http::{Method, Request, StatusCode, Uri};
 use warp::{Filter, Rejection};
 
-/// The time to send an error that ends a connection and to wait until the client has closed it.
+/// The time allowed for sending a final error and for the client to close the connection.
 const LAST_ERROR_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Why a connection is over.
+/// Why a connection has ended.
 enum End {
-    /// HTTP has come to its end, or failed.
+    /// hyper has finished serving the connection, or has failed.
     Http(hyper::Result<()>),
-    /// Another client needs its permit.
+    /// The connection is evicted, because another client needs its permit.
     GivesWay,
-    /// The node stops. The open request is answered before.
+    /// The node is shutting down. A request in progress is answered first.
     Stops,
 }
 
@@ -64,7 +65,7 @@ pub(super) async fn serve(
         is_encrypted: matches!(stream, Secured::Encrypted(_)),
         reconnects: false,
         share: activity.stalls.share.clone(),
-        beyond: beyond.map(|most| too_many(most).message.into()),
+        beyond: beyond.map(|max| too_many(max).message.into()),
     };
     let activity = &*activity;
     let routes = TowerToHyperService::new(warp::service(routes));
@@ -109,7 +110,7 @@ pub(super) async fn serve(
         route: &route,
     };
     if lacks_tls {
-        // No request of HTTP/1.1 is shorter.
+        // Reading this many bytes is safe, because every HTTP/1.1 request is at least as long.
         let mut read = vec![0; grpc::PREFACE.len()];
         let _ = timeout(LAST_ERROR_TIMEOUT, stream.read_exact(&mut read)).await;
         if read == grpc::PREFACE {
@@ -129,7 +130,8 @@ pub(super) async fn serve(
         activity.begin_answer(matches!(*request.method(), Method::GET | Method::HEAD));
         let response = route(request.map(|body| BodyExt::boxed(body.map_err(|error| error.to_string()))));
         response.map(|response| {
-            // A watch is being answered for as long as it lasts, so its pauses don't count as idle.
+            // A watch counts as being answered for as long as it lasts, so that the connection is
+            // not considered idle between events.
             if is_endless(&response) {
                 is_watching.store(true, Relaxed);
             } else {
@@ -149,18 +151,19 @@ pub(super) async fn serve(
     // At shutdown, keep the connection open until it is at least `YOUNG` old. Its first request
     // may be in flight, and closing earlier would leave the client unsure whether that request
     // was carried out.
-    let young = sleep(YOUNG);
+    let grace_period = sleep(YOUNG);
     let mut end = tokio::select! {
         biased;
         ended = poll_fn(|cx| connection.poll_without_shutdown(cx)) => End::Http(ended),
         () = activity.gives_way() => End::GivesWay,
-        () = async { tokio::join!(stopped(&mut stop), young); } => End::Stops,
+        () = async { tokio::join!(stopped(&mut stop), grace_period); } => End::Stops,
     };
     if let End::Stops = end {
         Pin::new(&mut connection).graceful_shutdown();
         let ended = poll_fn(|cx| connection.poll_without_shutdown(cx));
         end = if is_watching.load(Relaxed) {
-            // The client may not be reading. It can resume without the last line.
+            // Use a timeout, since the client may not be reading. It can resume the watch without
+            // the last line.
             timeout(LAST_ERROR_TIMEOUT, ended).await.map_or(End::Stops, End::Http)
         } else {
             End::Http(ended.await)
@@ -192,7 +195,7 @@ pub(super) async fn serve(
         None if beyond.is_some() => {
             let _ = timeout(LAST_ERROR_TIMEOUT, close(stream)).await;
         }
-        // With TLS this writes, and the client may not be reading.
+        // A TLS shutdown writes to the socket, and the client may not be reading.
         None if is_watching.load(Relaxed) => {
             let _ = timeout(LAST_ERROR_TIMEOUT, stream.shutdown()).await;
         }
@@ -202,17 +205,17 @@ pub(super) async fn serve(
     }
 }
 
-/// 404: the port does not serve this API.
+/// Returns the 404 error for a port that does not serve the requested API.
 fn not_served(audience: Audience) -> HttpError {
     let message = match (audience.has_grpc(), audience.has_gateway()) {
         (true, _) => "this port is for gRPC: see --enable-grpc-gateway and --listen-client-http-urls",
-        (false, true) => "this port serves no gRPC: use one of --listen-client-urls",
+        (false, true) => "this port does not serve gRPC: use one of --listen-client-urls",
         (false, false) => "this port serves only /metrics, /health, /livez and /readyz",
     };
     HttpError::new(ErrorCode::NotFound, message)
 }
 
-/// 400: the client does not encrypt the connection.
+/// Returns the 400 error for a client that must use TLS but does not.
 fn not_encrypted() -> HttpError {
     HttpError::new(
         ErrorCode::NotEncrypted,
@@ -220,16 +223,16 @@ fn not_encrypted() -> HttpError {
     )
 }
 
-/// 503: the connection is beyond the limit.
+/// Returns the 503 error for a connection beyond `connections_max`.
 fn too_many(connections_max: usize) -> HttpError {
     let message =
-        format!("the node has {connections_max} connections, as many as it takes; the request was not carried out");
+        format!("the node has reached its limit of {connections_max} connections; the request was not carried out");
     HttpError::new(ErrorCode::TooManyConnections, message)
 }
 
-/// 503: the client had closed its sending half, and its permit was needed.
+/// Returns the 503 error for a half-closed connection that is evicted while its request is pending.
 fn gave_way() -> HttpError {
-    let message = "the node has as many connections as it takes, and this one looked as if its client were gone; \
+    let message = "the node has reached its connection limit, and evicted this half-closed connection; \
                    nothing was changed";
     HttpError::new(ErrorCode::TooManyConnections, message)
 }
@@ -253,7 +256,7 @@ async fn close_with(mut stream: impl AsyncRead + AsyncWrite + Unpin, error: &Htt
 /// Closes a connection after its last response.
 async fn close(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<()> {
     stream.shutdown().await?;
-    // The rest of the request is read and discarded. To close with unread input would reset the
+    // Read and discard the rest of the request. Closing with unread input would reset the
     // connection, and the client might lose the response.
     let mut rest = [0; 4096];
     while stream.read(&mut rest).await? > 0 {}

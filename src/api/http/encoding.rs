@@ -6,7 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use paxos_model::mvcc::Bytes;
 
-/// How a request and its answer write keys and values.
+/// How keys and values are represented in a request and its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Encoding {
     Text,
@@ -14,7 +14,7 @@ pub(super) enum Encoding {
 }
 
 impl Encoding {
-    pub(super) fn of(request: &HttpRequest) -> Result<Encoding, HttpError> {
+    pub(super) fn from_request(request: &HttpRequest) -> Result<Encoding, HttpError> {
         match request.parameter("encoding")? {
             None => Ok(Encoding::Text),
             Some("base64") => Ok(Encoding::Base64),
@@ -24,12 +24,14 @@ impl Encoding {
         }
     }
 
-    /// The bytes that `text` stands for. The error calls it by `name`.
+    /// Decodes `text` to bytes. `name` identifies the parameter or field in the error message.
     pub(super) fn decode(self, name: &str, text: &str) -> Result<Bytes, String> {
         match self {
             Encoding::Text => Ok(text.into()),
             Encoding::Base64 => STANDARD.decode(text).map(Bytes::from).map_err(|_| {
-                format!("{name} is not base64 with the standard alphabet and padding; a parameter writes + as %2B")
+                format!(
+                    "{name} is not base64 with the standard alphabet and padding; in a query parameter, write + as %2B"
+                )
             }),
         }
     }

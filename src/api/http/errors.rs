@@ -1,8 +1,8 @@
-//! Every error that a client can be told.
+//! The errors of the HTTP API, and their mapping from the service's errors.
 //!
-//! The body of an error is `{"error": TEXT, "code": CODE}`. The text is for people and may change;
-//! the code is a short word that programs rely on. Each code has one status. To add one, write its
-//! line below and its row in `docs/reference/http.md`; a test compares the two.
+//! The body of an error is `{"error": TEXT, "code": CODE}`. The text is for people and may change.
+//! The code is a stable identifier for programs, and determines the HTTP status. To add a code, add
+//! a line below and a row to `docs/reference/http.md`; a test compares the two.
 //!
 //! | status | what it says about a write |
 //! |---|---|
@@ -26,7 +26,7 @@ macro_rules! error_codes {
 
         impl From<$codes> for Code {
             fn from(code: $codes) -> Code {
-                Code(code.status(), code.name())
+                Code { status: code.status(), name: code.name() }
             }
         }
 
@@ -40,12 +40,12 @@ macro_rules! error_codes {
             /// All codes, in the order of their statuses.
             pub const ALL: &[$codes] = &[$($codes::$code),*];
 
-            /// The HTTP status of the answer.
+            /// Returns the HTTP status of the response.
             pub fn status(self) -> u16 {
                 match self { $($codes::$code => $status,)* }
             }
 
-            /// The text of the field `code`.
+            /// Returns the value of the JSON field `code`.
             pub fn name(self) -> &'static str {
                 match self { $($codes::$code => $name,)* }
             }
@@ -56,96 +56,99 @@ macro_rules! error_codes {
 error_codes! {
     /// Why a request was not carried out or not answered. The name of a code never changes.
     ErrorCode:
-    /// The bytes are not a request of HTTP/1.1, or the body broke off.
+    /// The request is not valid HTTP/1.1, or its body is truncated.
     Malformed = 400 "malformed";
-    /// A parameter after the `?` is unknown, is given twice, or has a value that it cannot have.
+    /// A query parameter is unknown, is given twice, or has an invalid value.
     BadParameter = 400 "bad_parameter";
-    /// A header is given twice, has a value that it cannot have, or lacks the one it goes with.
+    /// A header is given twice, has an invalid value, or requires another header that is missing.
     BadHeader = 400 "bad_header";
     /// The key is empty, too long, or not percent-encoded UTF-8.
     BadKey = 400 "bad_key";
     /// The path has a segment `.` or `..`, which other clients and proxies remove.
     DotSegment = 400 "dot_segment";
-    /// The body is not what this route takes.
+    /// The body does not have the form that this route requires.
     BadBody = 400 "bad_body";
     /// The node does not support a header that changes what the request means.
     UnsupportedHeader = 400 "unsupported_header";
-    /// The client does not encrypt the connection, and must.
+    /// The node requires TLS, but the client did not use it.
     NotEncrypted = 400 "not_encrypted";
-    /// The request has no token or certificate, or one that is not known.
+    /// The request has no token or certificate, or an unknown one.
     Unauthorized = 401 "unauthorized";
-    /// The user has no permission to do this.
+    /// The user lacks the permission for this request.
     Forbidden = 403 "forbidden";
     /// A web page of another site sent the write.
     ForeignPage = 403 "foreign_page";
-    /// The feature level of the cluster is too low for this.
+    /// The cluster's feature level is too low for this request.
     LevelTooLow = 403 "level_too_low";
     /// There is no such path.
     NotFound = 404 "not_found";
-    /// The path has other methods.
+    /// The path does not support this HTTP method.
     MethodNotAllowed = 405 "method_not_allowed";
     /// The request did not arrive in time.
     RequestTimeout = 408 "request_timeout";
-    /// `If-Match` or `If-None-Match` does not hold for the present entry.
+    /// `If-Match` or `If-None-Match` does not hold for the current entry.
     ConditionFailed = 412 "condition_failed";
     /// The body, the value or the number of entries is too large.
     TooLarge = 413 "too_large";
-    /// The target of the request is too long.
+    /// The request's path and query are too long.
     TargetTooLong = 414 "target_too_long";
-    /// The `Idempotency-Key` belongs to another request.
+    /// The `Idempotency-Key` was already used for a different request.
     KeyReused = 422 "idempotency_key_reused";
-    /// The head of the request is too large.
+    /// The request's headers are too large.
     HeadTooLarge = 431 "head_too_large";
     /// The node has a bug.
     Internal = 500 "internal";
-    /// The node has as many requests, bodies, answers or backups as it takes.
+    /// The node has reached its limit on concurrent requests, bodies, responses or backups.
     Busy = 503 "busy";
-    /// The node has as many connections as it takes.
+    /// The node has reached its connection limit.
     TooManyConnections = 503 "too_many_connections";
     /// No leader was reached in time.
     NoLeader = 503 "no_leader";
-    /// The node's own session ended before the request was reached. The next request opens another.
+    /// The node's internal session ended before the request was executed. The next request opens a
+    /// new session.
     NodeSessionEnded = 503 "node_session_ended";
-    /// The node has no room for values; it still deletes keys.
+    /// The node has no free space for values. It still accepts deletions.
     StoreFull = 503 "store_full";
-    /// A read got no answer in time, or the node was interrupted.
+    /// A read timed out, or the node was interrupted.
     NoAnswer = 503 "no_answer";
     /// The node is not in contact with a quorum, or has not caught up.
     NotReady = 503 "not_ready";
-    /// The node is up to date, but a peer refuses its store.
+    /// The node is up to date, but a peer refuses its data directory.
     StoreRefused = 503 "store_refused";
     /// A node runs a version that does not support the next feature level, or is not connected.
     NotUpgraded = 503 "not_upgraded";
-    /// Too few of the nodes that would vote are connected, so the members were not changed.
+    /// The membership change was refused, because too few of the resulting voters are connected.
     TooFewVoters = 503 "too_few_voters";
-    /// A member does not answer at its new address, or somebody answers at that of a new one.
+    /// A member does not answer at its new address, or another process already answers at the
+    /// address of a new member.
     WrongAddress = 503 "wrong_address";
     /// The node was removed from the cluster.
     Removed = 503 "removed";
-    /// The node stops.
+    /// The node is shutting down.
     Stopping = 503 "stopping";
-    /// A write got no answer in time, or the node was interrupted.
+    /// A write timed out, or the node was interrupted. The write may have been executed.
     OutcomeUnknown = 504 "outcome_unknown";
     /// The client's session is not open. The write was either applied before the session ended, or
     /// will never be applied.
     SessionLost = 504 "session_lost";
-    /// The client has said that it has the answer of this operation, so the answer is forgotten.
+    /// The client has already acknowledged the response to this operation, so the response is no
+    /// longer stored.
     Acknowledged = 504 "acknowledged";
     /// The sequence number is too far ahead of those that the client has acknowledged.
     SequenceAhead = 504 "sequence_ahead";
-    /// The client sent the operation again, and that later request gets the answer.
+    /// The client sent the operation again, and the later request receives the response.
     Superseded = 504 "superseded";
 }
 
 error_codes! {
-    /// The further codes of feature level 2.
+    /// The error codes that feature level 2 has added.
     #[non_exhaustive]
     StoreCode:
-    /// The revision is above the present one.
+    /// The revision is higher than the store's current revision.
     FutureRevision = 400 "future_revision";
-    /// The transaction exceeds a limit, or contradicts itself or the store.
+    /// The transaction exceeds a limit, contradicts itself, or is invalid for the current keys.
     BadTransaction = 400 "bad_transaction";
-    /// There are as many leases, or keys of one lease, as there may be.
+    /// The limit on the number of leases, or of keys attached to one lease, is reached.
     LimitReached = 403 "limit_reached";
     /// There is no such lease. It may have expired.
     LeaseNotFound = 404 "lease_not_found";
@@ -153,32 +156,35 @@ error_codes! {
     NotText = 406 "not_text";
     /// A lease with this ID exists.
     LeaseExists = 409 "lease_exists";
-    /// The revision is compacted. The field `oldest` has the oldest one that is not.
+    /// The revision has been compacted. The field `oldest` contains the oldest available revision.
     Compacted = 410 "compacted";
 }
 
 /// The status and the name of an [`ErrorCode`] or a [`StoreCode`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Code(u16, &'static str);
+pub(super) struct Code {
+    status: u16,
+    name: &'static str,
+}
 
 impl Code {
     pub(super) fn status(self) -> u16 {
-        self.0
+        self.status
     }
 
     pub(super) fn name(self) -> &'static str {
-        self.1
+        self.name
     }
 }
 
-/// An error that a client is told.
+/// An error response of the HTTP API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::api) struct HttpError {
     pub(super) code: Code,
     pub(in crate::api) message: String,
     /// The oldest revision that is not compacted.
     pub(super) oldest: Option<Revision>,
-    /// A header that belongs to the error.
+    /// A header to send with the error.
     pub(super) header: Option<Box<(HeaderName, String)>>,
 }
 
@@ -195,13 +201,13 @@ impl HttpError {
         HttpError { code: code.into(), message: message.into(), oldest: None, header: None }
     }
 
-    /// 405: the path exists, and answers only the methods in `allow`.
+    /// Returns the 405 error for a path that supports only the methods in `allow`.
     pub(super) fn method_not_allowed(allow: String) -> Self {
         let message = format!("the method must be one of: {allow}");
         HttpError { header: Some(Box::new((ALLOW, allow))), ..HttpError::new(ErrorCode::MethodNotAllowed, message) }
     }
 
-    /// 401: the caller must show other credentials.
+    /// Returns the 401 error for missing or invalid credentials.
     pub(super) fn unauthorized(message: impl Into<String>) -> Self {
         let header = Some((WWW_AUTHENTICATE, "Bearer realm=\"paxos\"".to_owned()));
         HttpError { header: header.map(Box::new), ..HttpError::new(ErrorCode::Unauthorized, message) }
@@ -213,7 +219,7 @@ impl HttpError {
     }
 }
 
-/// The entity tag of a key that has a value: its version in quotes.
+/// Returns the entity tag of a key that has a value: its version in quotes.
 pub(super) fn entity_tag(ver: u64) -> String {
     format!("\"{ver}\"")
 }
@@ -240,7 +246,8 @@ fn code_of(error: &mvcc::Error) -> Code {
 impl From<Error> for HttpError {
     fn from(error: Error) -> HttpError {
         let message = error.to_string();
-        // The service does not know the names of headers.
+        // Some messages are prefixed with a header's name here, because the service knows nothing
+        // about HTTP.
         let about = |header: &str, code: ErrorCode| HttpError::new(code, format!("{header}: {message}"));
         let code = match error {
             Error::Rejected(rejection, _) => match rejection {

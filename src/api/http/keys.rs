@@ -1,4 +1,4 @@
-//! `/kvstore/`: keys and their entries.
+//! `/kvstore/`: reads, writes and lists keys.
 
 use super::conditions;
 use super::encoding::Encoding;
@@ -12,7 +12,7 @@ use crate::typed::{SECONDS, duration, lease_id};
 use paxos_model::mvcc::{Bytes, Record, Revision, WithLease};
 use warp::http::HeaderValue;
 
-/// A record as `/kvstore/` shows it.
+/// A record in the JSON format of `/kvstore/`.
 struct Entry<'a> {
     record: &'a Record,
     encoding: Encoding,
@@ -23,12 +23,12 @@ impl Entry<'_> {
     fn body(&self) -> Body {
         let Entry { record, encoding, shows_lease } = self;
         let mut body = Body::from(Vec::with_capacity(128));
-        body.text("{");
+        body.push_str("{");
         write_field(*encoding, "key", &record.key, &mut body);
-        body.text(",");
+        body.push_str(",");
         write_field(*encoding, "val", &record.value, &mut body);
-        body.text(&format!(r#","ver":{}"#, record.ver));
-        body.text(&if *shows_lease { format!(r#","lease":{}}}"#, record.lease) } else { "}".into() });
+        body.push_str(&format!(r#","ver":{}"#, record.ver));
+        body.push_str(&if *shows_lease { format!(r#","lease":{}}}"#, record.lease) } else { "}".into() });
         body
     }
 
@@ -38,7 +38,7 @@ impl Entry<'_> {
     }
 }
 
-fn at(revision: Option<Revision>, response: HttpResponse) -> HttpResponse {
+fn with_optional_revision(revision: Option<Revision>, response: HttpResponse) -> HttpResponse {
     revision.into_iter().fold(response, response::with_revision)
 }
 
@@ -47,22 +47,22 @@ pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> H
     request.allow_parameters(&["prefix", "start", "limit", "consistency", "encoding"])?;
     let prefix = request.bytes("prefix")?;
     let start = request.bytes("start")?;
-    let encoding = Encoding::of(request)?;
+    let encoding = Encoding::from_request(request)?;
     let limit = request.number("limit")?.unwrap_or(u64::MAX);
     let (keys, revision) =
-        service.store.list(&request.context(), (&prefix, &start), limit, request.consistency()?).await?;
+        service.store.list(&request.context(), &prefix, &start, limit, request.consistency()?).await?;
     let mut body = Body::default();
     write_keys(encoding, keys, &mut body).await?;
-    Ok(at(revision, response::json_body(200, body)))
+    Ok(with_optional_revision(revision, response::json_body(200, body)))
 }
 
-/// `GET /kvstore/{key}`: the entry of a key. With `wait_ver_gt=N`, the answer waits until the key's
+/// `GET /kvstore/{key}`: returns the entry of a key. With `wait_ver_gt=N`, it waits until the key's
 /// version exceeds N or the deadline passes.
 pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) -> Handled {
     let key = request.key(rest)?;
     request.allow_parameters(&["consistency", "wait_ver_gt", "encoding"])?;
-    let encoding = Encoding::of(request)?;
-    let condition = conditions::of(request)?.unwrap_or_default();
+    let encoding = Encoding::from_request(request)?;
+    let condition = conditions::from_request(request)?.unwrap_or_default();
     let context = request.context();
     let above = request.number("wait_ver_gt")?;
     let consistency = request.consistency()?;
@@ -74,11 +74,11 @@ pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) ->
     if condition.one_of.is_some_and(|versions| !versions.include(&record)) {
         Err(Error::condition_failed(&record).into())
     } else if condition.none_of.is_some_and(|versions| versions.include(&record)) {
-        Ok(at(revision, response::not_modified(record.ver)))
+        Ok(with_optional_revision(revision, response::not_modified(record.ver)))
     } else {
         check_text(encoding, [&record.key, &record.value])?;
         let response = Entry { record: &record, encoding, shows_lease: false }.response(200);
-        Ok(at(revision, response::with_cluster_id(response, service.monitor.cluster_id())))
+        Ok(with_optional_revision(revision, response::with_cluster_id(response, service.monitor.cluster_id())))
     }
 }
 
@@ -87,10 +87,10 @@ pub(super) async fn put(service: &Service, request: &HttpRequest, rest: &str) ->
     let key = request.key(rest)?;
     request.allow_parameters(&["encoding", "ttl", "lease"])?;
     let (val, ver) = request.put_body(key.bytes())?;
-    write(service, request, key, (val, lease(request)?), ver).await
+    write(service, request, key, val, lease(request)?, ver).await
 }
 
-/// The lease that the parameters give the key.
+/// Parses the parameters `ttl` and `lease`, which attach the key to a new or an existing lease.
 fn lease(request: &HttpRequest) -> Result<WithLease, HttpError> {
     let seconds = |text| {
         duration(SECONDS, 0..=u64::MAX)(text)
@@ -102,7 +102,7 @@ fn lease(request: &HttpRequest) -> Result<WithLease, HttpError> {
         (None, Some(Ok(id))) if id != 0 => Ok(WithLease::Existing(id)),
         _ => Err(HttpError::new(
             ErrorCode::BadParameter,
-            "a key has either a ttl of 1 or more seconds, or a lease, whose ID is a whole number other than 0",
+            "specify either ttl (1 or more seconds) or lease (an ID that is a whole number other than 0)",
         )),
     }
 }
@@ -114,23 +114,25 @@ pub(super) async fn delete(service: &Service, request: &HttpRequest, rest: &str)
     if request.has_body()? {
         return Err(HttpError::new(
             ErrorCode::BadBody,
-            "the body of a DELETE has no meaning: the version goes after the path, as ?ver=",
+            "a DELETE must not have a body: pass the version as the parameter ?ver=",
         ));
     }
-    write(service, request, key, (Bytes::default(), WithLease::None), request.version()?).await
+    write(service, request, key, Bytes::default(), WithLease::None, request.version()?).await
 }
 
-/// Answers a write: 200 with the new entry, or 409 with the present one if its version forbids it.
+/// Executes a write. Responds with 200 and the new entry, or with 409 and the current entry if the
+/// version conflicts.
 async fn write(
     service: &Service,
     request: &HttpRequest,
     key: Key,
-    (val, lease): (Bytes, WithLease),
+    val: Bytes,
+    lease: WithLease,
     ver: Option<u64>,
 ) -> Handled {
     let idempotency_key = idempotency_key(request)?;
-    let condition = conditions::of(request)?;
-    let encoding = Encoding::of(request)?;
+    let condition = conditions::from_request(request)?;
+    let encoding = Encoding::from_request(request)?;
     let write = Write { key, val, ver, lease, idempotency_key, condition };
     let Answered { record, is_conflict, repeated, revision } =
         service.store.write(&request.context_in_session()?, write).await?;
@@ -139,14 +141,15 @@ async fn write(
     if repeated {
         response.headers_mut().insert("idempotent-replayed", HeaderValue::from_static("true"));
     }
-    Ok(at(revision, response))
+    Ok(with_optional_revision(revision, response))
 }
 
 pub(super) fn idempotency_key(request: &HttpRequest) -> Result<Option<IdempotencyKey<'_>>, HttpError> {
     if !request.has_special_headers {
         return Ok(None);
     }
-    // Some clients repeat any request that has either name of the header.
+    // Accept both names, because some clients automatically retry any request that has either
+    // header.
     let text = request.header("idempotency-key")?.or(request.header("x-idempotency-key")?);
     Ok(text.map(|text| IdempotencyKey { text, condition: conditions::as_sent(request) }))
 }

@@ -1,4 +1,4 @@
-//! `/leases`: leases, with which keys are deleted unless somebody keeps renewing them.
+//! `/leases`: grants, renews, revokes and lists leases. When a lease expires, its keys are deleted.
 
 use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
@@ -39,21 +39,24 @@ pub(super) async fn grant(service: &Service, request: &HttpRequest, _: &str) -> 
     request.allow_parameters(&[])?;
     let Object(Body { ttl, id }) = request.json(r#"{"ttl": seconds, "id": whole number, or none}"#)?;
     let context = request.context_in_session()?;
-    let granted = service.store.grant_lease(&context, (id, signed(ttl)), idempotency_key(request)?).await?;
+    let granted = service.store.grant_lease(&context, id, signed(ttl), idempotency_key(request)?).await?;
     let (id, ttl) = granted.value;
     Ok(answer(&granted, &json!({"lease": id, "ttl": ttl})))
 }
 
-/// The lease in the path of a request that takes neither parameters nor a body.
+/// Parses the lease ID in the path, and refuses a request with parameters or a body.
 fn only_id(request: &HttpRequest, rest: &str) -> Result<LeaseId, HttpError> {
     request.allow_parameters(&[])?;
     if request.has_body()? {
-        return Err(HttpError::new(ErrorCode::BadBody, "this takes no body: a lease keeps the TTL of its grant"));
+        return Err(HttpError::new(
+            ErrorCode::BadBody,
+            "this request must not have a body: the TTL of a lease cannot be changed",
+        ));
     }
     parse_id(rest)
 }
 
-/// `PUT /leases/{id}`: begins the time to live again.
+/// `PUT /leases/{id}`: renews a lease, which restarts its time to live.
 pub(super) async fn renew(service: &Service, request: &HttpRequest, rest: &str) -> Handled {
     let id = only_id(request, rest)?;
     if let Some(mut delay) = service.store.delay_renewal(id, request.context().deadline) {
@@ -71,25 +74,25 @@ pub(super) async fn revoke(service: &Service, request: &HttpRequest, rest: &str)
     Ok(answer(&done, &json!({"lease": id, "revision": done.revision})))
 }
 
-/// `GET /leases/{id}`: the time that a lease has left, and perhaps its keys.
+/// `GET /leases/{id}`: returns the remaining time of a lease, and with `keys=true` also its keys.
 pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) -> Handled {
     request.allow_parameters(&["keys", "consistency", "encoding"])?;
     let id = parse_id(rest)?;
     let wants_keys = request.flag("keys")?;
-    let encoding = Encoding::of(request)?;
+    let encoding = Encoding::from_request(request)?;
     let mut found = service.store.lease(&request.context(), id, wants_keys, request.consistency()?).await?;
     let lease = found.value.take().ok_or_else(not_found)?;
     let mut body =
         Body::from(format!(r#"{{"lease":{id},"remaining":{},"ttl":{}"#, lease.remaining, lease.ttl).into_bytes());
     if wants_keys {
-        body.text(r#","keys":"#);
+        body.push_str(r#","keys":"#);
         write_keys(encoding, Listed::from(lease.keys), &mut body).await?;
     }
-    body.text("}");
+    body.push_str("}");
     Ok(answer_with(&found, body))
 }
 
-/// `GET /leases`: the IDs of all leases.
+/// `GET /leases`: returns the IDs of all leases.
 pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&["consistency"])?;
     let found = service.store.leases(&request.context(), request.consistency()?).await?;

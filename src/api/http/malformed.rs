@@ -1,8 +1,8 @@
-//! Answers requests that cannot be read as HTTP, and says what is wrong with them.
+//! Responds to malformed HTTP requests with an error that explains the problem.
 //!
-//! Such a request never reaches the routes: hyper answers with a status and an empty body, and
-//! closes the connection. [`Muted`] holds that answer back, and `connection.rs` sends one with a
-//! reason in its place.
+//! Such a request never reaches the routes: hyper responds with a status and an empty body, and
+//! closes the connection. [`Muted`] suppresses that response, and `connection.rs` sends one with an
+//! explanation instead.
 //!
 //! This module deliberately does not parse requests before hyper does. It would have to parse the
 //! bodies too, to find where the next request starts. Its parser and hyper's could then disagree on
@@ -14,14 +14,14 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The longest head of a request, in bytes.
+/// Maximum size of a request's head (its request line and headers), in bytes.
 pub(in crate::api) const HEAD_MAX: usize = 128 << 10;
-/// The longest target of a request, in bytes. This is hyper's limit.
+/// Maximum length of a request's path and query, in bytes. This is hyper's limit.
 const TARGET_MAX: usize = 65_534;
-/// The most headers of a request. This is hyper's limit.
+/// Maximum number of headers in a request. This is hyper's limit.
 const HEADERS_MAX: usize = 100;
 
-/// A stream that holds back the answers that hyper itself gives to malformed requests.
+/// A stream that suppresses hyper's built-in responses to malformed requests.
 pub(super) struct Muted<S> {
     stream: S,
     held_back: Option<u16>,
@@ -32,12 +32,12 @@ impl<S> Muted<S> {
         Muted { stream, held_back: None }
     }
 
-    /// The stream, and the status of the answer that was held back.
+    /// Returns the inner stream, and the status of the suppressed response, if any.
     pub(super) fn into_parts(self) -> (S, Option<u16>) {
         (self.stream, self.held_back)
     }
 
-    /// Holds back hyper's own answer if `bytes` begin with it. Returns its length.
+    /// Suppresses hyper's built-in response if `bytes` begin with one, and returns its length.
     fn hold_back(&mut self, bytes: &[u8]) -> Option<usize> {
         let (status, length) = own_answer(bytes)?;
         self.held_back = Some(status);
@@ -74,29 +74,31 @@ pub(super) fn error_of(error: &hyper::Error, held_back: Option<u16>, unread: &[u
         // too large for hyper's integers. In the second case hyper has consumed the head, so
         // `unread` does not hold one.
         Some(431) if !is_head(unread) => {
-            answer(ErrorCode::TooLarge, "the content-length is more than any body may have".into())
+            answer(ErrorCode::TooLarge, "the content-length exceeds the maximum size of a body".into())
         }
         Some(431) => answer(
             ErrorCode::HeadTooLarge,
-            format!("the request's head is longer than {HEAD_MAX} bytes, or has more than {HEADERS_MAX} headers"),
+            format!(
+                "the request's headers are longer than {HEAD_MAX} bytes, or it has more than {HEADERS_MAX} headers"
+            ),
         ),
         Some(_) => unreadable(),
         None if error.is_parse() => unreadable(),
         None if error.is_timeout() && !unread.is_empty() => Some(late()),
         None if error.is_incomplete_message() && !unread.is_empty() => {
-            answer(ErrorCode::Malformed, "the request's head broke off".into())
+            answer(ErrorCode::Malformed, "the connection broke off in the middle of the request's headers".into())
         }
         None => None,
     }
 }
 
-/// 408: the head of a request has begun, and does not end.
+/// Returns the 408 error for a request whose headers did not arrive completely in time.
 pub(super) fn late() -> HttpError {
-    let message = "the request's head did not arrive in time; the request was not carried out";
+    let message = "the request's headers did not arrive in time; the request was not carried out";
     HttpError::new(ErrorCode::RequestTimeout, message)
 }
 
-/// Whether `bytes` begin with a head. The end of the head may be missing if it is too long.
+/// Whether `bytes` begin with a request head. The end of an overlong head may be missing.
 fn is_head(bytes: &[u8]) -> bool {
     let first = bytes.split(|byte| *byte == b'\n').find(|line| !line.trim_ascii().is_empty());
     let version = b" HTTP/1.";
@@ -150,7 +152,7 @@ mod tests {
     const OWN: &[u8] = b"HTTP/1.1 431 Request Header Fields Too Large\r\ncontent-length: 0\r\ndate: x\r\n\r\n";
 
     #[tokio::test]
-    async fn only_hypers_own_answer_is_held_back() {
+    async fn only_hypers_built_in_response_is_suppressed() {
         for other in [
             &b"HTTP/1.1 400 Bad Request\r\ncontent-type: application/json\r\ncontent-length: 12\r\n\r\n{\"error\": \"\"}"[..],
             b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n",

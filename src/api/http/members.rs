@@ -1,4 +1,4 @@
-//! `/members`: who the members are, and how an operator changes them.
+//! `/members`: lists and changes the cluster's members.
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::HttpRequest;
@@ -51,8 +51,8 @@ impl From<RoleName> for Role {
     }
 }
 
-/// `GET /members`: every member with its role, addresses and store. With `settled=true` the answer
-/// waits until no change is under way, or until its time is up.
+/// `GET /members`: lists each member with its role, addresses and disk ID. With `settled=true`, it
+/// waits until no membership change is in progress, or until the request times out.
 pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&["settled"])?;
     let membership = service.cluster.members(&request.context(), request.flag("settled")?).await?;
@@ -70,16 +70,16 @@ pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> H
     Ok(json_of(200, &json!({"members": members, "complete": membership.is_complete, "settled": membership.is_settled})))
 }
 
-/// `POST /members`: there shall be a node at this address.
+/// `POST /members`: adds a member with the given address.
 pub(super) async fn add(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     let how = how(request)?;
     let Object(Addition { rpc, http, role, replaces }) =
-        request.json(r#"{"rpc": "HOST:PORT"}, and perhaps "http", "role" and "replaces""#)?;
+        request.json(r#"{"rpc": "HOST:PORT"}, optionally with "http", "role" and "replaces""#)?;
     let new = NewMember { rpc, http, role: role.map(Role::from), replaces };
     Ok(to_response(service.cluster.add_member(&request.context(), new, how).await?))
 }
 
-/// `PUT /members/N`: node N shall have this role, or these addresses.
+/// `PUT /members/N`: changes the role or the addresses of node N.
 pub(super) async fn change(service: &Service, request: &HttpRequest, node: &str) -> Handled {
     let how = how(request)?;
     let node = node_of(node)?;
@@ -88,15 +88,15 @@ pub(super) async fn change(service: &Service, request: &HttpRequest, node: &str)
         request.json(r#"{"role": "voter" or "learner"}, or {"rpc": "HOST:PORT"}"#)?;
     let bad_body = |why: &str| HttpError::new(ErrorCode::BadBody, why);
     let changed = match (role, (rpc, http)) {
-        (None, (None, None)) => return Err(bad_body("the body names nothing to change")),
+        (None, (None, None)) => return Err(bad_body("the body must contain role, rpc or http")),
         (Some(role), (None, None)) => service.cluster.set_role(&context, node, role.into(), how).await?,
         (None, addresses) => service.cluster.set_addresses(&context, node, addresses, how).await?,
-        (Some(_), _) => return Err(bad_body("the role and the addresses are changed one after the other")),
+        (Some(_), _) => return Err(bad_body("the role and the addresses must be changed in separate requests")),
     };
     Ok(to_response(changed))
 }
 
-/// `DELETE /members/N`: node N shall be no member.
+/// `DELETE /members/N`: removes node N from the cluster.
 pub(super) async fn remove(service: &Service, request: &HttpRequest, node: &str) -> Handled {
     let how = how(request)?;
     let node = node_of(node)?;
@@ -105,8 +105,8 @@ pub(super) async fn remove(service: &Service, request: &HttpRequest, node: &str)
 
 fn to_response(Changed { voters, may_fail, not_voting_yet, node, command, is_like_etcd }: Changed) -> HttpResponse {
     let mut answer = json!({
-        "voters": {"before": voters.0, "after": voters.1},
-        "may_fail": {"before": may_fail.0, "after": may_fail.1},
+        "voters": {"before": voters.before, "after": voters.after},
+        "may_fail": {"before": may_fail.before, "after": may_fail.after},
         "done": node.is_some(),
     });
     if !not_voting_yet.is_empty() {
@@ -124,12 +124,12 @@ fn to_response(Changed { voters, may_fail, not_voting_yet, node, command, is_lik
     json_of(200, &answer)
 }
 
-/// The number of a node in a path.
+/// Parses the node number in a path.
 fn node_of(text: &str) -> Result<u64, HttpError> {
-    text.parse().map_err(|_| HttpError::new(ErrorCode::BadParameter, format!("{text:?} is not the number of a node")))
+    text.parse().map_err(|_| HttpError::new(ErrorCode::BadParameter, format!("{text:?} is not a node number")))
 }
 
-/// The parameters of a change.
+/// Parses the parameters `dry_run` and `force` of a membership change.
 fn how(request: &HttpRequest) -> Result<How, HttpError> {
     request.allow_parameters(&["dry_run", "force"])?;
     Ok(How { dry_run: request.flag("dry_run")?, force: request.flag("force")? })

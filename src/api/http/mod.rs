@@ -1,15 +1,16 @@
 //! The HTTP API, for clients and operators.
 //!
-//! `connection.rs` speaks HTTP/1.1 on a connection of the listener, and `request.rs` reads a
-//! request within limits. `routes.rs` finds its handler in [`ROUTES`]. The handler, in the file of
-//! its topic, parses the request, calls the [`Service`], and writes the response. `errors.rs` gives
-//! each error of the service its status and code. etcd's API shares the port: `connection.rs` hands
-//! it the requests of its gateway, and connections of HTTP/2, whose other requests come back here.
+//! `connection.rs` serves HTTP/1.1 on a connection accepted by the listener. `request.rs` reads a
+//! request, and `routes.rs` looks up its handler in [`ROUTES`]. The handlers are grouped in one
+//! file for each topic. A handler parses the request, calls the [`Service`], and writes the
+//! response. `errors.rs` maps each error of the service to a status and a code.
+//!
+//! etcd's API shares the port. `connection.rs` passes gateway requests and HTTP/2 connections to
+//! it, and HTTP/2 requests other than gRPC calls are routed back here.
 //!
 //! # When a PUT is answered
 //!
-//! The answer is 200, or 409 if the version forbids the write. It is given once two conditions
-//! hold:
+//! The response is 200, or 409 if the version conflicts. It is sent once two conditions hold:
 //!
 //! 1. The write is decided: a quorum has voted for it in one slot and ballot, and has stored these
 //!    votes durably.
@@ -60,13 +61,13 @@ use paxos_runtime::addresses::Listeners;
 use paxos_runtime::memory::connections::ConnectionLimit;
 use std::sync::Arc;
 
-/// Serves clients until the node is to stop. Then it accepts no more connections, and returns when
-/// the open requests are answered.
+/// Serves clients until the node is asked to stop. It then accepts no more connections, and returns
+/// once the requests in progress are answered.
 pub async fn serve(service: Service, listeners: impl Into<Listeners>, connections_max: usize) {
     serve_within(service, listeners.into(), ConnectionLimit::fixed(connections_max)).await;
 }
 
-/// The same with a `limit` that may follow the memory quota.
+/// Like [`serve`], but with a connection `limit` that may depend on the memory quota.
 pub(crate) async fn serve_within(mut service: Service, listeners: Listeners, limit: ConnectionLimit) {
     service.watches.limit_connections(limit);
     let routes = routes::routes(service.clone());
@@ -74,9 +75,10 @@ pub(crate) async fn serve_within(mut service: Service, listeners: Listeners, lim
     let api = move |connection| connection::serve(routes.clone(), etcd.clone(), connection);
     let listen = async {
         service.until_open().await;
-        // Such a node closes HTTP/2 to send gRPC elsewhere, but probes and scrapes must reach it.
+        // A removed or fenced node closes HTTP/2 connections, so that gRPC clients use another
+        // node. It therefore prefers HTTP/1.1, so that probes and scrapes still reach it.
         let is_excluded = || service.monitor.is_excluded();
-        listener::serve(listeners, (limit, service.memory()), service.tls(), is_excluded, service.stop().clone(), api)
+        listener::serve(listeners, limit, service.memory(), service.tls(), is_excluded, service.stop().clone(), api)
             .await;
     };
     tokio::select! {

@@ -7,13 +7,13 @@ use crate::service::{NodeStatus, Service, checked_build};
 use paxos_runtime::cluster::Member;
 use serde_json::{Value, json};
 
-/// `GET /version`: the version of etcd whose API this is.
+/// `GET /version`: returns the version of etcd whose API the node implements.
 pub(super) async fn version(_: &Service, _: &HttpRequest, _: &str) -> Handled {
     let minor = etcd::MINOR_VERSION;
     Ok(json_of(200, &json!({"etcdserver": etcd::VERSION, "etcdcluster": minor, "storage": minor})))
 }
 
-/// `GET /metrics`: the metrics of this process, for Prometheus.
+/// `GET /metrics`: returns the metrics of this process, for Prometheus.
 pub(super) async fn metrics(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;
     let (mut text, figures) = service.monitor.metrics(&request.context()).await?;
@@ -21,13 +21,13 @@ pub(super) async fn metrics(service: &Service, request: &HttpRequest, _: &str) -
     Ok(response::metrics_text(text))
 }
 
-/// `GET /status`: the state of this node, as of its latest step.
+/// `GET /status`: returns the state of this node, as of the latest step of its event loop.
 pub(super) async fn status(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&["vitals"])?;
     Ok(json_of(200, &status_body(service.monitor.status(&request.context(), request.flag("vitals")?).await?)))
 }
 
-/// `GET /diagnosis`: what is wrong with the cluster, as far as this node can find out.
+/// `GET /diagnosis`: returns the problems of the cluster that this node can detect.
 pub(super) async fn diagnosis(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;
     let mut body = json!(service.monitor.diagnose(&request.context(), status_body).await?);
@@ -40,7 +40,7 @@ fn status_body(status: NodeStatus) -> Value {
         status;
     let learner = members.contains_key(&about.node) && !status.voters.contains(&about.node);
     let other_clusters = status.other_clusters.iter().map(|other| {
-        let (revision, keys) = other.extent.map(|it| (it.revision, it.keys)).unzip();
+        let (revision, keys) = other.data_summary.map(|it| (it.revision, it.keys)).unzip();
         let cluster_id = other.cluster_id.map(|id| format!("{id:x}"));
         json!({"address": other.address, "cluster_id": cluster_id, "revision": revision, "keys": keys})
     });

@@ -1,4 +1,4 @@
-//! The probes of a node's liveness and readiness, in our form and in etcd's.
+//! The liveness and readiness probes, in the native format and in etcd's.
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::HttpRequest;
@@ -7,31 +7,35 @@ use crate::service::{Consistency, Error, Service};
 use paxos_model::mvcc::AlarmKind;
 use serde_json::json;
 
-/// The checks of `/readyz` and of `/livez`, by etcd's names.
-const READY: &[&str] = &["data_corruption", "serializable_read", "linearizable_read", "non_learner"];
+/// The checks that `/readyz` runs, under etcd's names.
+const READINESS_CHECKS: &[&str] = &["data_corruption", "serializable_read", "linearizable_read", "non_learner"];
+/// The checks that `/livez` runs.
 const LIVE: &[&str] = &["serializable_read"];
 
-/// `GET /healthz`: 200 while the process answers at all.
+/// `GET /healthz`: returns 200 as long as the process can respond.
 pub(super) async fn healthz(_: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;
     Ok(json_of(200, &json!({"alive": true})))
 }
 
-/// `GET /readyz`: 200 if this node is in contact with a quorum, and is up to date. It has etcd's
-/// form with one of etcd's parameters, and at a node with etcd's flags unless JSON is asked for.
+/// `GET /readyz`: returns 200 if this node is in contact with a quorum, and is up to date.
+///
+/// The response has etcd's format if the request has the parameter `verbose` or `exclude`. It also
+/// does on a node started with etcd's flags, unless the request has `timeout_ms`. Otherwise it is
+/// JSON.
 pub(super) async fn readyz(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     let has = |name| request.all_values(name).next().is_some();
     if has("verbose") || has("exclude") || service.is_like_etcd() && !has("timeout_ms") {
-        return run(service, request, READY).await;
+        return run(service, request, READINESS_CHECKS).await;
     }
     request.allow_parameters(&[])?;
     service.monitor.ready(&request.context()).await?;
     Ok(json_of(200, &json!({"ready": true})))
 }
 
-/// `GET /readyz/{check}`.
+/// `GET /readyz/{check}`: runs one readiness check.
 pub(super) async fn ready_check(service: &Service, request: &HttpRequest, check: &str) -> Handled {
-    run(service, request, &[known(READY, check)?]).await
+    run(service, request, &[known(READINESS_CHECKS, check)?]).await
 }
 
 /// `GET /livez`: etcd's name for `/healthz`.
@@ -39,21 +43,22 @@ pub(super) async fn livez(service: &Service, request: &HttpRequest, _: &str) -> 
     run(service, request, LIVE).await
 }
 
-/// `GET /livez/{check}`.
+/// `GET /livez/{check}`: runs one liveness check.
 pub(super) async fn live_check(service: &Service, request: &HttpRequest, check: &str) -> Handled {
     run(service, request, &[known(LIVE, check)?]).await
 }
 
 fn known(checks: &[&'static str], check: &str) -> Result<&'static str, HttpError> {
-    let unknown = || HttpError::new(ErrorCode::NotFound, format!("the checks are {}", checks.join(", ")));
-    checks.iter().copied().find(|known| *known == check).ok_or_else(unknown)
+    let unknown =
+        || HttpError::new(ErrorCode::NotFound, format!("unknown check; the checks are {}", checks.join(", ")));
+    checks.iter().copied().find(|name| *name == check).ok_or_else(unknown)
 }
 
 fn text(status: u16, text: String) -> HttpResponse {
     response::response(status, "text/plain; charset=utf-8", text.into_bytes())
 }
 
-/// Runs the `checks` that the request does not exclude. As in etcd, other parameters don't matter.
+/// Runs the `checks` that the request does not exclude. As in etcd, unknown parameters are ignored.
 async fn run(service: &Service, request: &HttpRequest, checks: &[&str]) -> Handled {
     let mut lines = String::new();
     let mut has_failed = false;
@@ -67,7 +72,8 @@ async fn run(service: &Service, request: &HttpRequest, checks: &[&str]) -> Handl
                 Err(error @ Error::Rejected(..)) => return Err(error.into()),
                 ready => ready.err().map(|error| error.to_string()),
             },
-            // A restart would help no node that still answers.
+            // The liveness check always passes: restarting a node that still responds would not
+            // help.
             _ => None,
         };
         has_failed |= failure.is_some();
@@ -80,12 +86,12 @@ async fn run(service: &Service, request: &HttpRequest, checks: &[&str]) -> Handl
     })
 }
 
-/// `GET /health`: etcd's older form of `/readyz`. With `serializable=true` it needs no quorum, and
-/// with `exclude=NOSPACE` no free space.
+/// `GET /health`: etcd's older form of `/readyz`. With `serializable=true` it passes without a
+/// quorum, and with `exclude=NOSPACE` it passes without free space.
 pub(super) async fn health(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     for (kind, name) in [(AlarmKind::NoSpace, "NOSPACE"), (AlarmKind::Corrupt, "CORRUPT")] {
         if service.monitor.has_alarm(kind) && !request.all_values("exclude").any(|excluded| excluded == name) {
-            // As at `/readyz`, only users are told why.
+            // As with `/readyz`, only authenticated users are shown the reason.
             let admitted = service.admit(&request.context(), Consistency::Local, |_| Ok::<_, Error>(())).await;
             let reason = admitted.map_or("not ready".into(), |()| format!("ALARM {name}"));
             return Ok(json_of(503, &json!({"health": "false", "reason": reason})));

@@ -1,4 +1,4 @@
-//! `/range` and `/compact`: keys at a revision, and the end of old revisions.
+//! `/range` and `/compact`: reads a range of keys at a revision, and discards old revisions.
 
 use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
@@ -32,7 +32,7 @@ const PARAMETERS: &[&str] = &[
     "encoding",
 ];
 
-/// A range as a client names it: in the parameters of `/range`, or in a `get` of a transaction.
+/// A range request, as given in the parameters of `/range` or in a `get` of a transaction.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Get {
@@ -79,10 +79,11 @@ impl Get {
 
     pub(super) fn parse(&self, encoding: Encoding) -> Result<Range, String> {
         Ok(Range {
-            keys: key_range(encoding, [&self.key, &self.prefix, &self.end].map(Option::as_deref))?,
+            keys: key_range(encoding, self.key.as_deref(), self.prefix.as_deref(), self.end.as_deref())?,
             limit: signed(self.limit),
             revision: signed(self.revision),
-            // Never `SortOrder::None`, which sorts only the first keys.
+            // Never use `SortOrder::None`, which sorts only the first keys rather than the whole
+            // range.
             sort_order: match self.order.as_deref() {
                 None | Some("ascend") => SortOrder::Ascend,
                 Some("descend") => SortOrder::Descend,
@@ -108,18 +109,18 @@ impl Get {
     }
 }
 
-/// Writes what a range has found.
+/// Writes the result of a range as a JSON object.
 pub(super) fn write_found(encoding: Encoding, range: &RangeResponse, records: Records, to: &mut Body) {
     let RangeResponse { revision, count, more, .. } = range;
-    to.text(&format!(r#"{{"revision":{revision},"count":{count},"more":{more},"records":"#));
+    to.push_str(&format!(r#"{{"revision":{revision},"count":{count},"more":{more},"records":"#));
     write_records(encoding, records, to);
-    to.text("}");
+    to.push_str("}");
 }
 
-/// `GET /range`: the records of a range of keys.
+/// `GET /range`: returns the records in a range of keys.
 pub(super) async fn range(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(PARAMETERS)?;
-    let encoding = Encoding::of(request)?;
+    let encoding = Encoding::from_request(request)?;
     let range = Get::of_parameters(request)?.parse(encoding);
     let range = range.map_err(|why| HttpError::new(ErrorCode::BadParameter, why))?;
     let mut found = service.store.range(&request.context(), range, request.consistency()?).await?;
@@ -131,7 +132,7 @@ pub(super) async fn range(service: &Service, request: &HttpRequest, _: &str) -> 
     Ok(answer_with(&found, body))
 }
 
-/// `POST /compact`: makes the revisions below one unreadable.
+/// `POST /compact`: discards the history below the given revision.
 pub(super) async fn compact(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]

@@ -1,5 +1,5 @@
-//! The JSON of feature level 2 that several routes share: ranges of keys, records, and answers with
-//! a revision.
+//! JSON helpers shared by the routes of feature level 2: key ranges, records, and responses that
+//! carry a revision.
 
 use super::encoding::Encoding;
 use super::errors::{HttpError, StoreCode};
@@ -10,23 +10,28 @@ use paxos_model::mvcc::{Bytes, KeyRange, Record};
 use serde_json::Value;
 use warp::http::HeaderValue;
 
-/// The keys that `key`, `prefix` and `end` name, in parameters or in a body.
-pub(super) fn key_range(encoding: Encoding, [key, prefix, end]: [Option<&str>; 3]) -> Result<KeyRange, String> {
+/// Builds a key range from `key`, `prefix` and `end`, which come from parameters or from a body.
+pub(super) fn key_range(
+    encoding: Encoding,
+    key: Option<&str>,
+    prefix: Option<&str>,
+    end: Option<&str>,
+) -> Result<KeyRange, String> {
     match (key, prefix, end) {
         (Some(key), None, end) => {
             Ok(KeyRange { key: encoding.decode("key", key)?, end: encoding.decode("end", end.unwrap_or(""))? })
         }
         (None, Some(prefix), None) => Ok(KeyRange::prefix(&encoding.decode("prefix", prefix)?)),
-        _ => Err("name either a prefix, or a key and perhaps an end; the empty prefix means all keys".into()),
+        _ => Err("specify either a prefix, or a key with an optional end; the empty prefix means all keys".into()),
     }
 }
 
-/// A number that a client names. One beyond the store's numbers is as good as the highest.
+/// Converts a client's number to the store's signed type. Larger numbers become `i64::MAX`.
 pub(super) fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
-/// Refuses to answer a read with bytes that `encoding` cannot show.
+/// Fails if `encoding` is text and any of the keys or values is not UTF-8.
 pub(super) fn check_text<'a>(encoding: Encoding, all: impl IntoIterator<Item = &'a Bytes>) -> Result<(), HttpError> {
     if encoding == Encoding::Base64 || all.into_iter().all(|bytes| bytes.as_text().is_some()) {
         return Ok(());
@@ -34,7 +39,7 @@ pub(super) fn check_text<'a>(encoding: Encoding, all: impl IntoIterator<Item = &
     Err(HttpError::new(StoreCode::NotText, "a key or a value is not UTF-8: ask with ?encoding=base64"))
 }
 
-/// [`check_text`] for what `parts` takes of each of `items`.
+/// Applies [`check_text`] to the keys and values that `parts` extracts from each of `items`.
 pub(super) async fn check_all<P: Paged>(
     encoding: Encoding,
     items: &P,
@@ -47,70 +52,70 @@ pub(super) async fn check_all<P: Paged>(
             checked = std::mem::replace(&mut checked, Ok(())).and_then(|()| check_text(encoding, parts.clone()));
             parts.map(|bytes| bytes.len()).sum()
         };
-        body::sum(items, check).await;
+        body::total_bytes(items, check).await;
     }
     checked
 }
 
-/// The same for the keys and values of `records`.
+/// Applies [`check_text`] to the keys and values of `records`.
 pub(super) async fn check_records(encoding: Encoding, records: &Records) -> Result<(), HttpError> {
     check_all(encoding, records, |record| [Some(&record.key), Some(&record.value)]).await
 }
 
-/// Writes the field `name` with a key or a value. If that is not UTF-8, it is in base64 although
-/// the client has not asked for that, and the name says so.
+/// Writes a key or a value as the field `name`. If the client asked for text but the bytes are not
+/// UTF-8, they are written in base64, and the field's name gets the suffix `_base64`.
 pub(super) fn write_field(encoding: Encoding, name: &str, bytes: &Bytes, to: &mut Body) {
     let is_text = encoding == Encoding::Text && bytes.as_text().is_some();
-    ["\"", name, if encoding == Encoding::Text && !is_text { "_base64\":" } else { "\":" }]
-        .iter()
-        .for_each(|it| to.text(it));
-    to.string(bytes, is_text);
+    to.push_str("\"");
+    to.push_str(name);
+    to.push_str(if encoding == Encoding::Text && !is_text { "_base64\":" } else { "\":" });
+    to.push_json_string(bytes, is_text);
 }
 
-/// Writes the numbers of a record as fields, each after a comma.
+/// Writes the numeric fields of a record, each preceded by a comma.
 pub(super) fn write_numbers(record: &Record, to: &mut Body) {
     let Record { create_revision, mod_revision, version, lease, ver, .. } = record;
-    to.text(&format!(
+    to.push_str(&format!(
         r#","ver":{ver},"create_revision":{create_revision},"mod_revision":{mod_revision},"version":{version},"lease":{lease}"#
     ));
 }
 
 pub(super) fn write_record(encoding: Encoding, record: &Record, to: &mut Body) {
-    to.text("{");
+    to.push_str("{");
     write_field(encoding, "key", &record.key, to);
-    to.text(",");
+    to.push_str(",");
     write_field(encoding, "val", &record.value, to);
     write_numbers(record, to);
-    to.text("}");
+    to.push_str("}");
 }
 
 pub(super) fn write_records(encoding: Encoding, records: Records, to: &mut Body) {
-    to.text("[");
+    to.push_str("[");
     if !records.is_empty() {
-        to.list((records, 0), ",", move |record, to| write_record(encoding, record, to));
+        to.push_list(records, 0, ",", move |record, to| write_record(encoding, record, to));
     }
-    to.text("]");
+    to.push_str("]");
 }
 
-/// Writes a list of `keys`, or refuses to if `encoding` cannot show one.
+/// Writes `keys` as a JSON array. Fails if `encoding` cannot represent one of them.
 pub(super) async fn write_keys(
     encoding: Encoding,
     keys: impl Paged<Item = Bytes>,
     to: &mut Body,
 ) -> Result<(), HttpError> {
     check_all(encoding, &keys, |key| [Some(key), None]).await?;
-    to.text("[");
-    to.list((keys, 0), ",", move |key, to| to.string(key, encoding == Encoding::Text));
-    to.text("]");
+    to.push_str("[");
+    to.push_list(keys, 0, ",", move |key, to| to.push_json_string(key, encoding == Encoding::Text));
+    to.push_str("]");
     Ok(())
 }
 
-/// A 200 for `result`, with this body.
+/// Builds a 200 response with `body` and the revision of `result`.
 pub(super) fn answer<T>(result: &AtRevision<T>, body: &Value) -> HttpResponse {
     answer_with(result, body.to_string().into_bytes().into())
 }
 
-/// The same for a body of any size.
+/// Like [`answer`], but for a lazily encoded body of any size.
 pub(super) fn answer_with<T>(result: &AtRevision<T>, body: Body) -> HttpResponse {
     let mut response = response::with_revision(json_body(200, body), result.revision);
     if result.repeated {

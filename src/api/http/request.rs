@@ -1,7 +1,7 @@
-//! Reads requests within limits, and parses what they consist of: parameters, headers and body.
+//! Reads a request within size and time limits, and parses its parameters, headers and body.
 //!
-//! A mistake in a parameter or in the body is kept as an error in [`HttpRequest`]. The handler
-//! returns it when it asks for that part, so an unknown path is still answered with 404 first.
+//! An invalid parameter or body is stored as an error in [`HttpRequest`], and returned only when
+//! the handler asks for that part. An unknown path therefore still gets 404 first.
 
 use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
@@ -32,10 +32,11 @@ use warp::http::{HeaderMap, HeaderName, Method};
 use warp::path::FullPath;
 use warp::{Filter, Rejection};
 
-/// The longest body, in bytes: the longest value with every byte escaped, and the JSON around it.
-/// It grows with `max_request_bytes`.
+/// Maximum size of a body, in bytes: the longest value with every byte escaped, plus the
+/// surrounding JSON. A larger `max_request_bytes` raises the limit.
 const BODY_MAX: usize = 6 * VALUE_MAX + 4096;
-/// Changes below these paths take several steps, so their default deadline grows faster.
+/// Changes under these paths take several steps, so they use the timeout for administrative
+/// requests.
 const ADMIN_PATHS: [&str; 5] = ["/config", "/leader", "/members", "/upgrade", "/users"];
 
 /// The header that names the client's session.
@@ -43,7 +44,7 @@ pub(super) const SESSION: &str = "paxos-session";
 /// The header with the number of the operation in its session, counted from 1. By sending a number,
 /// the client also acknowledges the answers to all operations with lower numbers.
 const SEQUENCE: &str = "paxos-sequence";
-/// The parameter that names a key in place of the path.
+/// The query parameter that specifies a key, as an alternative to the path.
 const KEY: &str = "key";
 
 /// Unsupported headers that would change the meaning of a write. A write with one of them is
@@ -59,25 +60,26 @@ pub(super) const UNSUPPORTED: &[&str] = &[
     "x-method-override",
 ];
 
-/// A request that was read to its end.
+/// A request whose body has been read completely.
 #[derive(Debug)]
 pub(super) struct HttpRequest {
     pub(super) method: Method,
     /// The path as it was sent: percent-encoded.
     pub(super) path: String,
-    /// When the head of the request had arrived.
+    /// When the request's headers arrived.
     pub(super) received: Instant,
     /// When the request must be answered.
     deadline: Instant,
     waiter: Waiter,
-    /// Whether the parameter `key` names the key, and the path does not: `/kvstore/?key=…`.
+    /// Whether the key is in the parameter `key` rather than in the path: `/kvstore/?key=…`.
     pub(super) names_key: bool,
-    /// Whether there is an idempotency key, or any header that [`super::conditions`] or
-    /// [`super::browsers`] must look at. Most requests have none.
+    /// Whether the request has an idempotency key, or any header that [`super::conditions`] or
+    /// [`super::browsers`] must check. Most requests have none.
     pub(super) has_special_headers: bool,
     caller: Caller,
     pub(super) connection: Option<Arc<ConnectionActivity>>,
-    /// What is wrong with the header `authorization`. It counts only if there are users.
+    /// The error in the header `authorization`, if any. It is reported only if the cluster has
+    /// users.
     pub(super) bad_credentials: Option<HttpError>,
     query: Result<BTreeMap<String, String>, HttpError>,
     raw_query: String,
@@ -85,7 +87,7 @@ pub(super) struct HttpRequest {
     body: Result<Body, HttpError>,
 }
 
-/// A body with its memory, which it keeps until its request is answered.
+/// A request body and its memory reservation, which is kept until the request is answered.
 #[derive(Debug, Default)]
 struct Body {
     bytes: Vec<u8>,
@@ -104,8 +106,8 @@ struct PutBody {
     key: Option<String>,
 }
 
-/// A warp filter that reads any request. The request's timeout is its parameter `timeout_ms`, or
-/// else the default of `service`.
+/// Returns a warp filter that reads any request. The request's timeout is its parameter
+/// `timeout_ms`, or else the default of `service`.
 pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (HttpRequest,), Error = Rejection> + Clone {
     let query = warp::query::raw().or(warp::any().map(String::new)).unify();
     warp::method()
@@ -120,7 +122,7 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
             let (certificate, from, share, connection) = client
                 .map(|it| (it.certificate, Some(it.address), Some(it.share), Some(it.activity)))
                 .unwrap_or_default();
-            let share = share.unwrap_or_else(|| Share::new(Pools::of(service.memory())).into());
+            let share = share.unwrap_or_else(|| Share::new(Pools::for_gauge(service.memory())).into());
             let received = Instant::now();
             let path = path.as_str().to_owned();
             let has_key = || query.split('&').any(|pair| pair.split('=').next() == Some(KEY));
@@ -128,21 +130,22 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
             let raw_query = query.clone();
             let query = parse_query(&query);
             let timeout = query.as_ref().map_err(Clone::clone).and_then(parse_timeout);
-            let own_time = timeout.as_ref().ok().copied().flatten();
+            let client_timeout = timeout.as_ref().ok().copied().flatten();
             let is_admin = method != Method::GET && ADMIN_PATHS.iter().any(|start| path.starts_with(start));
-            let default_time = |bytes| if is_admin { service.admin_time() } else { service.request_time(bytes) };
-            // A length that is only announced earns no time.
-            let deadline = received + own_time.unwrap_or_else(|| default_time(0));
+            let default_timeout = |bytes| if is_admin { service.admin_time() } else { service.request_time(bytes) };
+            // The default timeout grows with the body's size, but only once the body has actually
+            // arrived.
+            let deadline = received + client_timeout.unwrap_or_else(|| default_timeout(0));
             let length = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
             let body = if length.is_some_and(|length| length > body_max) && waits_to_send(&headers) {
                 Err(too_long(body_max))
             } else {
-                timeout_at(deadline, read_body(body, (length, body_max), &share, deadline))
+                timeout_at(deadline, read_body(body, length, body_max, &share, deadline))
                     .await
                     .unwrap_or_else(|_| Err(late()))
             };
             let bytes = body.as_ref().map_or(0, |body| body.bytes.len());
-            let deadline = received + own_time.unwrap_or_else(|| default_time(bytes));
+            let deadline = received + client_timeout.unwrap_or_else(|| default_timeout(bytes));
             let query = timeout.and(query);
             metrics::counter!("paxos_http_received_bytes_total").increment(bytes as u64);
             let has_special_headers = headers.keys().any(is_special);
@@ -155,7 +158,7 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
                 path,
                 received,
                 deadline,
-                waiter: service.waiter(own_time.is_some()),
+                waiter: service.waiter(client_timeout.is_some()),
                 names_key,
                 has_special_headers,
                 caller: Caller::new(credentials).at(from),
@@ -179,7 +182,7 @@ pub(super) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'
     text.map_err(|_| HttpError::new(ErrorCode::BadHeader, format!("the header {name} is not text")))
 }
 
-/// The token of a request, or else the certificate of its connection.
+/// Returns the request's token, or else the certificate of its connection.
 fn credentials(headers: &HeaderMap, certificate: Option<ClientCertificate>) -> Result<Credentials, HttpError> {
     let Some(text) = header(headers, AUTHORIZATION.as_str())? else {
         return Ok(certificate.map_or(Credentials::None, Credentials::Certificate));
@@ -190,7 +193,7 @@ fn credentials(headers: &HeaderMap, certificate: Option<ClientCertificate>) -> R
     }
 }
 
-/// Whether a header changes what a request means, or says that a browser sends it.
+/// Whether a header changes the meaning of a request, or shows that a browser sent it.
 fn is_special(name: &HeaderName) -> bool {
     let name = name.as_str();
     name.starts_with("if-")
@@ -198,27 +201,30 @@ fn is_special(name: &HeaderName) -> bool {
         || UNSUPPORTED.contains(&name)
 }
 
-/// The time that the request gives itself.
+/// Parses the parameter `timeout_ms`.
 fn parse_timeout(query: &BTreeMap<String, String>) -> Result<Option<Duration>, HttpError> {
     let Some(text) = query.get("timeout_ms") else { return Ok(None) };
     duration(MILLISECONDS, 1..=TIMEOUT_MS_MAX.into())(text).map(|ms| Some(Duration::from_millis(ms))).map_err(|_| {
         HttpError::new(
             ErrorCode::BadParameter,
-            format!("timeout_ms is {text:?}, and must be a whole number between 1 and {TIMEOUT_MS_MAX}, or as in 2s"),
+            format!(
+                "timeout_ms is {text:?}, and must be a whole number between 1 and {TIMEOUT_MS_MAX}, \
+                 or a duration such as 2s"
+            ),
         )
     })
 }
 
-/// Whether the client waits for `100 Continue` before it sends its body. If that is too long, the
-/// request is refused at once: the body will not arrive without that response.
+/// Whether the client waits for `100 Continue` before it sends its body. If such a client announces
+/// an overlong body, the request can be refused at once, since the body will not be sent.
 fn waits_to_send(headers: &HeaderMap) -> bool {
     headers.get(EXPECT).is_some_and(|expected| expected.as_bytes().eq_ignore_ascii_case(b"100-continue"))
 }
 
-fn too_long(most: usize) -> HttpError {
+fn too_long(max: usize) -> HttpError {
     HttpError::new(
         ErrorCode::TooLarge,
-        format!("the body is longer than {most} bytes, unless max_request_bytes is raised"),
+        format!("the body is longer than {max} bytes; raise max_request_bytes to allow more"),
     )
 }
 
@@ -226,12 +232,14 @@ fn late() -> HttpError {
     HttpError::new(ErrorCode::RequestTimeout, "the body did not arrive in time; the request was not carried out")
 }
 
-/// Reads a body of at most `most` bytes into memory, for which a large one waits. One that is too
-/// long is still read and discarded, up to four times as far: closing a connection with unread data
-/// could reset it before the client has read the error.
+/// Reads a body of at most `max` bytes. A large body first waits for upload memory.
+///
+/// An overlong body is still read and discarded, up to four times `max`. Closing a connection with
+/// unread data could reset it before the client has read the error.
 async fn read_body<B: Buf, E: Display>(
     arriving: impl Stream<Item = Result<B, E>>,
-    (announced, most): (Option<usize>, usize),
+    announced: Option<usize>,
+    max: usize,
     share: &Share,
     deadline: Instant,
 ) -> Result<Body, HttpError> {
@@ -239,27 +247,28 @@ async fn read_body<B: Buf, E: Display>(
     let mut body = Body::default();
     let mut length = 0;
     loop {
-        let in_the_way = body.upload.as_ref().map(|upload| Box::pin(upload.is_in_the_way(length)));
+        let too_slow = body.upload.as_ref().map(|upload| Box::pin(upload.is_in_the_way(length)));
         let chunk = tokio::select! {
             biased;
             chunk = arriving.next() => chunk,
-            Some(()) = OptionFuture::from(in_the_way) => return Err(late()),
+            Some(()) = OptionFuture::from(too_slow) => return Err(late()),
         };
         let Some(chunk) = chunk else { break };
         let mut chunk =
             chunk.map_err(|error| HttpError::new(ErrorCode::Malformed, format!("the body broke off: {error}")))?;
         length += chunk.remaining();
-        if length > 4 * most {
+        if length > 4 * max {
             break;
         }
-        if length.max(announced.unwrap_or(0)) > most {
+        if length.max(announced.unwrap_or(0)) > max {
             body = Body::default();
             continue;
         }
         if length > SMALL_BYTES && body.upload.is_none() {
-            let upload = Box::pin(timeout_at(queue_deadline(deadline), share.upload(announced.unwrap_or(most))));
+            let upload = Box::pin(timeout_at(queue_deadline(deadline), share.upload(announced.unwrap_or(max))));
             let Ok(upload) = upload.await else {
-                // Most clients read the refusal only after they have sent everything.
+                // Drain the body, since most clients read the response only after they have sent
+                // everything.
                 while let Some(Ok(_)) = arriving.next().await {}
                 return Err(Error::overloaded().into());
             };
@@ -267,7 +276,7 @@ async fn read_body<B: Buf, E: Display>(
         }
         bytes::BufMut::put(&mut body.bytes, &mut chunk);
     }
-    if length > most { Err(too_long(most)) } else { Ok(body) }
+    if length > max { Err(too_long(max)) } else { Ok(body) }
 }
 
 /// Decodes percent-encoded text. Each `%` must begin an escape, and the result must be UTF-8. On
@@ -288,7 +297,7 @@ fn parse_query(query: &str) -> Result<BTreeMap<String, String>, HttpError> {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let name = decode(name, ErrorCode::BadParameter, "a parameter's name")?;
         if name == KEY && value.contains('+') {
-            // Forms mean a space by it, and paths a plus.
+            // A `+` is ambiguous: it means a space in forms, but a plus in paths.
             let message = "the parameter key has a +: write %20 for a space, and %2B for a plus";
             return Err(HttpError::new(ErrorCode::BadParameter, message));
         }
@@ -315,7 +324,7 @@ fn parse_key(encoded: &str) -> Result<Key, HttpError> {
     Ok(Key::new(decode(encoded, ErrorCode::BadKey, "the key")?.as_str())?)
 }
 
-/// Whether a segment of a path stands for its folder or the one above, as the URL standard says.
+/// Whether a path segment is `.` or `..`, possibly percent-encoded, as defined by the URL standard.
 fn is_dot_segment(segment: &str) -> bool {
     segment.starts_with(['.', '%'])
         && segment.len() <= 6
@@ -323,32 +332,32 @@ fn is_dot_segment(segment: &str) -> bool {
 }
 
 impl HttpRequest {
-    /// Each value of a parameter that may be repeated, as it was sent.
+    /// Returns each value of a repeatable parameter, without percent-decoding.
     pub(super) fn all_values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         let pairs = self.raw_query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
         pairs.filter(move |(other, _)| *other == name).map(|(_, value)| value)
     }
 
-    /// Tells the connection whose request this was.
+    /// Records the caller in the connection's load statistics.
     pub(super) fn note_user(&self) {
         if let Some(connection) = &self.connection {
             connection.load.note_user(self.caller.user_of_token(), || self.caller.user_of_certificate());
         }
     }
 
-    /// Whether the request changes nothing.
+    /// Whether the method is `GET` or `HEAD`.
     pub(super) fn is_read(&self) -> bool {
         matches!(self.method, Method::GET | Method::HEAD)
     }
 
-    /// The key that the request names: in the parameter `key`, or in `rest`, which is the path
-    /// after `/kvstore/`.
+    /// Returns the requested key, from the parameter `key` or from `rest`, which is the path after
+    /// `/kvstore/`.
     pub(super) fn key(&self, rest: &str) -> Result<Key, HttpError> {
         if self.names_key { Ok(Key::new(self.bytes(KEY)?)?) } else { parse_key(rest) }
     }
 
-    /// Refuses a request that has any parameter but `names` and `timeout_ms`. A mistyped parameter
-    /// must not be ignored.
+    /// Refuses a request with any parameter other than `names` and `timeout_ms`, so that a mistyped
+    /// parameter is not silently ignored.
     pub(super) fn allow_parameters(&self, names: &[&str]) -> Result<(), HttpError> {
         let query = self.query.as_ref().map_err(Clone::clone)?;
         let known = |name: &str| name == "timeout_ms" || names.contains(&name) || self.names_key && name == KEY;
@@ -358,7 +367,7 @@ impl HttpRequest {
                 let known = [names, &["timeout_ms"]].concat().join(", ");
                 Err(HttpError::new(
                     ErrorCode::BadParameter,
-                    format!("there is no parameter {other:?} here; there are: {known}"),
+                    format!("there is no parameter {other:?} here; the valid parameters are: {known}"),
                 ))
             }
         }
@@ -369,9 +378,10 @@ impl HttpRequest {
         Ok(query.get(name).map(String::as_str))
     }
 
-    /// A parameter with a key, in the request's [`Encoding`]. It is empty if it is not given.
+    /// Decodes a parameter that contains a key, using the request's [`Encoding`]. A missing
+    /// parameter yields empty bytes.
     pub(super) fn bytes(&self, name: &str) -> Result<Bytes, HttpError> {
-        let decoded = Encoding::of(self)?.decode(name, self.parameter(name)?.unwrap_or(""));
+        let decoded = Encoding::from_request(self)?.decode(name, self.parameter(name)?.unwrap_or(""));
         decoded.map_err(|why| HttpError::new(ErrorCode::BadParameter, why))
     }
 
@@ -385,7 +395,7 @@ impl HttpRequest {
         self.parameter(name)?.map(parse).transpose()
     }
 
-    /// A parameter that is `true` or `false`.
+    /// Parses a boolean parameter. It is false if it is missing, and true if it has no value.
     pub(super) fn flag(&self, name: &str) -> Result<bool, HttpError> {
         match self.parameter(name)? {
             None | Some("false") => Ok(false),
@@ -396,7 +406,7 @@ impl HttpRequest {
         }
     }
 
-    /// The version in the parameter `ver`.
+    /// Parses the parameter `ver`.
     pub(super) fn version(&self) -> Result<Option<u64>, HttpError> {
         let ver = self.number("ver")?;
         if ver.is_some_and(|ver| ver > VERSION_MAX) {
@@ -405,7 +415,7 @@ impl HttpRequest {
         Ok(ver)
     }
 
-    /// The parameter `consistency`.
+    /// Parses the parameter `consistency`.
     pub(super) fn consistency(&self) -> Result<Consistency, HttpError> {
         match self.parameter("consistency")? {
             None | Some("linearizable") => Ok(Consistency::Linearizable),
@@ -422,20 +432,21 @@ impl HttpRequest {
         header(&self.headers, name)
     }
 
-    /// The caller and the deadline, for a route that takes no session.
+    /// Returns the service context for a route that does not support sessions.
     pub(super) fn context(&self) -> Context<'_> {
         Context { caller: &self.caller, deadline: self.deadline, waiter: self.waiter, session: None }
     }
 
-    /// The same with the session that the headers name, if they do.
+    /// Returns the service context, with the session from the request's headers, if any.
     pub(super) fn context_in_session(&self) -> Result<Context<'_>, HttpError> {
         let bad = |message: String| HttpError::new(ErrorCode::BadHeader, message);
         let session = match (self.header(SESSION)?, self.header(SEQUENCE)?) {
             (None, None) => None,
             (Some(name), Some(number)) => {
                 let sequence = number.parse().ok().filter(|number| *number > 0);
-                let sequence = sequence
-                    .ok_or_else(|| bad(format!("{SEQUENCE} is {number:?}, and must be a whole number from 1 on")))?;
+                let sequence = sequence.ok_or_else(|| {
+                    bad(format!("{SEQUENCE} is {number:?}, and must be a whole number of at least 1"))
+                })?;
                 Some(InSession { name: name.parse().map_err(bad)?, sequence })
             }
             _ => return Err(bad(format!("the headers {SESSION} and {SEQUENCE} go together"))),
@@ -443,7 +454,7 @@ impl HttpRequest {
         Ok(Context { session, ..self.context() })
     }
 
-    /// Refuses a request whose time was up before its body had arrived.
+    /// Refuses a request that timed out before its body arrived.
     pub(super) fn refuse_if_late(&self) -> Result<(), HttpError> {
         match &self.body {
             Err(error) if error.code == ErrorCode::RequestTimeout => Err(error.clone()),
@@ -455,7 +466,8 @@ impl HttpRequest {
         self.body.as_ref().map(|body| &*body.bytes).map_err(Clone::clone)
     }
 
-    /// Whether the body says anything. Some client libraries cannot send a request without one.
+    /// Whether the request has a body. `null` and `{}` do not count, since some client libraries
+    /// cannot send a request without a body.
     pub(super) fn has_body(&self) -> Result<bool, HttpError> {
         Ok(![&b""[..], b"null", b"{}"].contains(&self.body()?.trim_ascii()))
     }
@@ -474,14 +486,14 @@ impl HttpRequest {
         parsed.map_err(|why| HttpError::new(ErrorCode::BadBody, format!("the body must be {form}: {why}")))
     }
 
-    /// The value and the version in the body of a `PUT` to `key`.
+    /// Returns the value and the version from the body of a `PUT` to `key`.
     pub(super) fn put_body(&self, key: &[u8]) -> Result<(Bytes, Option<u64>), HttpError> {
         let Object::<PutBody>(body) =
             self.json(format_args!("{{\"val\": text, \"ver\": whole number of at most {VERSION_MAX}, or none}}"))?;
-        let encoding = Encoding::of(self)?;
+        let encoding = Encoding::from_request(self)?;
         let decode = |name, text| encoding.decode(name, text).map_err(|why| HttpError::new(ErrorCode::BadBody, why));
         if body.key.as_deref().map(|other| decode("key", other)).transpose()?.is_some_and(|other| *other != *key) {
-            return Err(HttpError::new(ErrorCode::BadBody, "the key in the body is not that of the path"));
+            return Err(HttpError::new(ErrorCode::BadBody, "the key in the body differs from the key in the path"));
         }
         Ok((if encoding == Encoding::Text { body.val.into() } else { decode("val", &body.val)? }, body.ver))
     }
@@ -497,19 +509,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_large_body_takes_memory_of_the_uploads_and_a_longer_one_is_refused() {
-        let share = Share::new(Pools::of(Default::default()));
-        let most = 20_000;
+    async fn only_a_large_body_reserves_upload_memory_and_an_overlong_one_is_refused() {
+        let share = Share::new(Pools::for_gauge(Default::default()));
+        let max = 20_000;
         let end = Instant::now() + Duration::from_secs(60);
-        let small = read_body(chunks(&[300, 300]), (None, most), &share, end).await.expect("it fits");
+        let small = read_body(chunks(&[300, 300]), None, max, &share, end).await.expect("it fits");
         assert!(small.bytes.len() == 600 && small.upload.is_none());
-        let large = read_body(chunks(&[1000; 20]), (None, most), &share, end).await.expect("it fits");
-        assert_eq!((large.bytes.len(), large.upload.map(|upload| upload.bytes)), (most, Some(most)));
-        let longer = read_body(chunks(&[1000; 21]), (None, most), &share, end).await;
+        let large = read_body(chunks(&[1000; 20]), None, max, &share, end).await.expect("it fits");
+        assert_eq!((large.bytes.len(), large.upload.map(|upload| upload.bytes)), (max, Some(max)));
+        let longer = read_body(chunks(&[1000; 21]), None, max, &share, end).await;
         assert_eq!(longer.expect_err("it is too long").code, ErrorCode::TooLarge);
         let broken = stream::iter([Ok(&[7; 10][..]), Err("gone")]);
         assert_eq!(
-            read_body(broken, (None, most), &share, end).await.expect_err("it broke off").code,
+            read_body(broken, None, max, &share, end).await.expect_err("it broke off").code,
             ErrorCode::Malformed
         );
     }

@@ -1,5 +1,6 @@
-//! Builds the responses to clients. Every body is JSON, including errors; only `/metrics` and the
-//! console are text. Responses forbid caching, since the next answer to a request may differ.
+//! Builds HTTP responses. Every body is JSON, including errors, except for `/metrics` and the
+//! console. All responses forbid caching, since the same request may get a different result next
+//! time.
 
 use super::errors::{HttpError, entity_tag};
 use crate::api::body::{self, Body, CHUNK_BYTES};
@@ -12,32 +13,34 @@ use serde::Serialize;
 use warp::http::header::{CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, ETAG};
 use warp::http::{HeaderName, HeaderValue, Response, StatusCode};
 
-/// How many chunks of a body are made before it is sent, in the hope that it then has a length.
+/// Maximum number of chunks that are encoded before a response is sent. A body that ends within
+/// them is sent as one buffer.
 const WHOLE_CHUNKS: usize = 8;
-/// No release sent a longer answer. One that is begins without its length.
+/// Responses up to this size get a `content-length`. Larger ones are streamed without it, which
+/// breaks no client, because no release could send them.
 const MEASURED_BYTES_MAX: usize = 256 << 20;
 
 pub(in crate::api) type HttpResponse = warp::reply::Response;
-/// What a handler returns.
+/// The result of a route's handler.
 pub(super) type Handled = Result<HttpResponse, HttpError>;
 
-/// The value of `cache-control` in every response.
+/// Returns the value of the header `cache-control`, which every response has.
 fn no_store() -> HeaderValue {
     HeaderValue::from_static("no-store")
 }
 
-/// A response whose body is `value` as JSON.
+/// Builds a response with `value` as its JSON body.
 pub(super) fn json_of<T: Serialize>(status: u16, value: &T) -> HttpResponse {
     let body = serde_json::to_vec(value).expect("every answer can be written as JSON");
     response(status, "application/json", body)
 }
 
-/// A response whose body is `entry`, with its entity tag.
+/// Builds a response with `entry` as its JSON body, and with the entry's entity tag.
 pub(super) fn entry_of(status: u16, entry: &Entry) -> HttpResponse {
     with_tag(json_of(status, entry), (!entry.val.is_empty()).then_some(entry.ver))
 }
 
-/// A 304: the client has this version already. It has no body.
+/// Builds a 304 response, without a body, for a client that already has version `ver`.
 pub(super) fn not_modified(ver: u64) -> HttpResponse {
     let mut response = HttpResponse::default();
     *response.status_mut() = StatusCode::NOT_MODIFIED;
@@ -45,13 +48,13 @@ pub(super) fn not_modified(ver: u64) -> HttpResponse {
     with_tag(response, Some(ver))
 }
 
-/// Names the revision of the store that `response` shows.
+/// Adds the header `paxos-revision`: the revision of the store that `response` reflects.
 pub(super) fn with_revision(mut response: HttpResponse, revision: Revision) -> HttpResponse {
     response.headers_mut().insert(const { HeaderName::from_static("paxos-revision") }, revision.into());
     response
 }
 
-/// Names the cluster that `response` comes from, if that has an ID.
+/// Adds the header `paxos-cluster-id`, if the cluster has an ID.
 pub(super) fn with_cluster_id(mut response: HttpResponse, id: Option<u64>) -> HttpResponse {
     if let Some(id) = id.and_then(|id| HeaderValue::try_from(format!("{id:x}")).ok()) {
         response.headers_mut().insert("paxos-cluster-id", id);
@@ -59,7 +62,7 @@ pub(super) fn with_cluster_id(mut response: HttpResponse, id: Option<u64>) -> Ht
     response
 }
 
-/// Adds the entity tag for the version of a key, if that has a value.
+/// Adds the entity tag for version `ver`. Pass `None` for a key without a value.
 pub(super) fn with_tag(mut response: HttpResponse, ver: Option<u64>) -> HttpResponse {
     if let Some(tag) = ver.map(entity_tag) {
         response.headers_mut().insert(ETAG, HeaderValue::try_from(tag).expect("a number is valid in a header"));
@@ -67,7 +70,8 @@ pub(super) fn with_tag(mut response: HttpResponse, ver: Option<u64>) -> HttpResp
     response
 }
 
-/// A response whose `body` is JSON. A large one is made as the client takes it: see [`add_length`].
+/// Builds a response with a JSON `body`. A large body is encoded as the client reads it, and needs
+/// [`add_length`].
 pub(in crate::api) fn json_body(status: u16, mut body: Body) -> HttpResponse {
     let mut first = Vec::new();
     for _ in 0..WHOLE_CHUNKS {
@@ -87,22 +91,25 @@ pub(in crate::api) fn json_body(status: u16, mut body: Body) -> HttpResponse {
     response
 }
 
-/// Says how long a [`json_body`] is, since clients of the releases may rely on that.
+/// Adds `content-length` to a large [`json_body`] response, since clients written for earlier
+/// releases may rely on it.
 pub(in crate::api) async fn add_length(response: &mut HttpResponse, memory: Gauge) {
-    let Some(body) = response.extensions_mut().remove::<Body>().map(|body| body.within(memory)) else { return };
+    let Some(body) = response.extensions_mut().remove::<Body>().map(|body| body.with_memory_gauge(memory)) else {
+        return;
+    };
     *response.body_mut() = stream(body::chunks(iter([body.clone()]))).into_body();
     if let Some(length) = Box::pin(body.measure(MEASURED_BYTES_MAX)).await {
         response.headers_mut().insert(CONTENT_LENGTH, length.into());
     }
 }
 
-/// A 200 with metrics in the text format of Prometheus.
+/// Builds a 200 response with metrics in Prometheus's text format.
 pub(super) fn metrics_text(body: String) -> HttpResponse {
     response(200, "text/plain; version=0.0.4", body.into_bytes())
 }
 
-/// A 200 that sends lines of JSON, chunk by chunk. An error among the chunks closes the connection
-/// in the middle of the body, so the client notices that the end is missing.
+/// Builds a 200 response that streams lines of JSON. If `chunks` yields an error, the connection is
+/// closed in the middle of the body, so that the client notices the truncation.
 pub(in crate::api) fn stream<B: Into<Bytes>>(
     chunks: impl Stream<Item = Result<B, String>> + Send + Sync + 'static,
 ) -> HttpResponse {
@@ -116,12 +123,12 @@ pub(in crate::api) fn stream<B: Into<Bytes>>(
 #[derive(Clone)]
 struct Endless;
 
-/// A [`stream`] without an end of its own.
+/// Builds a [`stream`] response that lasts until the client or the node ends it.
 pub(in crate::api) fn endless(
     chunks: impl Stream<Item = Result<Bytes, String>> + Send + Sync + 'static,
 ) -> HttpResponse {
     let mut response = stream(chunks);
-    // nginx would hold lines back until its buffer is full.
+    // Without this header, nginx delays lines until its buffer is full.
     response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
     response.extensions_mut().insert(Endless);
     response
@@ -133,7 +140,7 @@ pub(super) fn is_endless(response: &HttpResponse) -> bool {
 }
 
 impl HttpError {
-    /// The response that tells a client of this error.
+    /// Converts this error to a response.
     pub(super) fn into_response(self) -> HttpResponse {
         let mut response = response(self.code.status(), "application/json", self.body());
         if let Some((name, value)) = self.header.map(|header| *header) {

@@ -25,31 +25,31 @@ use std::sync::Arc;
 use warp::http::Method;
 use warp::{Filter, Rejection};
 
-/// A row of [`ROUTES`]: some methods of a path, and the handler that answers them.
+/// A row of [`ROUTES`]: a path, its methods, and their handler.
 #[derive(Clone, Copy, Debug)]
 pub struct Route {
-    /// The path. A part in braces stands for the whole rest of a request's path, `/` included.
+    /// The path. A placeholder in braces matches the whole rest of a request's path, including `/`.
     pub path: &'static str,
-    /// The methods, in the order of the `Allow` header. `GET` stands for `HEAD`, too.
+    /// The methods, in the order of the `Allow` header. `GET` implies `HEAD`.
     pub methods: &'static [&'static str],
-    /// The label `kind` of the metrics.
+    /// The value of the metrics label `kind`.
     pub kind: &'static str,
     access: Access,
     handler: Handler,
 }
 
-/// Answers a request. The last argument is the part of the path that the braces stand for.
+/// Answers a request. The last argument is the part of the path that matches the placeholder.
 type Handler = for<'a> fn(&'a Service, &'a HttpRequest, &'a str) -> Answer<'a>;
 type Answer<'a> = Pin<Box<dyn Future<Output = Handled> + Send + 'a>>;
 
-/// An `async fn` as a [`Handler`].
+/// Converts an `async fn` to a [`Handler`].
 macro_rules! boxed {
     ($handler:path) => {
         |service, request, rest| Box::pin($handler(service, request, rest))
     };
 }
 
-/// All routes. The first path that matches a request counts.
+/// All routes. A request uses the first path that matches.
 pub const ROUTES: &[Route] = &[
     route("/kvstore/", &["GET"], "keys", Access::ReadPrefix, boxed!(keys::list)),
     route(KEY_PATH, &["GET"], "get", Access::ReadKey, boxed!(keys::get)),
@@ -109,14 +109,17 @@ const fn route(
     Route { path, methods, kind, access, handler }
 }
 
-/// Whether requests for `path`, with any method, are served beyond `connections_max`. An operator
-/// needs them most when the node is busy, and changes the cluster in a session.
+/// Whether requests for `path`, with any method, are served beyond `connections_max`. That holds
+/// for the administrative routes, which matter most when the node is overloaded, and for sessions,
+/// which cluster changes use.
 pub(super) fn is_served_beyond_limit(path: &str) -> bool {
     ROUTES.iter().any(|route| matches!(route.kind, "operator" | "session") && route.matches(path).is_some())
 }
 
-/// Whether a request is served at a port for this `audience`. The operator's reads come with gRPC,
-/// since peers and `kv doctor` know only a member's advertised address. So does `kv upgrade`.
+/// Whether a port for this `audience` serves the request.
+///
+/// A gRPC port also serves the administrative reads, because peers and `kv doctor` know only a
+/// member's advertised address. It serves the requests of `kv upgrade` for the same reason.
 pub(super) fn is_served_to(audience: Audience, method: &Method, path: &str) -> bool {
     audience.has_gateway()
         || match path.split('/').nth(1) {
@@ -129,19 +132,19 @@ pub(super) fn is_served_to(audience: Audience, method: &Method, path: &str) -> b
         }
 }
 
-/// The path of the routes that answer for one key.
+/// The path of the routes for a single key.
 const KEY_PATH: &str = "/kvstore/{key}";
-/// The path of the routes that answer for one lease.
+/// The path of the routes for a single lease.
 const LEASE_PATH: &str = "/leases/{id}";
 /// The path of the routes that change one member.
 const MEMBER_PATH: &str = "/members/{node}";
 /// The path of the routes that change one user.
 const USER_PATH: &str = "/users/{name}";
-/// The label `kind` of requests that no route answers.
+/// The value of the metrics label `kind` for requests that match no route.
 const OTHER: &str = "other";
 
 impl Route {
-    /// Whether `path` is that of this route; if so, the part that the braces stand for.
+    /// If `path` matches this route, returns the part that matches the placeholder.
     fn matches<'a>(&self, path: &'a str) -> Option<&'a str> {
         match self.path.split_once('{') {
             Some((before, _)) => path.strip_prefix(before),
@@ -158,34 +161,43 @@ impl Route {
     }
 }
 
-/// Finds the route for `method` and `path`. Also returns the part of `path` that matches the
-/// route's placeholder, such as `{key}`. On failure, returns the HTTP error and the value of the
-/// metrics label `kind`. `names_key` means that the key is in a query parameter instead of the
-/// path.
-fn find<'a>(
-    method: &Method,
-    path: &'a str,
-    names_key: bool,
-) -> Result<(&'static Route, &'a str), (HttpError, &'static str)> {
+struct MatchedRoute<'a> {
+    route: &'static Route,
+    /// The part of the path that matches the route's placeholder, such as `{key}`.
+    rest: &'a str,
+}
+
+/// The result for a request that matches no route.
+struct RoutingError {
+    error: HttpError,
+    /// The value of the metrics label `kind`.
+    kind: &'static str,
+}
+
+/// Finds the route for `method` and `path`. `names_key` means that the key is in a query parameter
+/// instead of the path.
+fn find<'a>(method: &Method, path: &'a str, names_key: bool) -> Result<MatchedRoute<'a>, RoutingError> {
     let by_path = |route: &'static Route| Some((route, route.matches(path)?));
     let by_key = |route: &'static Route| (route.path == KEY_PATH).then_some((route, ""));
     let found = ROUTES.iter().find_map(|route| if names_key { by_key(route) } else { by_path(route) });
     let Some((first, rest)) = found else {
-        return Err((HttpError::new(ErrorCode::NotFound, format!("there is nothing at {path}")), OTHER));
+        let error = HttpError::new(ErrorCode::NotFound, format!("there is nothing at {path}"));
+        return Err(RoutingError { error, kind: OTHER });
     };
     let same_path = || ROUTES.iter().filter(|route| route.path == first.path);
     let method = if *method == Method::HEAD { "GET" } else { method.as_str() };
     if let Some(route) = same_path().find(|route| route.methods.contains(&method)) {
-        return Ok((route, rest));
+        return Ok(MatchedRoute { route, rest });
     }
     let mut allow: Vec<&str> = same_path().flat_map(|route| route.methods).copied().collect();
     if allow.contains(&"GET") {
         allow.push("HEAD");
     }
-    Err((HttpError::method_not_allowed(allow.join(", ")), first.kind_without_method()))
+    Err(RoutingError { error: HttpError::method_not_allowed(allow.join(", ")), kind: first.kind_without_method() })
 }
 
-/// Refuses a write with a header that the node must not ignore and does not support.
+/// Refuses a cross-site write, and a write with an unsupported header that would change its
+/// meaning.
 fn check_headers(service: &Service, request: &HttpRequest, route: &Route) -> Result<(), HttpError> {
     if !request.has_special_headers || request.is_read() {
         return Ok(());
@@ -200,7 +212,8 @@ async fn answer(service: &Service, request: &HttpRequest, route: &Route, rest: &
     (route.handler)(service, request, rest).await
 }
 
-/// Why the caller was denied, if that is what `answer` says. The message may have a key.
+/// If `answer` denies access, returns its error code for the audit log. The message is not used,
+/// because it may contain a key.
 fn denial(answer: &Handled) -> Option<&'static str> {
     let error = answer.as_ref().err()?;
     let codes = [ErrorCode::Unauthorized, ErrorCode::Forbidden, ErrorCode::ForeignPage];
@@ -212,7 +225,8 @@ fn is_traffic(kind: &str, request: &HttpRequest) -> bool {
     !matches!(kind, "operator" | "backup" | OTHER) && !matches!(request.parameter("wait_ver_gt"), Ok(Some(_)))
 }
 
-/// The label `outcome` of the metrics. A 403 counts as `denied` only if it is a [`denial`].
+/// Returns the value of the metrics label `outcome` for an HTTP status. A 403 counts as `denied`
+/// only if it is a [`denial`], which the caller must check.
 pub(super) fn outcome(status: u16) -> &'static str {
     match status {
         200 | 304 => "done",
@@ -225,13 +239,13 @@ pub(super) fn outcome(status: u16) -> &'static str {
     }
 }
 
-/// All pairs of the labels `kind` and `outcome`, used to initialize the request counters to 0.
+/// Returns all pairs of the labels `kind` and `outcome`, to initialize the request counters to 0.
 pub(crate) fn counted() -> impl Iterator<Item = (&'static str, &'static str)> {
     let kinds: BTreeSet<&str> = ROUTES.iter().map(|route| route.kind).chain([OTHER, etcd::KIND]).collect();
     kinds.into_iter().flat_map(|kind| [200, 400, 401, 409, 500, 503, 504].map(|status| (kind, outcome(status))))
 }
 
-/// A warp filter that answers every request, and counts it.
+/// Returns a warp filter that answers every request, and updates the request metrics.
 pub(super) fn routes(service: Service) -> impl Filter<Extract = (HttpResponse,), Error = Rejection> + Clone {
     let service = Arc::new(service);
     let read_request = request::read_request(service.clone());
@@ -239,7 +253,7 @@ pub(super) fn routes(service: Service) -> impl Filter<Extract = (HttpResponse,),
         let service = service.clone();
         async move {
             let (kind, answer) = match find(&request.method, &request.path, request.names_key) {
-                Ok((route, rest)) => {
+                Ok(MatchedRoute { route, rest }) => {
                     let answer = answer(&service, &request, route, rest).await;
                     if let Some(why) = denial(&answer) {
                         service.audit.note_denied(
@@ -250,7 +264,7 @@ pub(super) fn routes(service: Service) -> impl Filter<Extract = (HttpResponse,),
                     }
                     (route.kind, answer)
                 }
-                Err((error, kind)) => (kind, Err(error)),
+                Err(RoutingError { error, kind }) => (kind, Err(error)),
             };
             request.note_user();
             let is_denied = denial(&answer).is_some();
@@ -263,7 +277,8 @@ pub(super) fn routes(service: Service) -> impl Filter<Extract = (HttpResponse,),
             }
             metrics::counter!("paxos_http_requests_total", "kind" => kind, "outcome" => outcome).increment(1);
             metrics::histogram!("paxos_http_request_seconds", "kind" => kind).record(time);
-            // The length of a stream is not known yet: each counts the bytes that it sends.
+            // The length of a stream is not known yet. Streams count their own bytes as they send
+            // them.
             let length = response.body().size_hint().exact().unwrap_or(0);
             metrics::counter!("paxos_http_sent_bytes_total").increment(length);
             response
@@ -309,8 +324,12 @@ mod tests {
             ("GET", "/restore", Err((405, "restore"))),
         ] {
             let method = Method::from_bytes(method.as_bytes()).expect("a method");
-            let found = find(&method, path, false).map(|(route, rest)| (route.kind, rest));
-            assert_eq!(found.map_err(|(error, kind)| (error.code.status(), kind)), expected, "{method} {path}");
+            let found = find(&method, path, false).map(|MatchedRoute { route, rest }| (route.kind, rest));
+            assert_eq!(
+                found.map_err(|RoutingError { error, kind }| (error.code.status(), kind)),
+                expected,
+                "{method} {path}"
+            );
         }
     }
 }

@@ -6,14 +6,14 @@ use super::response::{Handled, json_of};
 use crate::service::Service;
 use serde_json::json;
 
-/// `POST /session`.
+/// `POST /session`: opens a session, and returns its ID.
 pub(super) async fn open(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;
     let session = service.store.open_session(&request.context()).await?;
     Ok(json_of(200, &json!({"session": session.to_string()})))
 }
 
-/// `DELETE /session/{id}`.
+/// `DELETE /session/{id}`: ends a session.
 pub(super) async fn end(service: &Service, request: &HttpRequest, id: &str) -> Handled {
     request.allow_parameters(&[])?;
     let session = id.parse().map_err(|why: String| HttpError::new(ErrorCode::BadParameter, why))?;

@@ -55,7 +55,7 @@ async fn exchange(node: &FakeLoop, head: Builder, body: &str) -> (u16, Value) {
 
 /// Fakes the node loop for one read, on a thread. The thread publishes `executor`, and answers
 /// the read, reporting all slots below `applied` as applied. It returns the read request.
-fn play(node: &Arc<FakeLoop>, applied: u64, executor: Executor<Kv>) -> JoinHandle<Request> {
+fn fake_one_read(node: &Arc<FakeLoop>, applied: u64, executor: Executor<Kv>) -> JoinHandle<Request> {
     let node = node.clone();
     thread::spawn(move || {
         let (number, operation) = node.asked.recv().expect("a request");
@@ -67,7 +67,7 @@ fn play(node: &Arc<FakeLoop>, applied: u64, executor: Executor<Kv>) -> JoinHandl
 }
 
 #[tokio::test]
-async fn a_late_node_leaves_the_outcome_of_a_write_unknown_and_refuses_a_read() {
+async fn a_timeout_leaves_the_outcome_of_a_write_unknown_and_refuses_a_read() {
     let node = FakeLoop::default();
     let (status, body) = send(&node, "PUT", "/kvstore/k?timeout_ms=1", r#"{"val": "v"}"#).await;
     assert!(status == 504 && body["error"].to_string().contains("outcome is unknown"), "{status}: {body}");
@@ -75,15 +75,15 @@ async fn a_late_node_leaves_the_outcome_of_a_write_unknown_and_refuses_a_read() 
     assert!(status == 503 && body["error"].to_string().contains("nothing was changed"), "{status}: {body}");
 }
 
-/// A write without a session is one of the node's own session, which can end, too.
+/// A write without a client session uses the node's internal session, which can also expire.
 #[tokio::test]
 async fn only_a_client_with_a_session_is_told_that_it_has_ended() {
     for (in_session, code) in [(false, "outcome_unknown"), (true, "session_lost")] {
         let node = Arc::new(FakeLoop::default());
-        let played = node.clone();
-        let player = thread::spawn(move || {
-            let (number, _) = played.asked.recv().expect("a write");
-            played.answer(number, ClientAnswer::Outcome(Outcome::Unknown(Uncertainty::SessionExpired)));
+        let fake_loop = node.clone();
+        let loop_thread = thread::spawn(move || {
+            let (number, _) = fake_loop.asked.recv().expect("a write");
+            fake_loop.answer(number, ClientAnswer::Outcome(Outcome::Unknown(Uncertainty::SessionExpired)));
         });
         let mut head = warp::http::Request::builder().method("PUT").uri("/kvstore/k");
         if in_session {
@@ -91,7 +91,7 @@ async fn only_a_client_with_a_session_is_told_that_it_has_ended() {
         }
         let (status, body) = exchange(&node, head, r#"{"val": "v"}"#).await;
         assert_eq!((status, body["code"].as_str()), (504, Some(code)), "{body}");
-        player.join().expect("the loop was asked");
+        loop_thread.join().expect("the loop was asked");
     }
 }
 
@@ -99,13 +99,13 @@ async fn only_a_client_with_a_session_is_told_that_it_has_ended() {
 /// state that clients have already seen. A read must then fail with 503 rather than show the older
 /// state.
 #[tokio::test]
-async fn a_read_never_shows_less_than_an_earlier_one() {
+async fn a_read_never_shows_an_older_state_than_an_earlier_read() {
     for path in ["/backup", "/kvstore/", "/kvstore/?consistency=local"] {
         let node = Arc::new(FakeLoop::default());
-        let player = play(&node, 5, Executor { applied: 4, ..Executor::default() });
+        let loop_thread = fake_one_read(&node, 5, Executor { applied: 4, ..Executor::default() });
         let (status, body) = send(&node, "GET", path, "").await;
         assert!(status == 503 && body["error"].to_string().contains("has restarted"), "{path}: {status}: {body}");
-        let asked = player.join().expect("the loop was asked");
+        let asked = loop_thread.join().expect("the loop was asked");
         assert_eq!(matches!(asked, Request::LocalRead(_)), path.ends_with("local"), "{asked:?}");
     }
 }
@@ -116,21 +116,21 @@ async fn a_read_never_shows_less_than_an_earlier_one() {
 /// that conflict. The restore must still succeed, because the key is deleted both in the cluster
 /// and in the backup.
 #[tokio::test]
-async fn a_deleted_key_that_is_forgotten_meanwhile_does_not_stop_a_restore() {
+async fn tombstone_collection_during_a_restore_does_not_stop_it() {
     let node = Arc::new(FakeLoop::default());
-    let played = node.clone();
-    let player = thread::spawn(move || {
+    let fake_loop = node.clone();
+    let loop_thread = thread::spawn(move || {
         let mut executor = Executor::<Kv>::default();
         let show = |executor: &Executor<Kv>| {
-            let (number, read) = played.asked.recv().expect("a request");
+            let (number, read) = fake_loop.asked.recv().expect("a request");
             assert!(matches!(read, Request::Read(_)), "a quorum confirms the state first: {read:?}");
             let answer = Answer::Entry(executor.machine.get(&"".into()));
-            played.publish(executor.clone());
-            played.answer(number, ClientAnswer::Outcome(Outcome::Answer { applied: 0, answer }));
+            fake_loop.publish(executor.clone());
+            fake_loop.answer(number, ClientAnswer::Outcome(Outcome::Answer { applied: 0, answer }));
         };
         let answer = |written| {
-            let (number, _) = played.asked.recv().expect("a write");
-            played.answer(number, ClientAnswer::Outcome(Outcome::Done(Done::Applied(Reply::Written(written)))));
+            let (number, _) = fake_loop.asked.recv().expect("a write");
+            fake_loop.answer(number, ClientAnswer::Outcome(Outcome::Done(Done::Applied(Reply::Written(written)))));
         };
         show(&executor);
         executor.machine.apply(&Command::RaiseFloor { to: 9 });
@@ -142,13 +142,13 @@ async fn a_deleted_key_that_is_forgotten_meanwhile_does_not_stop_a_restore() {
     let head = head.header("paxos-session", "1.0").header("paxos-sequence", "1");
     let restored = exchange(&node, head, r#"{"entries": [{"key": "k", "val": "", "ver": 5}]}"#).await;
     assert_eq!(restored, (200, json!({"restored": 0, "present": 1})));
-    player.join().expect("the loop was asked");
+    loop_thread.join().expect("the loop was asked");
 }
 
 /// The node loop must not build listings. Listing a million keys would delay its heartbeats for
 /// longer than the other nodes wait.
 #[tokio::test]
-async fn a_long_listing_is_made_without_the_loop_and_equals_that_of_the_state_machine() {
+async fn a_long_listing_is_built_outside_the_node_loop_and_matches_the_state_machine() {
     const PAGE: u64 = 10 * crate::service::PAGE_VISITS as u64;
     let mut machine = Kv::default();
     let keys = (0..5 * PAGE / 2).map(|number| format!("k{number}")).chain(["k1\0".into(), "j".into(), "l".into()]);
@@ -156,12 +156,13 @@ async fn a_long_listing_is_made_without_the_loop_and_equals_that_of_the_state_ma
     machine.apply(&Command::Write { puts, atomic: false });
     for (start, limit) in [("", u64::MAX), ("k1", PAGE), ("k", PAGE + 1), ("k", 2 * PAGE), ("k2", PAGE - 1), ("k", 0)] {
         let node = Arc::new(FakeLoop::default());
-        let player = play(&node, 5, Executor { applied: 5, machine: machine.clone(), ..Executor::default() });
+        let loop_thread =
+            fake_one_read(&node, 5, Executor { applied: 5, machine: machine.clone(), ..Executor::default() });
         let (status, body) = send(&node, "GET", &format!("/kvstore/?prefix=k&start={start}&limit={limit}"), "").await;
         let query = Query::Keys { prefix: "k".into(), start: start.into(), limit };
         let Answer::Keys(expected) = machine.query(&query) else { panic!("{query:?} is answered with keys") };
         assert_eq!((status, body), (200, json!(expected)), "from {start:?} on, up to {limit}");
-        let asked = player.join().expect("the loop was asked");
+        let asked = loop_thread.join().expect("the loop was asked");
         assert!(matches!(asked, Request::Read(Query::Get(_))), "{asked:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! `/txn`: transactions.
+//! `/txn`: parses transactions from JSON, executes them, and writes their results.
 
 use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
@@ -92,7 +92,7 @@ impl TxnBody {
 
 impl CompareBody {
     fn parse(&self, encoding: Encoding) -> Result<Compare, String> {
-        let keys = key_range(encoding, [&self.key, &self.prefix, &self.end].map(Option::as_deref))?;
+        let keys = key_range(encoding, self.key.as_deref(), self.prefix.as_deref(), self.end.as_deref())?;
         let relation = match self.op.as_str() {
             "=" => Relation::Equal,
             "!=" => Relation::NotEqual,
@@ -128,7 +128,7 @@ impl OperationBody {
                 ignore_lease: put.ignore_lease,
             }),
             OperationBody::Delete(Object(DeleteBody { key, prefix, end, previous })) => {
-                let keys = key_range(encoding, [key, prefix, end].map(Option::as_deref))?;
+                let keys = key_range(encoding, key.as_deref(), prefix.as_deref(), end.as_deref())?;
                 Operation::Delete(Delete { keys, previous: *previous })
             }
             OperationBody::Txn(Object(nested)) => Operation::Txn(Box::new(nested.parse(encoding)?)),
@@ -136,8 +136,9 @@ impl OperationBody {
     }
 }
 
-/// Refuses JSON with more objects, or deeper ones, than a transaction can have. Parsed, it would
-/// take many times its size. Each operation is two objects, and the transaction is one.
+/// Refuses JSON with more objects, or deeper nesting, than a valid transaction can have. This runs
+/// before parsing, because the parsed form takes many times the size of the text. Each operation
+/// consists of two objects, and the transaction itself is one.
 fn check_shape(json: &str, limits: RequestLimits) -> Result<(), mvcc::Error> {
     let mut objects = 0;
     let mut depth = 0_usize;
@@ -149,7 +150,10 @@ fn check_shape(json: &str, limits: RequestLimits) -> Result<(), mvcc::Error> {
             (b'\\', true) => _ = bytes.next(),
             (b'{', false) if depth > 2 * DEPTH_MAX => return Err(mvcc::Error::TooDeep),
             (b'{', false) if objects > 2 * limits.operations_in_all() => return Err(mvcc::Error::TooManyOperations),
-            (b'{', false) => (objects, depth) = (objects + 1, depth + 1),
+            (b'{', false) => {
+                objects += 1;
+                depth += 1;
+            }
             (b'}', false) => depth = depth.saturating_sub(1),
             _ => {}
         }
@@ -168,63 +172,67 @@ fn parse(request: &HttpRequest, encoding: Encoding, limits: RequestLimits) -> Re
 /// Writes the fields of `txn` and its closing brace. Adds the records of its ranges to `found`.
 fn write_txn(
     encoding: Encoding,
-    (txn, stored): (TxnResponse, &mut Stored),
+    txn: TxnResponse,
+    stored: &mut Stored,
     found: &mut Vec<Records>,
     to: &mut Body,
 ) -> Result<(), Error> {
-    to.text(&format!(r#""succeeded":{},"responses":["#, txn.succeeded));
+    to.push_str(&format!(r#""succeeded":{},"responses":["#, txn.succeeded));
     for (index, response) in txn.responses.into_iter().enumerate() {
-        to.text(if index == 0 { "{" } else { ",{" });
+        to.push_str(if index == 0 { "{" } else { ",{" });
         match response {
             OperationResponse::Range(mut range) => {
                 let records = stored.next_or(std::mem::take(&mut range.records));
                 found.push(records.clone());
-                to.text(r#""get":"#);
+                to.push_str(r#""get":"#);
                 write_found(encoding, &range, records, to);
             }
-            OperationResponse::Put { previous: None, .. } => to.text(r#""put":{}"#),
+            OperationResponse::Put { previous: None, .. } => to.push_str(r#""put":{}"#),
             OperationResponse::Put { previous: Some(previous), .. } => {
-                to.text(r#""put":{"previous":"#);
+                to.push_str(r#""put":{"previous":"#);
                 write_record(encoding, &previous, to);
-                to.text("}");
+                to.push_str("}");
             }
             OperationResponse::Delete { deleted, previous, .. } => {
-                to.text(&format!(r#""delete":{{"deleted":{deleted}"#));
+                to.push_str(&format!(r#""delete":{{"deleted":{deleted}"#));
                 let previous = stored.next_or(previous);
                 if !previous.is_empty() {
-                    to.text(r#","previous":"#);
+                    to.push_str(r#","previous":"#);
                     write_records(encoding, previous, to);
                 }
-                to.text("}");
+                to.push_str("}");
             }
             OperationResponse::Txn(nested) => {
-                to.text(r#""txn":{"#);
-                write_txn(encoding, (nested, stored), found, to)?;
+                to.push_str(r#""txn":{"#);
+                write_txn(encoding, nested, stored, found, to)?;
             }
             _ => return Err(Error::Internal("a transaction has a response that HTTP cannot show".into())),
         }
-        to.text("}");
+        to.push_str("}");
     }
-    to.text("]}");
+    to.push_str("]}");
     Ok(())
 }
 
 /// `POST /txn`: performs a transaction.
 pub(super) async fn transact(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&["consistency", "encoding"])?;
-    let encoding = Encoding::of(request)?;
+    let encoding = Encoding::from_request(request)?;
     let consistency = request.consistency()?;
     let txn = parse(request, encoding, service.request_limits().unwrap_or_default())?;
     let is_read = txn.is_read_only();
     if consistency == Consistency::Local && !is_read {
-        return Err(HttpError::new(ErrorCode::BadParameter, "a transaction that may write cannot be local"));
+        return Err(HttpError::new(
+            ErrorCode::BadParameter,
+            "a transaction that may write cannot use consistency=local",
+        ));
     }
     let mut done =
         service.store.transact(&request.context_in_session()?, txn, consistency, idempotency_key(request)?).await?;
     let (txn, mut stored) = std::mem::take(&mut done.value);
     let mut body = Body::from(format!(r#"{{"revision":{},"#, done.revision).into_bytes());
     let mut found = Vec::new();
-    write_txn(encoding, (txn, &mut stored), &mut found, &mut body)?;
+    write_txn(encoding, txn, &mut stored, &mut found, &mut body)?;
     for records in found.iter().filter(|_| is_read) {
         check_records(encoding, records).await?;
     }

@@ -1,53 +1,56 @@
-//! Which prefixes take the space, and which clients make the load.
+//! `/usage` and `/clients`: reports the space used by each prefix, and the load caused by each
+//! client.
 
 use super::encoding::Encoding;
 use super::records::{answer_with, write_field};
 use super::request::HttpRequest;
 use super::response::{Handled, json_of};
 use crate::api::body::Body;
-use crate::api::listener::Totals;
+use crate::api::listener::{ClientName, Totals};
 use crate::service::{Required, Service};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// For how long the load is measured.
+/// The length of the interval over which the load is measured.
 const SAMPLE_TIME: Duration = Duration::from_secs(1);
-/// The most clients in an answer.
+/// Maximum number of clients in a response.
 const CLIENTS_MAX: usize = 100;
-/// In the order of the clients, a request weighs as much as this many bytes.
+/// When clients are sorted by load, one request counts as this many bytes.
 const REQUEST_BYTES: u64 = 4096;
 
-/// `GET /usage`: the keys and bytes below a prefix, and its largest folders and keys.
+/// `GET /usage`: returns the number of keys and bytes under a prefix, and its largest sub-prefixes
+/// and keys.
 pub(super) async fn space(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&["prefix", "encoding", "consistency"])?;
-    let encoding = Encoding::of(request)?;
+    let encoding = Encoding::from_request(request)?;
     let prefix = request.bytes("prefix")?;
     let found = service.store.usage(&request.context(), prefix, request.consistency()?).await?;
     let usage = &found.value;
     let revision = found.revision;
     let mut body = Body::default();
-    body.text(&format!(r#"{{"revision":{revision},"keys":{},"bytes":{},"largest":["#, usage.keys, usage.bytes));
+    body.push_str(&format!(r#"{{"revision":{revision},"keys":{},"bytes":{},"largest":["#, usage.keys, usage.bytes));
     for (index, part) in usage.largest.iter().enumerate() {
-        body.text(if index == 0 { "{" } else { ",{" });
+        body.push_str(if index == 0 { "{" } else { ",{" });
         write_field(encoding, if part.is_prefix { "prefix" } else { "key" }, &part.name, &mut body);
-        body.text(&format!(r#","keys":{},"bytes":{}}}"#, part.keys, part.bytes));
+        body.push_str(&format!(r#","keys":{},"bytes":{}}}"#, part.keys, part.bytes));
     }
-    body.text("]}");
+    body.push_str("]}");
     Ok(answer_with(&found, body))
 }
 
-/// `GET /clients`: what the clients of this node ask of it during the next second.
+/// `GET /clients`: measures the load of each client of this node for one second, and returns the
+/// busiest clients.
 pub(super) async fn clients(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;
     let context = request.context();
     let sample = || request.connection.as_ref().map(|own| own.load_of_all_clients()).unwrap_or_default();
     let before = sample();
-    let begun = Instant::now();
-    sleep(SAMPLE_TIME.min(context.deadline.saturating_duration_since(begun) / 2)).await;
+    let started_at = Instant::now();
+    sleep(SAMPLE_TIME.min(context.deadline.saturating_duration_since(started_at) / 2)).await;
     let after = sample();
-    let seconds = begun.elapsed().as_secs_f64().max(1e-3);
+    let seconds = started_at.elapsed().as_secs_f64().max(1e-3);
     service.users.local_users(&context, &Required::Admin).await?;
     let mut clients = Vec::from_iter(after.into_iter().map(|(client, now)| {
         let earlier = before.get(&client).copied().unwrap_or_default();
@@ -58,13 +61,14 @@ pub(super) async fn clients(service: &Service, request: &HttpRequest, _: &str) -
         Reverse((requests * REQUEST_BYTES + received + sent, now.requests))
     });
     let rate = |count: u64| (count as f64 / seconds).round() as u64;
-    let listed = clients.iter().take(CLIENTS_MAX).map(|((host, user), now, [requests, received, sent])| {
-        json!({
-            "host": host, "user": user, "other_users": now.has_other_users, "connections": now.connections,
-            "requests": now.requests, "requests_per_second": rate(*requests),
-            "received_bytes_per_second": rate(*received), "sent_bytes_per_second": rate(*sent),
-        })
-    });
+    let listed =
+        clients.iter().take(CLIENTS_MAX).map(|(ClientName { host, user }, now, [requests, received, sent])| {
+            json!({
+                "host": host, "user": user, "other_users": now.has_other_users, "connections": now.connections,
+                "requests": now.requests, "requests_per_second": rate(*requests),
+                "received_bytes_per_second": rate(*received), "sent_bytes_per_second": rate(*sent),
+            })
+        });
     let listed: Vec<Value> = listed.collect();
     Ok(json_of(200, &json!({"node": service.monitor.number(), "count": clients.len(), "clients": listed})))
 }

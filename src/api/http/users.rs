@@ -1,4 +1,4 @@
-//! `/users`: who may do what.
+//! `/users` and `/whoami`: manages users, their permissions and their tokens.
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::{HttpRequest, decode};
@@ -43,7 +43,7 @@ fn to_json(Account { name, permissions, tokens }: &Account) -> Value {
     json!({"user": name, "rights": permissions, "has_token": !tokens.is_empty()})
 }
 
-/// `GET /users`: all users with their permissions, and never a token.
+/// `GET /users`: lists all users with their permissions. Tokens are never included.
 pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;
     let users = service.users.users(&request.context()).await?;
@@ -53,7 +53,8 @@ pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> H
             listed["tokens"] = account.tokens.len().into();
         }
         if let Some(holder) = users.roles().holder(&account.name) {
-            (listed["roles"], listed["has_password"]) = (json!(holder.roles), holder.password.is_some().into());
+            listed["roles"] = json!(holder.roles);
+            listed["has_password"] = holder.password.is_some().into();
         }
         listed
     };
@@ -61,7 +62,7 @@ pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> H
     Ok(json_of(200, &json!({"needs_rights": users.are_enforced(), "users": list})))
 }
 
-/// `GET /whoami`: the caller's name, and what its permissions and roles allow.
+/// `GET /whoami`: returns the caller's name, permissions and roles.
 pub(super) async fn whoami(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;
     let context = request.context();
@@ -84,7 +85,7 @@ pub(super) async fn whoami(service: &Service, request: &HttpRequest, _: &str) ->
     Ok(json_of(200, &body))
 }
 
-/// `PUT /users`: begins or ends the enforcement of permissions.
+/// `PUT /users`: turns the enforcement of permissions on or off.
 pub(super) async fn enforce(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;
     let Object(Enforcement { enforce }) = request.json(r#"{"enforce": true} or {"enforce": false}"#)?;
@@ -92,11 +93,11 @@ pub(super) async fn enforce(service: &Service, request: &HttpRequest, _: &str) -
     Ok(json_of(200, &json!({"needs_rights": enforce})))
 }
 
-/// `PUT /users/{name}`: adds or changes a user. A new token is shown once.
+/// `PUT /users/{name}`: adds or changes a user. A new token appears only in this response.
 pub(super) async fn set(service: &Service, request: &HttpRequest, name: &str) -> Handled {
     request.allow_parameters(&[])?;
     let name = decode(name, ErrorCode::BadParameter, "the name")?;
-    let form = r#"{"rights": ["read:orders/"]}, perhaps with "token": "new", "none", "add" or "drop_old""#;
+    let form = r#"{"rights": ["read:orders/"]}, optionally with "token": "new", "none", "add" or "drop_old""#;
     let Object(Wanted { rights, token }) = request.json(form)?;
     if rights.is_none() && !matches!(token, TokenName::New | TokenName::Add | TokenName::DropOld) {
         return Err(HttpError::new(ErrorCode::BadBody, format!("the body must be {form}: missing field `rights`")));
@@ -124,7 +125,7 @@ pub(super) async fn set(service: &Service, request: &HttpRequest, name: &str) ->
     Ok(json_of(200, &answer))
 }
 
-/// `DELETE /users/{name}`.
+/// `DELETE /users/{name}`: removes a user.
 pub(super) async fn remove(service: &Service, request: &HttpRequest, name: &str) -> Handled {
     request.allow_parameters(&[])?;
     let name = decode(name, ErrorCode::BadParameter, "the name")?;
@@ -132,7 +133,7 @@ pub(super) async fn remove(service: &Service, request: &HttpRequest, name: &str)
     Ok(json_of(200, &json!({"user": name, "removed": true})))
 }
 
-/// `DELETE /users`.
+/// `DELETE /users`: removes all users, which turns access control off.
 pub(super) async fn remove_all(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&[])?;
     service.users.remove_all_users(&request.context()).await?;

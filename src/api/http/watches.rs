@@ -1,7 +1,7 @@
-//! `/watch`: the changes of a range of keys, as a stream of lines of JSON.
+//! `/watch`: streams the changes to a range of keys, as lines of JSON.
 //!
-//! A client that does not read holds two chunks, and the rest of one batch, whose keys and values
-//! are those of the store and not copies.
+//! A client that stops reading keeps two chunks and the rest of one batch in memory. The batch
+//! shares its keys and values with the store.
 
 use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
@@ -16,26 +16,26 @@ use std::time::Duration;
 use tokio::time::Instant;
 use warp::http::header::{CONNECTION, HeaderValue};
 
-/// A watch without events says this often how far it has come.
+/// The interval at which a watch without events reports its progress.
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
 /// Writes the fields of a record, without braces.
 fn write_fields(encoding: Encoding, record: &Record, to: &mut Body) {
     write_field(encoding, "key", &record.key, to);
     write_numbers(record, to);
-    to.text(",");
+    to.push_str(",");
     write_field(encoding, "val", &record.value, to);
 }
 
 fn write_event(encoding: Encoding, Event { record, previous, .. }: &Event, to: &mut Body) {
-    to.text(if record.exists() { r#"{"type":"put","# } else { r#"{"type":"delete","# });
+    to.push_str(if record.exists() { r#"{"type":"put","# } else { r#"{"type":"delete","# });
     write_fields(encoding, record, to);
     if let Some(previous) = previous {
-        to.text(r#","previous":{"#);
+        to.push_str(r#","previous":{"#);
         write_fields(encoding, previous, to);
-        to.text("}");
+        to.push_str("}");
     }
-    to.text("}");
+    to.push_str("}");
 }
 
 fn progress(next: Revision) -> Body {
@@ -51,15 +51,16 @@ fn line(encoding: Encoding, events: Events) -> Body {
     }
     let mut body = Body::from(br#"{"events":["#.to_vec());
     let write = move |event: &_, to: &mut _| write_event(encoding, event, to);
-    match batch.rest.is_none().then(|| ENCODED[encoding as usize].of(&batch.events, ",", write)).flatten() {
-        Some(bytes) => body.end.extend_from_slice(&bytes),
-        None => body.list((events, 0), ",", write),
+    match batch.rest.is_none().then(|| ENCODED[encoding as usize].get_or_encode(&batch.events, ",", write)).flatten() {
+        Some(bytes) => body.tail.extend_from_slice(&bytes),
+        None => body.push_list(events, 0, ",", write),
     }
-    body.text(&format!("],\"next\":{next}}}\n"));
+    body.push_str(&format!("],\"next\":{next}}}\n"));
     body
 }
 
-/// The next line, and the watcher unless an error has ended it.
+/// Waits for the next line. Returns it with the watcher, or with `None` if an error has ended the
+/// watch.
 async fn next_line(encoding: Encoding, watcher: Option<Watcher>) -> Option<(Body, Option<Watcher>)> {
     let mut watcher = watcher?;
     Some(match watcher.next(Instant::now() + PROGRESS_EVERY).await {
@@ -71,17 +72,19 @@ async fn next_line(encoding: Encoding, watcher: Option<Watcher>) -> Option<(Body
 /// `GET /watch`: streams the changes of a range of keys, until an error ends the watch.
 pub(super) async fn watch(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&["key", "prefix", "end", "revision", "previous", "encoding"])?;
-    let encoding = Encoding::of(request)?;
+    let encoding = Encoding::from_request(request)?;
     let wants_previous = request.flag("previous")?;
-    let named = [request.parameter("key")?, request.parameter("prefix")?, request.parameter("end")?];
-    let keys = key_range(encoding, named).map_err(|why| HttpError::new(ErrorCode::BadParameter, why))?;
+    let key = request.parameter("key")?;
+    let prefix = request.parameter("prefix")?;
+    let end = request.parameter("end")?;
+    let keys = key_range(encoding, key, prefix, end).map_err(|why| HttpError::new(ErrorCode::BadParameter, why))?;
     let mut begun =
         service.watches.watch(&request.context(), keys, request.number("revision")?.map_or(0, signed)).await?;
     begun.value.set_wants_previous(wants_previous);
     let first = stream::iter([progress(begun.value.next_revision())]);
     let lines = first.chain(stream::unfold(Some(begun.value), move |watcher| next_line(encoding, watcher)));
     let memory = service.memory();
-    let lines = StreamExt::map(lines, move |line| line.within(memory));
+    let lines = StreamExt::map(lines, move |line| line.with_memory_gauge(memory));
     let mut response = response::with_revision(response::endless(body::chunks(lines)), begun.revision);
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     Ok(response::with_cluster_id(response, service.monitor.cluster_id()))

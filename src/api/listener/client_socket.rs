@@ -1,4 +1,4 @@
-//! The socket of a client's connection. It notices when the client is gone, and times out if the
+//! The socket of a client's connection. It detects that the client is gone, and times out if the
 //! client stops reading its response.
 
 use super::dead_hosts::DeadHostCheck;
@@ -24,14 +24,16 @@ const QUESTION_INTERVAL: Duration = Duration::from_secs(10);
 /// After this many unanswered keepalive probes, the system ends the connection.
 const QUESTIONS_MAX: u32 = 3;
 
-/// Sets the options of a client's socket. A system that lacks one of them still serves the client.
+/// Sets the options of a client's socket. Errors are ignored, since some systems lack some of the
+/// options.
 fn set_options(socket: &TcpStream, memory: Gauge) {
     let _ = socket.set_nodelay(true);
     let _ = sockopt::set_socket_keepalive(socket, true);
     let _ = sockopt::set_tcp_keepidle(socket, SILENCE_MAX);
     let _ = sockopt::set_tcp_keepintvl(socket, QUESTION_INTERVAL);
     let _ = sockopt::set_tcp_keepcnt(socket, QUESTIONS_MAX);
-    // The system would keep megabytes for each client that reads nothing, and a cgroup counts them.
+    // Without a limit, the kernel buffers megabytes for each client that does not read, and they
+    // count towards the cgroup's memory.
     let _ = paxos_runtime::platform::limit_unsent_bytes(
         socket,
         memory.share(shares::SOCKET_BUFFER, 256 << 10).max(16 << 10) as u32,
@@ -48,12 +50,12 @@ macro_rules! on_stream {
     };
 }
 
-/// A socket that tells its [`ConnectionActivity`] what the connection is doing.
+/// A socket that reports its reads and writes to a [`ConnectionActivity`].
 pub(in crate::api) struct ClientSocket {
     socket: ClientStream,
     dead_host: DeadHostCheck,
     activity: Arc<ConnectionActivity>,
-    /// Whether a write waits for the client.
+    /// Whether a write is blocked until the client reads.
     writing: bool,
 }
 
@@ -72,7 +74,7 @@ impl ClientSocket {
         }
     }
 
-    /// Notes whether a write waits for the client, and passes its result on.
+    /// Records the outcome of a write, and returns that outcome.
     fn wrote(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         if let ClientStream::Tcp(_) = self.socket {
             self.dead_host.note_write();
@@ -103,7 +105,7 @@ impl ClientSocket {
             if ready.is_write_closed() {
                 return Err(io::ErrorKind::ConnectionReset.into());
             }
-            // An earlier response that is still being sent ends first.
+            // Ignore a half-close while an earlier response is still being sent.
             if ready.is_read_closed() && !self.writing && self.activity.half_closed() {
                 return Err(io::ErrorKind::ConnectionReset.into());
             }
@@ -133,7 +135,7 @@ impl AsyncWrite for ClientSocket {
         self.wrote(cx, written)
     }
 
-    /// hyper calls this each time that it has looked after the connection.
+    /// Checks whether the client is gone. hyper calls this each time it polls the connection.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         // A socket has nothing to flush.
         self.check_host(cx)?;
@@ -164,7 +166,7 @@ type Timeout = Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
 pub(in crate::api) struct WriteTimeout<S> {
     stream: S,
     timeout: Box<dyn Fn() -> Timeout + Send + Sync>,
-    /// Runs while a write waits for the other side.
+    /// The timer that runs while a write is blocked.
     stalled: Option<Timeout>,
 }
 
@@ -173,7 +175,8 @@ impl<S> WriteTimeout<S> {
         WriteTimeout { stream, timeout: Box::new(timeout), stalled: None }
     }
 
-    /// Passes on the result of a write. A pending one becomes an error when the time is up.
+    /// Returns the result of a write, or a timeout error if the write has been pending for too
+    /// long.
     fn watch<T>(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if written.is_ready() {
             self.stalled = None;
@@ -181,7 +184,8 @@ impl<S> WriteTimeout<S> {
         }
         let stalled = self.stalled.get_or_insert_with(&self.timeout);
         std::task::ready!(stalled.as_mut().poll(cx));
-        // TLS writes again when it shuts down, and a future that has ended must not be polled.
+        // Replace the completed future, which must not be polled again: TLS writes once more when
+        // it shuts down.
         *stalled = Box::pin(std::future::ready(()));
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }
@@ -227,7 +231,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 
     #[tokio::test]
-    async fn a_client_that_reads_nothing_is_given_up_and_each_read_begins_the_time_anew() {
+    async fn a_write_times_out_if_the_client_reads_nothing_and_each_read_restarts_the_timer() {
         let (ours, mut theirs) = duplex(8);
         let mut stream =
             WriteTimeout::new(ours, || Box::pin(async { tokio::time::sleep(Duration::from_millis(20)).await }));

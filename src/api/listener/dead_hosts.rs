@@ -1,8 +1,8 @@
-//! Notices that the host of a client has stopped answering, while data is on its way there.
+//! Detects that a client's host has stopped responding while sent data is unacknowledged.
 //!
-//! TCP sends keepalive probes only on a connection without such data, and otherwise retransmits for
-//! about a quarter of an hour. `TCP_USER_TIMEOUT` would shorten that, but also ends the connection
-//! of a live client that reads slowly.
+//! TCP sends keepalive probes only when all data is acknowledged. Otherwise it retransmits for
+//! about 15 minutes. `TCP_USER_TIMEOUT` would shorten that time, but would also close the
+//! connection of a live client that reads slowly.
 
 use paxos_runtime::platform::unanswered_time;
 use std::io;
@@ -14,7 +14,7 @@ use tokio::time::{Instant, Sleep, sleep};
 
 /// A connection ends when its client's host has acknowledged nothing for this long.
 const UNANSWERED_MAX: Duration = Duration::from_secs(60);
-/// The time between two checks. They run only from a write until it is acknowledged.
+/// The interval between two checks. Checks run only while written data is unacknowledged.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
@@ -34,7 +34,8 @@ impl DeadHostCheck {
         {
             match unanswered_time(socket) {
                 Some(time) if time >= UNANSWERED_MAX => {
-                    // Otherwise the system would go on retransmitting after the socket is closed.
+                    // Set linger to zero, or the kernel would keep retransmitting after the socket
+                    // is closed.
                     let _ = rustix::net::sockopt::set_socket_linger(socket, Some(Duration::ZERO));
                     return Err(io::ErrorKind::TimedOut.into());
                 }

@@ -1,5 +1,5 @@
-//! Chooses a connection to evict when all `connections_max` permits are taken, and the calls that
-//! end when memory is short.
+//! Chooses a connection to evict when all `connections_max` permits are taken, and the calls to end
+//! when memory is short.
 //!
 //! A connection may be evicted once it has spent [`UNUSED_MIN`] in one of these states:
 //!
@@ -7,7 +7,8 @@
 //! - A read request is pending, and the client has half-closed the connection. Usually that client
 //!   has died. If the client is in fact still waiting for the response, it gets an error.
 //!
-//! After those come the stalled clients of etcd's API, in the order of [`Rank`].
+//! If there is no such connection, stalled clients of etcd's API are evicted, in the order of
+//! [`Rank`].
 
 use super::load::{ClientName, Closed, Load, Totals};
 use super::stalls::{Rank, Stalls};
@@ -23,12 +24,13 @@ use tokio::time::Instant;
 
 /// A connection keeps its permit for at least this long after it was used.
 const UNUSED_MIN: Duration = Duration::from_secs(1);
-/// The result of a search is used for this long, since a search looks at every connection.
+/// How long the list of eviction candidates is reused. Building it examines every connection.
 const SEARCH_PAUSE: Duration = Duration::from_millis(100);
-/// The most connections that one search finds.
+/// Maximum number of eviction candidates that one search collects.
 const FOUND_MAX: usize = 256;
 
-/// What a connection is doing. Only the task of the connection changes it.
+/// Tracks what a connection is doing, to decide whether it may be evicted. Only the connection's
+/// own task reports activity.
 #[derive(Debug)]
 pub(in crate::api) struct ConnectionActivity {
     /// The moment from which `unused_since` is counted.
@@ -41,10 +43,11 @@ pub(in crate::api) struct ConnectionActivity {
     reading: AtomicBool,
     /// Whether that request ends if the client closes its sending half.
     ends_at_half_close: AtomicBool,
-    /// Whether the connection was asked to give way, and has not done so yet.
+    /// Whether the connection was asked to close, and has not done so yet.
     asked: AtomicBool,
+    /// Asks the connection to close if it is still unused.
     leave: Notify,
-    /// Closes the connection whatever it is doing.
+    /// Forces the connection to close, even if it is in use.
     pub(super) evicted: Notify,
     pub(in crate::api) stalls: Stalls,
     pub(in crate::api) load: Load,
@@ -52,7 +55,8 @@ pub(in crate::api) struct ConnectionActivity {
 }
 
 impl ConnectionActivity {
-    /// What each client of this connection's node has asked of it so far.
+    /// Returns the cumulative load of each client of this node, over both open and closed
+    /// connections.
     pub(in crate::api) fn load_of_all_clients(&self) -> BTreeMap<ClientName, Totals> {
         let Some(all) = self.all.upgrade() else { return BTreeMap::new() };
         let table = all.table();
@@ -71,7 +75,7 @@ impl ConnectionActivity {
         u64::try_from(self.start.elapsed().as_millis()).unwrap_or(u64::MAX).max(1)
     }
 
-    /// A request has arrived. `is_read` says that it changes nothing.
+    /// Records that a request has arrived. `is_read` means that the request changes nothing.
     pub(in crate::api) fn begin_answer(&self, is_read: bool) {
         self.unused_since.store(0, Relaxed);
         self.reading.store(is_read, Relaxed);
@@ -79,12 +83,13 @@ impl ConnectionActivity {
         self.answering.store(true, Relaxed);
     }
 
-    /// If the client closes its sending half before the request is answered, it counts as gone.
+    /// Treats the client as gone if it closes its sending half before the current request is
+    /// answered.
     pub(in crate::api) fn end_at_half_close(&self) {
         self.ends_at_half_close.store(true, Relaxed);
     }
 
-    /// The response to the request begins.
+    /// Records that the response is ready to be sent.
     pub(in crate::api) fn end_answer(&self) {
         self.unused_since.store(0, Relaxed);
         self.answering.store(false, Relaxed);
@@ -95,28 +100,30 @@ impl ConnectionActivity {
         self.answering.load(Relaxed)
     }
 
-    /// A part of the response was sent, or `waits` until the client reads.
-    pub(super) fn sent(&self, waits: bool) {
+    /// Records a write of response data. `is_blocked` means that the write is waiting for the
+    /// client to read.
+    pub(super) fn sent(&self, is_blocked: bool) {
         if !self.is_answering() {
-            self.unused_since.store(if waits { 0 } else { self.now() }, Relaxed);
+            self.unused_since.store(if is_blocked { 0 } else { self.now() }, Relaxed);
         }
     }
 
-    /// Something arrived.
+    /// Records that bytes have arrived.
     pub(super) fn heard(&self) {
         if !self.is_answering() {
             self.unused_since.store(0, Relaxed);
         }
     }
 
-    /// Nothing arrives, and everything is sent.
+    /// Records that there is nothing to read and nothing to send.
     pub(super) fn silent(&self) {
         if !self.is_answering() {
             self.begin_unused();
         }
     }
 
-    /// The client has closed its sending half. Returns whether it counts as gone.
+    /// Records that the client has closed its sending half. Returns whether the client counts as
+    /// gone.
     pub(super) fn half_closed(&self) -> bool {
         if self.is_answering() && self.reading.load(Relaxed) {
             self.begin_unused();
@@ -130,7 +137,8 @@ impl ConnectionActivity {
         }
     }
 
-    /// How long the connection has been unused, if it may give way.
+    /// Returns how long the connection has been unused, in milliseconds, or `None` if it may not be
+    /// evicted as unused.
     fn unused(&self) -> Option<u64> {
         let since = self.unused_since.load(Relaxed);
         let unused = self.now().saturating_sub(since);
@@ -146,11 +154,11 @@ impl ConnectionActivity {
         if matches!(rank, Rank::Unused(_)) { &self.leave } else { &self.evicted }.notify_one();
     }
 
-    /// Resolves when the connection shall give way.
+    /// Resolves when the connection is unused and must close to free its permit or memory.
     pub(in crate::api) async fn gives_way(&self) {
         loop {
             self.leave.notified().await;
-            // It may have been used since it was chosen.
+            // The connection may have been used again since it was chosen.
             if self.unused().is_some() {
                 return;
             }
@@ -171,15 +179,15 @@ pub(super) struct OpenConnections {
 struct Table {
     latest: u64,
     open: BTreeMap<u64, Arc<ConnectionActivity>>,
-    /// The connections that the last search found, as keys of `open`. The one that goes first
-    /// comes last. Some may have closed since.
+    /// The eviction candidates from the last search, as keys of `open`, with the best candidate
+    /// last. Some may have closed since.
     found: Vec<u64>,
     searched: Option<Instant>,
     closed: Closed,
 }
 
 impl Table {
-    /// The connections that may have to yield. The one that goes first comes last.
+    /// Returns the connections that may be evicted, with the best candidate last.
     fn ranked(&self) -> Vec<(Rank, u64)> {
         let mut all = Vec::from_iter(self.open.iter().filter_map(|(number, it)| Some((it.rank()?, *number))));
         all.sort_unstable();
@@ -192,7 +200,8 @@ impl Table {
         self.searched = Some(Instant::now());
     }
 
-    /// Asks the first connection that was found and still may be asked to give way.
+    /// Asks the best remaining candidate that is still evictable to close. Returns false if there
+    /// is none.
     fn ask_found(&mut self) -> bool {
         while let Some(number) = self.found.pop() {
             if let Some(activity) = self.open.get(&number)
@@ -206,7 +215,7 @@ impl Table {
     }
 }
 
-/// A connection that can be evicted, until this value is dropped.
+/// Keeps a connection in [`OpenConnections`], where it can be evicted, until this value is dropped.
 pub(super) struct Registered {
     connections: Arc<OpenConnections>,
     number: u64,
@@ -214,7 +223,8 @@ pub(super) struct Registered {
 }
 
 impl Registered {
-    /// No permit was free for the connection, so it cannot give up any.
+    /// Excludes the connection from eviction. Call this if it got no permit, since evicting it
+    /// would free none.
     pub(super) fn withdraw(&self) {
         self.connections.table().open.remove(&self.number);
     }
@@ -229,7 +239,7 @@ impl Drop for Registered {
 }
 
 impl OpenConnections {
-    /// No connection is open yet. Times are counted from `start`.
+    /// Creates an empty set of connections. Times are counted from `start`.
     pub(super) fn new(pools: &'static Pools, start: Instant) -> Arc<OpenConnections> {
         Arc::new(OpenConnections { pools, start, table: Mutex::default() })
     }
@@ -260,21 +270,25 @@ impl OpenConnections {
         Registered { connections: self.clone(), number, activity }
     }
 
-    /// Frees some of the memory that stalled clients keep, or `all` of it. Call this again while
-    /// the shortage lasts.
+    /// Frees some of the memory that stalled clients hold, or `all` of it. Call this repeatedly
+    /// while the shortage lasts.
     pub(super) fn free_memory(&self, all: bool) {
         let table = self.table();
         let mut ranked = table.ranked();
-        // Many that are each within their share can be too much together.
+        // Spare connections within their share, unless the pool is nearly full: many small shares
+        // can add up to too much.
         let least = Rank::Stalled(usize::from(!all && !self.pools.are_nearly_used()));
         ranked.retain(|(rank, number)| *rank >= least && table.open[number].stalls.is_of_etcd());
         let count_below = |rank| ranked.partition_point(|(other, _)| *other < rank);
         let authorized = count_below(Rank::Unauthorized);
         let stalled = count_below(Rank::Unused(0));
         let spared = match () {
-            // Unused connections alone are not worth closing: their clients would come back.
+            // If only unused connections remain, closing them is pointless, because their clients
+            // would reconnect.
             () if stalled == 0 => return,
             () if all => 0,
+            // End the unauthorized clients first. If there are none, end an eighth of the
+            // authorized ones.
             () if authorized < stalled => authorized,
             () => authorized - authorized.div_ceil(8),
         };
@@ -287,8 +301,8 @@ impl OpenConnections {
         log_throttle::warn("calls of stalled clients are ended", "stalled", "the node needs the memory that they hold");
     }
 
-    /// Asks the connection of the highest [`Rank`] to close, to make room for a new client. Returns
-    /// false if there is none.
+    /// Asks the connection with the highest [`Rank`] to close, to free a permit for a new client.
+    /// Returns false if no connection may be evicted.
     pub(super) fn evict(&self) -> bool {
         let mut table = self.table();
         if table.searched.is_none_or(|at| at.elapsed() >= SEARCH_PAUSE) {
@@ -305,16 +319,16 @@ mod tests {
 
     const MINUTE: Duration = Duration::from_secs(60);
 
-    /// Lets the connection be unused for `seconds` longer, if it is unused.
+    /// Makes an unused connection appear to have been unused for `seconds` longer.
     fn age(registered: &Registered, seconds: u64) {
         let since = registered.activity.unused_since.load(Relaxed);
         registered.activity.unused_since.store(since.saturating_sub(1000 * seconds), Relaxed);
     }
 
     #[test]
-    fn the_connection_that_was_unused_for_the_longest_time_gives_way() {
+    fn the_connection_that_was_unused_longest_is_evicted_first() {
         let connections = OpenConnections::new(
-            Pools::of(Default::default()),
+            Pools::for_gauge(Default::default()),
             Instant::now().checked_sub(MINUTE).expect("the clock began earlier"),
         );
         let search_again = || connections.table().searched = None;
@@ -347,9 +361,9 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_that_has_ended_is_not_asked_for_its_permit() {
+    fn a_closed_connection_is_not_evicted() {
         let connections = OpenConnections::new(
-            Pools::of(Default::default()),
+            Pools::for_gauge(Default::default()),
             Instant::now().checked_sub(MINUTE).expect("the clock began earlier"),
         );
         let [first, ended, sending] = [(); 3].map(|()| connections.register([127, 0, 0, 1].into()));
@@ -360,7 +374,7 @@ mod tests {
         assert!(connections.evict(), "the search finds both");
         drop(ended);
         assert!(!connections.evict(), "nobody would give way");
-        // A client that reads slowly uses its connection until it has read everything.
+        // A slow reader's connection counts as in use until the whole response is sent.
         sending.activity.begin_answer(true);
         sending.activity.end_answer();
         sending.activity.sent(true);

@@ -1,18 +1,22 @@
-//! Counts what each client asks of this node.
+//! Counts the requests and bytes of each client of this node, for `GET /clients`.
 //!
-//! A request only adds to atomics of its own connection. They are summed by client when an
-//! administrator asks, and when the connection closes.
+//! A request only increments atomic counters of its own connection. The counters are summed per
+//! client when an administrator asks for them, and when the connection closes.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
-/// The most clients whose closed connections are remembered.
+/// Maximum number of clients for which the totals of closed connections are kept.
 const CLOSED_MAX: usize = 256;
 
-/// A host, and the user as whom it connects if that is known.
-pub(in crate::api) type ClientName = (IpAddr, Option<Arc<str>>);
+/// Identifies a client by its host and, if known, its user.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::api) struct ClientName {
+    pub(in crate::api) host: IpAddr,
+    pub(in crate::api) user: Option<Arc<str>>,
+}
 
 /// The counters of one connection.
 #[derive(Debug)]
@@ -26,12 +30,12 @@ pub(in crate::api) struct Load {
     sent_bytes: AtomicU64,
 }
 
-/// The sums of a client's connections.
+/// The counters of all connections of one client, added up.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::api) struct Totals {
-    /// Those that are open.
+    /// The number of open connections.
     pub(in crate::api) connections: u64,
-    /// Whether one of them has carried requests of several users, as that of a proxy does.
+    /// Whether a connection has carried requests of several users, as a proxy's connection does.
     pub(in crate::api) has_other_users: bool,
     pub(in crate::api) requests: u64,
     pub(in crate::api) received_bytes: u64,
@@ -62,18 +66,18 @@ impl Load {
         self.sent_bytes.fetch_add(bytes as u64, Relaxed);
     }
 
-    /// Notes the user of a request: that of its token, or else that of the certificate. The
-    /// certificate does not change, so it is not read again once the connection has a user.
+    /// Records the user of a request, taken from its token or else from the certificate. The
+    /// certificate cannot change, so it is not read again once the connection has a user.
     pub(in crate::api) fn note_user(
         &self,
-        of_token: Option<&Arc<str>>,
-        of_certificate: impl FnOnce() -> Option<Arc<str>>,
+        token_user: Option<&Arc<str>>,
+        certificate_user: impl FnOnce() -> Option<Arc<str>>,
     ) {
-        match (self.user.get(), of_token) {
+        match (self.user.get(), token_user) {
             (Some(first), Some(user)) if first != user => self.has_other_users.store(true, Relaxed),
             (Some(_), _) => {}
             (None, _) => {
-                if let Some(user) = of_token.cloned().or_else(of_certificate) {
+                if let Some(user) = token_user.cloned().or_else(certificate_user) {
                     let _ = self.user.set(user);
                 }
             }
@@ -81,7 +85,7 @@ impl Load {
     }
 
     pub(super) fn client(&self) -> ClientName {
-        (self.host, self.user.get().cloned())
+        ClientName { host: self.host, user: self.user.get().cloned() }
     }
 
     pub(super) fn add_to(&self, totals: &mut Totals) {
@@ -92,30 +96,37 @@ impl Load {
     }
 }
 
-/// The sums of closed connections. Without them, a client that connects for each request would
-/// seem to make no load.
+/// The totals of closed connections, by client. Without them, a client that opens a connection for
+/// each request would appear to cause no load.
 #[derive(Debug, Default)]
 pub(super) struct Closed {
     count: u64,
-    /// Each with the value of `count` at its latest close.
-    clients: BTreeMap<ClientName, (u64, Totals)>,
+    clients: BTreeMap<ClientName, ClosedClient>,
+}
+
+#[derive(Debug, Default)]
+struct ClosedClient {
+    /// The value of `Closed::count` when this client last closed a connection.
+    last_close: u64,
+    totals: Totals,
 }
 
 impl Closed {
-    /// At the limit, it forgets the client whose latest close is the oldest.
+    /// Adds the counters of a closed connection. Above [`CLOSED_MAX`] clients, it drops the client
+    /// that has least recently closed a connection.
     pub(super) fn add(&mut self, load: &Load) {
         self.count += 1;
-        let (latest, totals) = self.clients.entry(load.client()).or_default();
-        *latest = self.count;
+        let ClosedClient { last_close, totals } = self.clients.entry(load.client()).or_default();
+        *last_close = self.count;
         load.add_to(totals);
         if self.clients.len() > CLOSED_MAX {
-            let oldest = self.clients.values().map(|(latest, _)| *latest).min();
-            self.clients.retain(|_, (latest, _)| Some(*latest) != oldest);
+            let oldest = self.clients.values().map(|closed| closed.last_close).min();
+            self.clients.retain(|_, closed| Some(closed.last_close) != oldest);
         }
     }
 
     pub(super) fn totals(&self) -> BTreeMap<ClientName, Totals> {
-        self.clients.iter().map(|(client, (_, totals))| (client.clone(), *totals)).collect()
+        self.clients.iter().map(|(client, closed)| (client.clone(), closed.totals)).collect()
     }
 }
 

@@ -1,8 +1,8 @@
-//! Accepts the connections of clients, for every API: it limits them, and does the TLS handshake.
+//! Accepts client connections for all APIs, limits their number, and performs the TLS handshake.
 //!
 //! At the limit, a new client evicts an idle or stalled connection (`eviction.rs`). If there is
-//! none, the API may send the client one response, and serves the operator. What is said on a
-//! connection is left to the API.
+//! none, the new connection stays open briefly, so that the API can send an error or serve an
+//! administrative request. The protocol on a connection is left to the API.
 
 mod client_socket;
 mod dead_hosts;
@@ -12,7 +12,7 @@ mod rewound;
 mod stalls;
 
 pub(super) use eviction::ConnectionActivity;
-pub(super) use load::Totals;
+pub(super) use load::{ClientName, Totals};
 pub(super) use rewound::Rewound;
 pub(super) use stalls::Lasting;
 
@@ -38,17 +38,19 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 /// How long a connection may be silent before a handshake or a request. It exceeds the 60 s that is
 /// typical of load balancers, so that they never reuse a connection just as the node closes it.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(80);
-/// The same for a connection beyond `connections_max`.
+/// The idle timeout of a connection beyond `connections_max`.
 const BEYOND_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// During shutdown, a new connection gets this long for its handshake and for its first request.
 pub(super) const YOUNG: Duration = Duration::from_millis(300);
-/// A client of our own API is given up if it reads nothing of its response for this long.
+/// A client of the native HTTP API is disconnected if it reads nothing of its response for this
+/// long.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often the node looks for a shortage of memory.
+/// The interval between two checks for a memory shortage.
 const SHORTAGE_PAUSE: Duration = Duration::from_millis(100);
-/// The most connections beyond `connections_max`. A further one ends the oldest without a request.
+/// Maximum number of connections beyond `connections_max`. One more closes the oldest of them that
+/// has no request in progress.
 const BEYOND_MAX: usize = 64;
-/// The longest time that a connection beyond `connections_max` is open.
+/// Maximum lifetime of a connection beyond `connections_max`.
 const BEYOND_TIME_MAX: Duration = Duration::from_secs(10);
 /// How long a new connection waits for the permit of one that is being evicted.
 const EVICTION_TIMEOUT: Duration = Duration::from_secs(1);
@@ -56,40 +58,42 @@ const EVICTION_TIMEOUT: Duration = Duration::from_secs(1);
 /// many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// A connection of a client, after its handshake.
+/// A client's connection, after the TLS handshake if there is one.
 pub(super) struct Connection {
     pub(super) stream: Secured<WriteTimeout<ClientSocket>>,
     pub(super) address: SocketAddr,
     pub(super) certificate: Option<ClientCertificate>,
     /// The API reports here when it answers a request, so that only idle connections are evicted.
     pub(super) activity: Arc<ConnectionActivity>,
-    /// `connections_max`, if this connection exceeds it.
+    /// The value of `connections_max` if this connection exceeds the limit, and otherwise `None`.
     pub(super) beyond: Option<usize>,
-    /// Whether the client must use TLS and does not. The API only tells it so.
+    /// Whether the port requires TLS but the client does not use it. The API then only responds
+    /// with an error.
     pub(super) lacks_tls: bool,
-    /// Whom its port serves.
+    /// The APIs that the connection's port serves.
     pub(super) audience: Audience,
     pub(super) idle_timeout: Duration,
-    /// True once the node is to stop.
+    /// Becomes true when the node is asked to stop.
     pub(super) stop: watch::Receiver<bool>,
 }
 
-/// Hands each connection to `api` until `stop` is true. Then it accepts no more, and returns when
-/// all open ones have ended.
+/// Passes each accepted connection to `api` until `stop` becomes true. It then stops accepting, and
+/// returns when all open connections have closed.
 pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
     listeners: Listeners,
-    (limit, memory): (ConnectionLimit, Gauge),
+    limit: ConnectionLimit,
+    memory: Gauge,
     tls: Option<Arc<Tls>>,
     prefers_http1: impl Fn() -> bool,
     mut stop: watch::Receiver<bool>,
     api: impl Fn(Connection) -> F + Clone + Send + 'static,
 ) {
     let permits = ConnectionPermits::default();
-    let free_beyond = Arc::new(Semaphore::new(BEYOND_MAX));
-    let open = OpenConnections::new(Pools::of(memory), Instant::now());
+    let over_limit_permits = Arc::new(Semaphore::new(BEYOND_MAX));
+    let open = OpenConnections::new(Pools::for_gauge(memory), Instant::now());
     let mut background = JoinSet::new();
     background.spawn(relieve_shortages(open.clone()));
-    let mut beyond_tasks = VecDeque::<(Arc<ConnectionActivity>, JoinHandle<()>)>::new();
+    let mut over_limit_tasks = VecDeque::<(Arc<ConnectionActivity>, JoinHandle<()>)>::new();
     loop {
         let stream = tokio::select! {
             stream = listeners.accept_client() => stream,
@@ -122,20 +126,22 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
             tokio::spawn(accepted.serve_within(permit, api));
             continue;
         }
-        beyond_tasks.retain(|(_, task)| !task.is_finished());
-        // Otherwise a fleet of refused clients would keep the operator out.
-        if free_beyond.available_permits() == 0
-            && let Some(oldest) = beyond_tasks.iter().position(|(activity, _)| !activity.is_answering())
-            && let Some((_, task)) = beyond_tasks.remove(oldest)
+        over_limit_tasks.retain(|(_, task)| !task.is_finished());
+        // Close the oldest excess connection without a request. Otherwise many refused clients
+        // could lock the operator out.
+        if over_limit_permits.available_permits() == 0
+            && let Some(oldest) = over_limit_tasks.iter().position(|(activity, _)| !activity.is_answering())
+            && let Some((_, task)) = over_limit_tasks.remove(oldest)
         {
             task.abort();
             let _ = task.await;
         }
-        if let Ok(beyond) = free_beyond.clone().try_acquire_owned() {
-            let evicts = open.evict();
+        if let Ok(beyond) = over_limit_permits.clone().try_acquire_owned() {
+            let is_evicting = open.evict();
             let activity = accepted.registered.activity.clone();
             let task = tokio::spawn(async move {
-                let permit = if evicts { timeout(EVICTION_TIMEOUT, free.acquire_owned()).await.ok() } else { None };
+                let permit =
+                    if is_evicting { timeout(EVICTION_TIMEOUT, free.acquire_owned()).await.ok() } else { None };
                 if let Some(Ok(permit)) = permit {
                     return drop(tokio::spawn(accepted.serve_within(permit, api)));
                 }
@@ -144,7 +150,7 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
                 metrics::counter!("paxos_http_connections_refused_total").increment(1);
                 let _ = timeout(BEYOND_TIME_MAX, accepted.serve(Some(connections_max), api)).await;
             });
-            beyond_tasks.push_back((activity, task));
+            over_limit_tasks.push_back((activity, task));
         } else {
             metrics::counter!("paxos_http_connections_refused_total").increment(1);
         }
@@ -153,7 +159,7 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
     permits.until_all_free().await;
 }
 
-/// Lets stalled clients yield whenever memory is short. Never returns.
+/// Ends the calls of stalled clients whenever memory is short. Never returns.
 async fn relieve_shortages(open: Arc<OpenConnections>) {
     loop {
         sleep(SHORTAGE_PAUSE).await;
@@ -164,7 +170,7 @@ async fn relieve_shortages(open: Arc<OpenConnections>) {
     }
 }
 
-/// Resolves when a client that has just begun to read nothing is given up.
+/// Resolves when a client that has just stopped reading must be dropped.
 pub(super) async fn until_given_up(activity: &ConnectionActivity, is_of_etcd: bool) {
     let since = Instant::now();
     if is_of_etcd {
@@ -175,19 +181,20 @@ pub(super) async fn until_given_up(activity: &ConnectionActivity, is_of_etcd: bo
     let _ = timeout_at(since + WRITE_TIMEOUT, memory.until(|pressure| pressure >= Pressure::Short)).await;
 }
 
-/// Resolves when the node is to stop.
+/// Resolves when the node is asked to stop.
 pub(super) async fn stopped(stop: &mut watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await;
 }
 
-/// A connection before its handshake.
+/// An accepted connection, before the TLS handshake.
 struct Accepted {
     stream: ClientStream,
     address: SocketAddr,
     tls: Option<Arc<Tls>>,
     prefers_http1: bool,
     audience: Audience,
-    /// Replaces `audience` if the port has TLS, and also serves a client that does not use it.
+    /// Set if the port accepts both TLS and plain connections. It replaces `audience` for a plain
+    /// connection.
     plain_audience: Option<Audience>,
     stop: watch::Receiver<bool>,
     registered: Registered,
@@ -205,9 +212,9 @@ impl Accepted {
         let Accepted { stream, address, tls, prefers_http1, mut audience, plain_audience, mut stop, registered } = self;
         let activity = registered.activity.clone();
         let idle_timeout = if beyond.is_some() { BEYOND_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
-        let of_timeout = activity.clone();
+        let timeout_activity = activity.clone();
         let stream = WriteTimeout::new(ClientSocket::new(stream, activity.clone()), move || {
-            let activity = of_timeout.clone();
+            let activity = timeout_activity.clone();
             Box::pin(async move { until_given_up(&activity, activity.stalls.is_of_etcd()).await })
         });
         let (stream, lacks_tls) = match &tls {
@@ -224,7 +231,8 @@ impl Accepted {
                         audience = plain_audience.unwrap_or(audience);
                         (stream, plain_audience.is_none())
                     }
-                    // A probe of the port.
+                    // The client closed the connection during the handshake, as port probes do.
+                    // This is not worth a warning.
                     Ok(Err(error)) if matches!(error.kind(), UnexpectedEof | ConnectionReset) => return,
                     Ok(Err(error)) => {
                         log_throttle::warn("the TLS handshake of a client failed", "handshake", of_io(&error));
@@ -244,7 +252,10 @@ impl Accepted {
             () = registered.activity.evicted.notified() => {
                 log_throttle::warn("calls of stalled clients are ended", "stalled", "a new client needs a connection");
             }
-            why = invalid => log_throttle::warn("a client's connection is closed for its certificate", "handshake", why),
+            why = invalid => {
+                let message = "closed a client's connection because its certificate is no longer valid";
+                log_throttle::warn(message, "handshake", why);
+            }
         }
     }
 }

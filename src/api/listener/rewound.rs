@@ -1,4 +1,4 @@
-//! A connection whose first bytes were read already, for a protocol that must see them, too.
+//! Replays the first bytes of a connection, which were read to detect its protocol.
 
 use bytes::Bytes;
 use std::io::{self, IoSlice};
@@ -6,7 +6,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Reads as `read` and then `stream`, and writes to `stream`.
+/// A stream that yields the bytes in `read` before those of `stream`. Writes go directly to
+/// `stream`.
 pub(in crate::api) struct Rewound<S> {
     pub(in crate::api) read: Bytes,
     pub(in crate::api) stream: S,

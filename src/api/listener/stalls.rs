@@ -1,7 +1,7 @@
-//! Decides which stalled clients of etcd's API yield in a shortage of memory or connections.
+//! Decides which stalled clients of etcd's API are evicted when memory or connections are short.
 //!
-//! A client is *stalled* while the node has waited long for it: for a request, or for room to send
-//! an answer. Without a shortage it may stay so for any time, as in etcd.
+//! A client is *stalled* if the node has been waiting too long for it to send a request or to read
+//! a response. Unless there is a shortage, a client may stay stalled indefinitely, as in etcd.
 
 use crate::api::shares::Share;
 use paxos_runtime::memory::Gauge;
@@ -12,38 +12,40 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// A client is stalled after this time.
+/// A client counts as stalled once the node has waited this long for it.
 const STALL_TIME: Duration = Duration::from_secs(2);
-/// The same once the memory quota is used up.
+/// Replaces [`STALL_TIME`] while the memory quota is exhausted.
 const EXHAUSTED_STALL_TIME: Duration = Duration::from_millis(250);
 
-/// Why a connection may have to yield. The greatest goes first.
+/// The priority of a connection for eviction. The connection with the greatest rank is evicted
+/// first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Rank {
-    /// With the bytes by which it exceeds its share.
+    /// The connection is stalled, and exceeds its memory share by this many bytes.
     Stalled(usize),
-    /// It is stalled, and none of its calls was ever authorized.
+    /// The connection is stalled, and none of its calls was ever authorized.
     Unauthorized,
-    /// It has had no call for so many milliseconds.
+    /// The connection has had no call for this many milliseconds.
     Unused(u64),
 }
 
-/// What the calls of etcd's API on one connection are doing.
+/// Tracks the stalled and the long-lived calls of etcd's API on one connection.
 #[derive(Debug)]
 pub(in crate::api) struct Stalls {
     pub(in crate::api) share: Arc<Share>,
     is_of_etcd: AtomicBool,
     is_authorized: AtomicBool,
-    /// Has a receiver for each stall. A change ends them all.
+    /// Each stalled call holds a receiver. Sending a value ends all these calls.
     stalled: watch::Sender<()>,
-    /// Has a further owner for each [`Lasting`].
+    /// Each [`Lasting`] holds a clone, so the reference count gives the number of long-lived calls.
     lasting: Arc<()>,
 }
 
-/// An authorized watch, lock or lease stream. Within its share, its connection never yields.
+/// Marks an authorized watch, lock or lease stream. Its connection is never evicted while it stays
+/// within its memory share.
 pub(in crate::api) struct Lasting(#[allow(dead_code, reason = "it is only counted")] Arc<()>);
 
-/// Resolves when a client counts as stalled for which the node has waited `since` then.
+/// Resolves when a client counts as stalled, given that the node began to wait for it at `since`.
 pub(super) async fn until_stalled(memory: Gauge, since: Instant) {
     sleep_until(since + EXHAUSTED_STALL_TIME).await;
     let _ = timeout_at(since + STALL_TIME, memory.until(|pressure| pressure == Pressure::Exhausted)).await;
@@ -51,11 +53,17 @@ pub(super) async fn until_stalled(memory: Gauge, since: Instant) {
 
 impl Stalls {
     pub(super) fn new(share: Share) -> Stalls {
-        let (is_of_etcd, is_authorized, stalled, lasting) = Default::default();
-        Stalls { share: share.into(), is_of_etcd, is_authorized, stalled, lasting }
+        Stalls {
+            share: share.into(),
+            is_of_etcd: AtomicBool::new(false),
+            is_authorized: AtomicBool::new(false),
+            stalled: watch::Sender::default(),
+            lasting: Arc::new(()),
+        }
     }
 
-    /// Whether the connection follows the rules here, and not the timeouts of our own API.
+    /// Whether the connection uses etcd's API. If so, this module's rules replace the timeouts of
+    /// the native HTTP API.
     pub(in crate::api) fn is_of_etcd(&self) -> bool {
         self.is_of_etcd.load(Relaxed)
     }
@@ -80,13 +88,14 @@ impl Stalls {
         self.is_authorized() && Arc::strong_count(&self.lasting) > 1
     }
 
-    /// Resolves when a call must end that has waited for its client `since` then.
+    /// Resolves when a call must end to relieve a shortage, given that it began to wait for its
+    /// client at `since`.
     pub(in crate::api) async fn until_yields(&self, since: Instant) {
         until_stalled(self.share.pools.memory, since).await;
         let _ = self.stalled.subscribe().changed().await;
     }
 
-    /// `None` if none of its calls may be ended.
+    /// Returns the connection's eviction rank, or `None` if none of its calls may be ended.
     pub(super) fn rank(&self) -> Option<Rank> {
         match self.share.excess() {
             _ if self.stalled.receiver_count() == 0 => None,
@@ -107,8 +116,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_stalled_connection_yields_and_a_lasting_call_only_beyond_its_share() {
-        let stalls = Stalls::new(Share::new(crate::api::shares::Pools::of(Default::default())));
+    fn only_stalled_connections_are_evictable_and_long_lived_calls_only_beyond_their_share() {
+        let stalls = Stalls::new(Share::new(crate::api::shares::Pools::for_gauge(Default::default())));
         assert_eq!(stalls.rank(), None);
         let _stall = stalls.stalled.subscribe();
         assert_eq!(stalls.rank(), Some(Rank::Unauthorized));

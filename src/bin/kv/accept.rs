@@ -1,4 +1,5 @@
-//! The findings that `kv doctor` is told to accept.
+//! Parses `--accept` and `PAXOS_ACCEPT`: the findings that `kv doctor` does not count against the
+//! cluster's health.
 
 use paxos_client::answer::Failure;
 
@@ -38,10 +39,12 @@ const OTHERS: [&str; 28] = [
     "unchecked",
     "unreachable",
 ];
-/// With one of these accepted, the doctor would call a cluster healthy that does not serve.
+/// Findings that cannot be accepted, because `kv doctor` would then call a cluster healthy that
+/// does not serve requests.
 const OUTAGES: [&str; 2] = ["no_answer", "no_quorum"];
 
-/// The codes in the `lists` of `--accept`, and those in the environment.
+/// Returns the accepted finding codes from the environment and from `lists`, the values of
+/// `--accept`.
 pub(crate) fn codes(lists: &[String]) -> Result<Vec<&'static str>, Failure> {
     let variable = std::env::var_os(VARIABLE).unwrap_or_default();
     let mut codes = parse(VARIABLE, &variable.to_string_lossy())?;
@@ -62,10 +65,10 @@ fn code(name: &str) -> Result<&'static str, String> {
     let mut known = [&DELIBERATE[..], &OTHERS].concat();
     known.sort_unstable();
     let found = known.iter().find(|code| **code == name);
-    found.copied().ok_or_else(|| format!("which names no finding. The names are: {}", known.join(", ")))
+    found.copied().ok_or_else(|| format!("which is not the name of a finding. The names are: {}", known.join(", ")))
 }
 
-/// The line that tells how to accept a finding, if it may be deliberate.
+/// Returns a hint on how to accept a finding, if the finding may be deliberate.
 pub(crate) fn hint(code: &str) -> Option<String> {
     DELIBERATE.contains(&code).then(|| format!("  If this is intended, add --accept {code}, or set {VARIABLE}={code}."))
 }

@@ -1,4 +1,4 @@
-//! `kv backup`: writes the state of a cluster, as it is at one moment, to a file or a pipe.
+//! `kv backup`: writes a point-in-time copy of a cluster's state to a file or a pipe.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
@@ -18,14 +18,14 @@ use std::path::Path;
 #[derive(Clone, Copy)]
 pub(crate) enum Source<'a> {
     Cluster(&'a Client),
-    /// One node, which needs no quorum.
+    /// The local state of one node, which can be read without a quorum.
     Node(&'a Client),
     Directory(&'a Path),
 }
 
 impl Source<'_> {
     fn begin(self) -> Result<Box<dyn Read>, Failure> {
-        let lacks = "It lacks the writes that this node has missed, even answered ones. If another node is left, \
+        let staleness_warning = "It lacks the writes that this node has missed, even answered ones. If another node is left, \
                      use the backup with the highest `slot`";
         match self {
             Source::Cluster(client) => match begin(client, "") {
@@ -43,7 +43,7 @@ impl Source<'_> {
                     }
                     other => other,
                 })?;
-                output::note(&format!("warning: no quorum has confirmed this backup. {lacks}"));
+                output::note(&format!("warning: no quorum has confirmed this backup. {staleness_warning}"));
                 Ok(Box::new(stream))
             }
             Source::Directory(data) => {
@@ -51,22 +51,22 @@ impl Source<'_> {
                     .map_err(Failure::Refused)?;
                 let entries = if votes == 1 { "entry" } else { "entries" };
                 output::note(&format!(
-                    "warning: this is a backup of one node's disk. {lacks}. It includes {votes} {entries} that the \
+                    "warning: this is a backup of one node's disk. {staleness_warning}. It includes {votes} {entries} that the \
                      node has only voted for, so a write may be in it that was answered with a conflict or refused"
                 ));
-                Ok(Box::new(Joined { parts, part: io::Cursor::default() }))
+                Ok(Box::new(PartsReader { parts, part: io::Cursor::default() }))
             }
         }
     }
 }
 
-/// The parts of a backup as one stream.
-struct Joined {
+/// Presents the parts of a backup as one continuous stream.
+struct PartsReader {
     parts: Parts,
     part: io::Cursor<Vec<u8>>,
 }
 
-impl Read for Joined {
+impl Read for PartsReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.part.fill_buf()?.is_empty()
             && let Some(part) = self.parts.next()
@@ -77,12 +77,14 @@ impl Read for Joined {
     }
 }
 
-/// Begins a backup in the newest format that the cluster has, with this further `parameter`.
+/// Starts a backup in the newest format that the cluster supports. `parameter` is an extra query
+/// parameter, or empty.
 pub(super) fn begin(client: &Client, parameter: &str) -> Result<impl Read + use<>, Failure> {
     let path = |path: &str| if parameter.is_empty() { path.to_owned() } else { with(path, parameter) };
     match client.stream(&path("/backup?format=2")) {
-        // These are the words of all releases. Any other refusal may be over by the next request,
-        // which would then get a backup without users and leases.
+        // Fall back to format 1 only for these two refusals, which all releases word alike. Any
+        // other refusal may be temporary, and the fallback would then get a backup without users
+        // and leases.
         Err(Failure::Usage(why)) if Refusal::LevelTooLow.is(&why) || Refusal::UnknownParameter.is(&why) => {
             client.stream(&path("/backup"))
         }
@@ -90,7 +92,7 @@ pub(super) fn begin(client: &Client, parameter: &str) -> Result<impl Read + use<
     }
 }
 
-/// `kv backup FILE`.
+/// Runs `kv backup FILE`.
 pub(crate) fn run(source: Source<'_>, file: &Path, force: bool) -> Result<(), Failure> {
     let summary = backup(source, file, force)?;
     destination::report(file, "backup", &summary)
@@ -99,8 +101,8 @@ pub(crate) fn run(source: Source<'_>, file: &Path, force: bool) -> Result<(), Fa
 /// Writes a backup to `file`, and returns a summary.
 pub(crate) fn backup(source: Source<'_>, file: &Path, force: bool) -> Result<Value, Failure> {
     let summary = match Destination::open(file, force, "backup")? {
-        Destination::Stream(output) => to_stream(source, output)?,
-        Destination::File(staged) => to_file(source, staged)?,
+        Destination::Stream(output) => write_to_stream(source, output)?,
+        Destination::File(staged) => write_to_file(source, staged)?,
     };
     if summary["users"] == json!(Users::LeftOut) {
         output::note("warning: the users are not in this backup, since only an administrator gets them");
@@ -108,20 +110,20 @@ pub(crate) fn backup(source: Source<'_>, file: &Path, force: bool) -> Result<Val
     Ok(summary)
 }
 
-/// Passes on what it reads to `output`.
-struct Copying<R, W> {
+/// A reader that copies everything it reads to `output`, like `tee`.
+struct TeeReader<R, W> {
     input: R,
     output: W,
-    /// Why the output could not be written.
-    failed: Option<io::Error>,
+    /// The error from writing to `output`, if any.
+    write_error: Option<io::Error>,
 }
 
-impl<R: Read, W: Write> Read for Copying<R, W> {
+impl<R: Read, W: Write> Read for TeeReader<R, W> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let length = self.input.read(buffer)?;
         let written = self.output.write_all(&buffer[..length]).and_then(|()| self.output.flush());
         if let Err(error) = written {
-            self.failed = Some(error);
+            self.write_error = Some(error);
             return Err(io::Error::other("the output failed"));
         }
         Ok(length)
@@ -130,33 +132,33 @@ impl<R: Read, W: Write> Read for Copying<R, W> {
 
 /// Streams a backup to `output`, verifying it on the way. If the backup is incomplete, the command
 /// fails and leaves partial output.
-fn to_stream(source: Source<'_>, output: impl Write) -> Result<Value, Failure> {
-    let mut copying = Copying { input: source.begin()?, output, failed: None };
-    let read = summary(&mut copying);
+fn write_to_stream(source: Source<'_>, output: impl Write) -> Result<Value, Failure> {
+    let mut tee = TeeReader { input: source.begin()?, output, write_error: None };
+    let read = summary(&mut tee);
     read.map_err(|why| {
-        Failure::Refused(match copying.failed {
-            Some(error) => format!("the output is no whole backup: cannot write to it: {error}"),
-            None => format!("the output is no whole backup: it {why}"),
+        Failure::Refused(match tee.write_error {
+            Some(error) => format!("the output is not a complete backup: cannot write to it: {error}"),
+            None => format!("the output is not a complete backup: it {why}"),
         })
     })
 }
 
-/// Writes a backup to a file, which gets its name only after it was read again and checked.
-fn to_file(source: Source<'_>, mut staged: StagedFile) -> Result<Value, Failure> {
+/// Writes a backup to a temporary file, verifies it by reading it back, and only then renames it.
+fn write_to_file(source: Source<'_>, mut staged: StagedFile) -> Result<Value, Failure> {
     let copied = io::copy(&mut source.begin()?, staged.file());
-    copied.map_err(|error| Failure::Refused(format!("the backup broke off: {error}")))?;
+    copied.map_err(|error| Failure::Refused(format!("the backup was interrupted: {error}")))?;
     let summary = check(staged.file()).map_err(|why| Failure::Refused(format!("the received backup {why}")))?;
     staged.commit()?;
     Ok(summary)
 }
 
-/// Reads the file to its end, and returns a summary.
+/// Verifies the backup in a file from its beginning, and returns a summary.
 fn check(backup: &mut File) -> Result<Value, String> {
     backup.rewind().map_err(|error| format!("cannot be read: {error}"))?;
     summary(backup)
 }
 
-/// Reads a backup to its end, which compares it with its checksum. Returns a summary.
+/// Reads a backup to its end, which verifies its checksum. Returns a summary.
 fn summary(backup: impl Read) -> Result<Value, String> {
     let mut reader = Reader::new(BufReader::new(backup))?;
     let mut count = 0u64;

@@ -1,4 +1,4 @@
-//! What can be typed: the commands of `kv`, and their options.
+//! Defines the command line of `kv`: its commands and their options.
 
 use super::connection::Connection;
 use super::import_options::ImportTask;
@@ -291,7 +291,7 @@ pub(crate) enum Task {
     Import(ImportTask),
 }
 
-/// What `kv put` can do from feature level 2 on.
+/// The options of `kv put` that need feature level 2.
 #[derive(Args)]
 pub(crate) struct PutOptions {
     /// Allows binary data in the file. By default, it must be UTF-8 text.
@@ -368,7 +368,7 @@ pub(crate) enum ConfigTask {
     /// nodes' configuration files.
     Set {
         /// What to change: NAME=VALUE.
-        #[arg(required = true, value_name = "NAME=VALUE", value_parser = setting, value_delimiter = ',')]
+        #[arg(required = true, value_name = "NAME=VALUE", value_parser = parse_setting, value_delimiter = ',')]
         settings: Vec<(String, u64)>,
     },
 }
@@ -410,7 +410,7 @@ pub(crate) enum MemberTask {
     /// The old node is removed when the new one becomes a voter.
     Replace {
         /// The node that is replaced.
-        #[arg(value_parser = number)]
+        #[arg(value_parser = parse_node_number)]
         node: u64,
         /// The address at which other nodes will reach the new one: HOST:PORT
         address: String,
@@ -423,7 +423,7 @@ pub(crate) enum MemberTask {
     /// Promotes a learner to a voter, once it has caught up.
     Promote {
         /// The learner.
-        #[arg(value_parser = number)]
+        #[arg(value_parser = parse_node_number)]
         node: u64,
         #[command(flatten)]
         how: How,
@@ -431,7 +431,7 @@ pub(crate) enum MemberTask {
     /// Demotes a voter to a learner.
     Demote {
         /// The node.
-        #[arg(value_parser = number)]
+        #[arg(value_parser = parse_node_number)]
         node: u64,
         #[command(flatten)]
         how: How,
@@ -439,7 +439,7 @@ pub(crate) enum MemberTask {
     /// Removes a node. It may be switched off once this command has succeeded.
     Remove {
         /// The node.
-        #[arg(value_parser = number)]
+        #[arg(value_parser = parse_node_number)]
         node: u64,
         #[command(flatten)]
         how: How,
@@ -450,7 +450,7 @@ pub(crate) enum MemberTask {
     /// to the cluster without this command.
     SetAddress {
         /// The node.
-        #[arg(value_parser = number)]
+        #[arg(value_parser = parse_node_number)]
         node: u64,
         /// The address at which other nodes reach it: HOST:PORT
         address: String,
@@ -507,7 +507,7 @@ pub(crate) enum UserTask {
     RemoveAll,
 }
 
-/// How members are changed.
+/// The options that all membership changes share.
 #[derive(Args)]
 pub(crate) struct How {
     /// Changes nothing. Prints the number of voters and of tolerated failures, before and after.
@@ -527,19 +527,19 @@ pub(crate) enum LeaderTask {
     /// Transfers leadership. Requests pause for some tens of milliseconds.
     Move {
         /// The new leader's node number, counted from 0. The default is the nearest other voter.
-        #[arg(value_parser = number)]
+        #[arg(value_parser = parse_node_number)]
         node: Option<u64>,
     },
 }
 
 /// Parses the number of a node.
-fn number(text: &str) -> Result<u64, String> {
+fn parse_node_number(text: &str) -> Result<u64, String> {
     text.trim().parse().map_err(|_| format!("{text:?} is not the number of a node"))
 }
 
 /// Parses `NAME=VALUE`.
-fn setting(text: &str) -> Result<(String, u64), String> {
+fn parse_setting(text: &str) -> Result<(String, u64), String> {
     let (name, value) = text.split_once('=').ok_or("it must be NAME=VALUE")?;
-    let value = value.trim().parse().map_err(|_| format!("{value:?} is no whole number"))?;
+    let value = value.trim().parse().map_err(|_| format!("{value:?} is not a whole number"))?;
     Ok((name.trim().replace('-', "_").to_lowercase(), value))
 }

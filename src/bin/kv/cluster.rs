@@ -1,4 +1,4 @@
-//! `kv config`, `kv upgrade` and `kv leader`: what concerns all nodes together.
+//! `kv config`, `kv upgrade` and `kv leader`: the commands that affect the whole cluster.
 
 use super::output;
 use super::status::{every_node, every_one_answered, members_in};
@@ -25,7 +25,7 @@ pub(crate) fn settings(client: &Client) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Changes settings. To change them twice does no harm, so the next node is asked if one fails.
+/// Changes settings. The request is idempotent, so it is retried at the next node if one fails.
 pub(crate) fn set(client: &Client, settings: Vec<(String, u64)>) -> Result<(), Failure> {
     let mut request = client.request("PUT", "/config", is_config);
     let mut fields = Map::new();
@@ -39,13 +39,13 @@ pub(crate) fn set(client: &Client, settings: Vec<(String, u64)>) -> Result<(), F
     Ok(())
 }
 
-/// Prints a line for each node: its version, and the feature level that it has and supports.
+/// Prints each node's version, its current feature level, and the highest level that it supports.
 pub(crate) fn versions(client: &Client) -> Result<(), Failure> {
     let nodes = every_node(client);
     let mut rows = vec![["node", "address", "version", "level", "supports"].map(str::to_owned).to_vec()];
     for node in &nodes {
-        let told = match &node.status {
-            // The first release has no feature levels, and does not tell its version.
+        let cells = match &node.status {
+            // The first release has no feature levels, and does not report its version.
             Ok(status) if status["level"].is_null() => ["0.1.0", "0", "0"].map(str::to_owned),
             Ok(status) => [
                 status["version"].as_str().unwrap_or("-").to_owned(),
@@ -54,7 +54,7 @@ pub(crate) fn versions(client: &Client) -> Result<(), Failure> {
             ],
             Err(_) => ["-"; 3].map(str::to_owned),
         };
-        rows.push(node.name().into_iter().chain(told).collect());
+        rows.push(node.name().into_iter().chain(cells).collect());
     }
     output::print_lines(output::table(&rows).iter().map(String::as_str))?;
     every_one_answered(&nodes)

@@ -1,4 +1,5 @@
-//! Which nodes `kv` asks, and as whom: the options and variables that all commands have.
+//! The options and environment variables that all `kv` commands share: which nodes to contact, and
+//! with which credentials.
 
 use super::login::Login;
 use super::output;
@@ -11,17 +12,18 @@ use paxos_client::nodes::{Client, Credentials};
 use std::path::{Path, PathBuf};
 use ureq::tls::TlsConfig;
 
-/// The variable with the endpoints that are used if none is given.
-const ENDPOINTS: &str = "PAXOS_ENDPOINTS";
-/// The variables with the token, and with the file of the authorities.
-const TOKEN: &str = "PAXOS_TOKEN";
-const CA: &str = "PAXOS_CA";
-/// The variables with the files of the client certificate and its key.
-const CERT: &str = "PAXOS_CERT";
-const CERT_KEY: &str = "PAXOS_CERT_KEY";
-/// The endpoint that is used if there is no other: the first node of a cluster on this machine.
-const ENDPOINT: &str = "http://localhost:4000";
-const TIMEOUT_MS: u32 = 5000;
+/// The environment variable that lists the endpoints, if `--endpoint` is not given.
+const ENDPOINTS_VARIABLE: &str = "PAXOS_ENDPOINTS";
+/// The environment variable with the token.
+const TOKEN_VARIABLE: &str = "PAXOS_TOKEN";
+/// The environment variable with the path of the trusted CA certificates.
+const CA_VARIABLE: &str = "PAXOS_CA";
+/// The environment variables with the paths of the client certificate and its key.
+const CERT_VARIABLE: &str = "PAXOS_CERT";
+const CERT_KEY_VARIABLE: &str = "PAXOS_CERT_KEY";
+/// The default endpoint: the first node of a cluster on this machine.
+const DEFAULT_ENDPOINT: &str = "http://localhost:4000";
+const DEFAULT_TIMEOUT_MS: u32 = 5000;
 
 #[derive(Args)]
 pub(crate) struct Connection {
@@ -37,7 +39,7 @@ pub(crate) struct Connection {
         alias = "endpoints",
         global = true,
         value_name = "URL",
-        value_parser = some_endpoints,
+        value_parser = parse_nonempty_endpoints,
         action = ArgAction::Append,
         verbatim_doc_comment
     )]
@@ -79,7 +81,7 @@ pub(crate) struct Connection {
 /// The addresses in one `--endpoint`. Some may still lack their scheme.
 type Endpoints = Vec<String>;
 
-/// What a command needs of the cluster. A login with a password needs a quorum.
+/// How much of the cluster a command needs to be available. A login with a password needs a quorum.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reach {
     Nothing,
@@ -88,7 +90,7 @@ pub(crate) enum Reach {
 }
 
 impl Connection {
-    /// A client for the endpoints, which has logged in if the environment names a user.
+    /// Creates a client for the endpoints, and logs in if the environment names a user.
     pub(crate) fn client(&self, reach: Reach) -> Result<Client, Failure> {
         let endpoints = self.endpoints().map_err(Failure::Usage)?;
         let uses_environment = self.token_file.is_none() && reach != Reach::Nothing;
@@ -97,13 +99,14 @@ impl Connection {
         let credentials = Credentials { token, tls: self.tls(&endpoints).map_err(Failure::Usage)? };
         let new_client = || match self.timeout_ms {
             Some(timeout_ms) => Client::new(&endpoints, timeout_ms, credentials.clone()),
-            None => Client::new(&endpoints, TIMEOUT_MS, credentials.clone()).with_default_timeout(),
+            None => Client::new(&endpoints, DEFAULT_TIMEOUT_MS, credentials.clone()).with_default_timeout(),
         };
         let Some(login) = login else { return Ok(new_client()) };
         let anonymous = new_client();
         match login.token(&anonymous) {
             Ok(token) => Ok(new_client().with_login(token, move || login.token(&anonymous))),
-            // These commands are for outages, and the cluster may not ask for a user at all.
+            // Continue without a login: these commands must work during an outage, and the cluster
+            // may not require authentication.
             Err(Failure::Refused(why)) if reach == Reach::AnyNode => {
                 output::note(&format!("{why}. Continuing without a login"));
                 Ok(anonymous)
@@ -112,38 +115,39 @@ impl Connection {
         }
     }
 
-    /// The token that was given, or that of the environment.
+    /// Returns the token from `--token-file`, or else from the environment.
     fn token(&self) -> Result<Option<String>, String> {
         let token = match &self.token_file {
-            Some(file) => Some(token_in(file)?),
-            // Whoever shows a certificate is known by it, whatever the environment says.
+            Some(file) => Some(read_token_file(file)?),
+            // With `--cert`, the certificate identifies the user, so a token in the environment is
+            // ignored.
             None => {
                 if self.cert.is_none() {
-                    std::env::var(TOKEN).ok()
+                    std::env::var(TOKEN_VARIABLE).ok()
                 } else {
                     None
                 }
             }
         };
-        let token = token.map(|text| bare_token(&text)).filter(|token| !token.is_empty());
+        let token = token.map(|text| extract_token(&text)).filter(|token| !token.is_empty());
         if token.as_ref().is_some_and(|token| token.contains(|char: char| !char.is_ascii_graphic())) {
-            return Err("the token has characters that none has".into());
+            return Err("the token contains characters that are not valid in a token".into());
         }
         Ok(token)
     }
 
     fn ca(&self) -> Option<PathBuf> {
-        self.ca.clone().or_else(|| file_in(CA))
+        self.ca.clone().or_else(|| path_from_variable(CA_VARIABLE))
     }
 
-    /// The files of the client certificate and of its key.
+    /// Returns the paths of the client certificate and its key.
     fn certificate(&self) -> Result<Option<(PathBuf, PathBuf)>, String> {
         if self.cert.is_some() {
             return Ok(self.cert.clone().zip(self.cert_key.clone()));
         }
-        match (file_in(CERT), file_in(CERT_KEY)) {
-            (Some(_), None) => Err(format!("{CERT} is set, but {CERT_KEY} is not")),
-            (None, Some(_)) => Err(format!("{CERT_KEY} is set, but {CERT} is not")),
+        match (path_from_variable(CERT_VARIABLE), path_from_variable(CERT_KEY_VARIABLE)) {
+            (Some(_), None) => Err(format!("{CERT_VARIABLE} is set, but {CERT_KEY_VARIABLE} is not")),
+            (None, Some(_)) => Err(format!("{CERT_KEY_VARIABLE} is set, but {CERT_VARIABLE} is not")),
             (certificate, key) => Ok(certificate.zip(key)),
         }
     }
@@ -157,15 +161,17 @@ impl Connection {
         tls::agent::of_files(self.ca().as_deref(), own)
     }
 
-    /// The endpoints that were given, or those of the environment, or the default one.
+    /// Returns the endpoints from the command line, or else from the environment, or else the
+    /// default.
     fn endpoints(&self) -> Result<Vec<String>, String> {
         let mut found = self.endpoints.concat();
         if found.is_empty() {
-            let listed = std::env::var_os(ENDPOINTS).unwrap_or_default();
-            found = parse_endpoints(&listed.to_string_lossy()).map_err(|why| format!("{ENDPOINTS} has {why}"))?;
+            let listed = std::env::var_os(ENDPOINTS_VARIABLE).unwrap_or_default();
+            found =
+                parse_endpoints(&listed.to_string_lossy()).map_err(|why| format!("{ENDPOINTS_VARIABLE} has {why}"))?;
         }
         if found.is_empty() {
-            return Ok(vec![ENDPOINT.into()]);
+            return Ok(vec![DEFAULT_ENDPOINT.into()]);
         }
         let scheme = if self.ca().is_some() || self.certificate()?.is_some() { "https" } else { "http" };
         let with_scheme = |found: String| if found.contains("://") { found } else { format!("{scheme}://{found}") };
@@ -173,13 +179,13 @@ impl Connection {
     }
 }
 
-/// The file that an environment variable names.
-fn file_in(variable: &str) -> Option<PathBuf> {
+/// Returns the path in an environment variable, unless the variable is unset or empty.
+fn path_from_variable(variable: &str) -> Option<PathBuf> {
     std::env::var_os(variable).filter(|file| !file.is_empty()).map(typed::path)
 }
 
-/// Reads a token file. An empty one is no error, since a cluster without users needs no token.
-fn token_in(file: &Path) -> Result<String, String> {
+/// Reads a token file. An empty file is not an error, since a cluster without users needs no token.
+fn read_token_file(file: &Path) -> Result<String, String> {
     let text = text_file::read(file).map_err(|why| format!("{}: {why}", file.display()))?;
     if text.trim().is_empty() {
         output::note(&format!("the token file {} is empty, so no token is sent", file.display()));
@@ -187,22 +193,23 @@ fn token_in(file: &Path) -> Result<String, String> {
     Ok(text)
 }
 
-/// The token in `text`, which may be all that `kv user set` has printed, or a header's value.
-fn bare_token(text: &str) -> String {
+/// Extracts the token from `text`, which may also be the JSON output of `kv user set`, or the value
+/// of an `Authorization` header.
+fn extract_token(text: &str) -> String {
     let printed: serde_json::Value = serde_json::from_str(text).unwrap_or_default();
     printed["token"].as_str().unwrap_or(text).trim().trim_start_matches("Bearer ").to_owned()
 }
 
-/// Says how to give a token, if a node has missed one.
+/// Adds a hint on how to pass a token, if the error `why` says that the node requires one.
 pub(crate) fn with_token_hint(why: String) -> String {
-    match std::env::var(TOKEN) {
+    match std::env::var(TOKEN_VARIABLE) {
         _ if !Refusal::NoToken.is(&why) => why,
-        Ok(token) if token.trim().is_empty() => format!("{why}. {TOKEN} is set, but empty"),
-        _ => format!("{why}. Put it into {TOKEN}, or name its file with --token-file; `node token` makes one"),
+        Ok(token) if token.trim().is_empty() => format!("{why}. {TOKEN_VARIABLE} is set, but empty"),
+        _ => format!("{why}. Put it into {TOKEN_VARIABLE}, or name its file with --token-file; `node token` makes one"),
     }
 }
 
-fn some_endpoints(listed: &str) -> Result<Endpoints, String> {
+fn parse_nonempty_endpoints(listed: &str) -> Result<Endpoints, String> {
     Some(parse_endpoints(listed)?)
         .filter(|all| !all.is_empty())
         .ok_or_else(|| "it must be HOST:PORT or http://HOST:PORT".into())
@@ -215,7 +222,8 @@ fn parse_endpoints(listed: &str) -> Result<Vec<String>, String> {
     items.map(|item| parse(item).map_err(|why| format!("{item:?}: {why}"))).collect()
 }
 
-/// Parses an endpoint without a scheme. It needs a port, or any stray word would pass for a host.
+/// Parses an endpoint without a scheme. A port is required, or any stray word would be accepted as
+/// a host.
 fn host_and_port(text: &str) -> Result<String, String> {
     let url = endpoint(&format!("http://{text}")).unwrap_or_default();
     let address = url.trim_start_matches("http://");
@@ -235,7 +243,7 @@ fn host_and_port(text: &str) -> Result<String, String> {
 pub(super) fn endpoint(text: &str) -> Result<String, String> {
     let uri: warp::http::Uri = text.parse().map_err(|error| format!("{error}"))?;
     let target = uri.path_and_query().map_or("/", |target| target.as_str());
-    // `Uri` drops a fragment.
+    // Check the text for `#`, because `Uri` silently drops a fragment.
     let is_address = matches!(target, "/" | "/kvstore/") && !text.contains('#');
     match (uri.scheme_str(), uri.authority()) {
         (Some(scheme @ ("http" | "https")), Some(authority)) if !authority.host().is_empty() && is_address => {

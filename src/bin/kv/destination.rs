@@ -1,4 +1,5 @@
-//! Where `kv backup` and `kv save` write: a stream, or a file that is either complete or absent.
+//! The output of `kv backup` and `kv save`: a stream, or a file that appears only once it is
+//! complete.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
@@ -20,15 +21,17 @@ pub(crate) enum Destination {
 }
 
 impl Destination {
-    /// Opens `file` for the `command`, after which a temporary file is named.
+    /// Opens `file` for writing. `command` becomes part of the temporary file's name.
     pub(crate) fn open(file: &Path, force: bool, command: &str) -> Result<Destination, Failure> {
         if is_standard_output(file) {
             return Ok(Destination::Stream(Box::new(io::stdout())));
         }
         if is_stream(file) {
-            // Appending leaves alone what another program wrote to the same open file.
+            // Append, to preserve what another program has written to the same open file.
             let output = File::options().append(true).open(file);
-            return Ok(Destination::Stream(Box::new(output.map_err(|error| failed("cannot write to", file, &error))?)));
+            return Ok(Destination::Stream(Box::new(
+                output.map_err(|error| file_failure("cannot write to", file, &error))?,
+            )));
         }
         StagedFile::new(file, force, command).map(Destination::File)
     }
@@ -49,14 +52,15 @@ impl StagedFile {
         if !force && file.symlink_metadata().is_ok() {
             return Err(Failure::Refused(format!("{} exists already; --force overwrites it", file.display())));
         }
-        // Where a link leads to a file, that file is replaced, and not the link.
+        // If `file` is a symbolic link, replace its target, not the link.
         let target = file.canonicalize().unwrap_or_else(|_| file.to_owned());
         let directory = match target.parent() {
             Some(parent) if parent != Path::new("") => parent.to_owned(),
             _ => PathBuf::from("."),
         };
         let temporary = Builder::new().prefix(&format!(".{command}-")).suffix(".part").tempfile_in(&directory);
-        let temporary = temporary.map_err(|error| failed("cannot write beside", file, &error))?;
+        let temporary =
+            temporary.map_err(|error| file_failure("cannot create a temporary file beside", file, &error))?;
         Ok(StagedFile { temporary, name: file.to_owned(), target, directory, force })
     }
 
@@ -64,23 +68,25 @@ impl StagedFile {
         self.temporary.as_file_mut()
     }
 
-    /// Syncs the file, and gives it its name.
+    /// Syncs the temporary file, and renames it to its final name.
     pub(crate) fn commit(self) -> Result<(), Failure> {
         let StagedFile { temporary, name, target, directory, force } = self;
         if let Ok(replaced) = target.metadata() {
-            // Only root can give a file away. For anybody else the new file is their own.
+            // Try to keep the owner of the replaced file. Only root may do that; otherwise the new
+            // file belongs to the current user.
             let _ = fchown(temporary.as_file(), Some(replaced.uid()), Some(replaced.gid()));
         }
-        temporary.as_file().sync_all().map_err(|error| failed("cannot write", &name, &error))?;
+        temporary.as_file().sync_all().map_err(|error| file_failure("cannot write", &name, &error))?;
         let renamed = if force { temporary.persist(&target) } else { temporary.persist_noclobber(&target) };
-        renamed.map_err(|error| failed("cannot rename the temporary file to", &name, &error.error))?;
-        // The new name must also survive a loss of power.
+        renamed.map_err(|error| file_failure("cannot rename the temporary file to", &name, &error.error))?;
+        // Sync the directory, so that the new name survives a power failure.
         let synced = File::open(&directory).and_then(|directory| directory.sync_all());
-        synced.map_err(|error| failed("cannot write the directory of", &name, &error))
+        synced.map_err(|error| file_failure("cannot write the directory of", &name, &error))
     }
 }
 
-/// Prints the `summary` of what `command` has written to `file`, but never into that data.
+/// Prints the `summary` of what `command` has written to `file`. If the data went to the standard
+/// output, the summary goes to the standard error.
 pub(crate) fn report(file: &Path, command: &str, summary: &Value) -> Result<(), Failure> {
     if file.extension().is_some_and(|it| ["gz", "zst", "xz", "bz2", "zip"].iter().any(|known| it == *known)) {
         output::note(&format!(
@@ -106,6 +112,6 @@ fn is_stream(file: &Path) -> bool {
     is_special || ["/dev/fd", "/proc/self/fd"].iter().any(|directory| file.parent() == Some(Path::new(directory)))
 }
 
-pub(crate) fn failed(what: &str, file: &Path, error: &io::Error) -> Failure {
+pub(crate) fn file_failure(what: &str, file: &Path, error: &io::Error) -> Failure {
     Failure::Refused(format!("{what} {}: {error}", file.display()))
 }

@@ -1,4 +1,4 @@
-//! `kv doctor`: asks all nodes, and prints what is wrong.
+//! `kv doctor`: queries all nodes, and prints the cluster's problems with their remedies.
 
 use super::accept;
 use super::output::{self, Exit};
@@ -11,16 +11,16 @@ use paxos_runtime::cluster::questions::allowance_in;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Asks the endpoints, and every member that an answer names. Unlike `kv status`, it keeps two
-/// nodes with the same number apart.
-fn ask_everybody(client: &Client) -> Vec<Answer> {
-    let mut places: BTreeMap<_, _> = client.endpoints.iter().map(|it| (it.address.clone(), None)).collect();
+/// Queries the endpoints, and every member that their answers name. Unlike `kv status`, this keeps
+/// the answers of two nodes with the same number apart.
+fn query_all_nodes(client: &Client) -> Vec<Answer> {
+    let mut nodes_by_address: BTreeMap<_, _> = client.endpoints.iter().map(|it| (it.address.clone(), None)).collect();
     let mut answers = Vec::new();
     let mut allowance = Duration::ZERO;
-    // An endpoint that lags may not know all members. Each round asks all, so that the answers
-    // are equally fresh.
+    // A lagging endpoint may not know all members, so several rounds may be needed. Each round
+    // queries all nodes again, so that the answers are equally fresh.
     for _ in 0..3 {
-        answers = ask_all(&Vec::from_iter(places.clone()), |(address, node)| {
+        answers = ask_all(&Vec::from_iter(nodes_by_address.clone()), |(address, node)| {
             let endpoint = client.endpoint(address);
             let status = diagnosis::ask(|path| ask(client, &endpoint, path, answer::is_status, allowance));
             Answer { node: *node, address: address.clone(), status }
@@ -29,12 +29,12 @@ fn ask_everybody(client: &Client) -> Vec<Answer> {
         statuses.sort_by_key(|status| status["applied"].as_u64());
         let needed = statuses.iter().copied().map(allowance_in).max().unwrap_or_default();
         // Behind a saturated link, a node that seems silent may only need more time.
-        let was_hasty = statuses.len() < answers.len() && allowance.as_secs() == 0 && needed.as_secs() > 0;
+        let needs_more_time = statuses.len() < answers.len() && allowance.as_secs() == 0 && needed.as_secs() > 0;
         allowance = needed;
         let members = statuses.into_iter().flat_map(|status| members_in(client, [status].into_iter()));
-        places.extend(members.map(|(node, address)| (address, Some(node))));
-        answers.iter_mut().for_each(|answer| answer.node = places[&answer.address]);
-        if places.len() == answers.len() && !was_hasty {
+        nodes_by_address.extend(members.map(|(node, address)| (address, Some(node))));
+        answers.iter_mut().for_each(|answer| answer.node = nodes_by_address[&answer.address]);
+        if nodes_by_address.len() == answers.len() && !needs_more_time {
             break;
         }
     }
@@ -42,7 +42,7 @@ fn ask_everybody(client: &Client) -> Vec<Answer> {
 }
 
 pub(crate) fn run(client: &Client, json: bool, accepted: &[&str]) -> Result<(), Exit> {
-    let diagnosis = Diagnosis::accepting(ask_everybody(client), accepted);
+    let diagnosis = Diagnosis::accepting(query_all_nodes(client), accepted);
     let mut lines = vec![diagnosis.summary.clone()];
     for Finding { severity, code, title, detail, remedy, .. } in &diagnosis.findings {
         let is_accepted = accepted.contains(code);
@@ -54,7 +54,8 @@ pub(crate) fn run(client: &Client, json: bool, accepted: &[&str]) -> Result<(), 
         };
         lines.extend([String::new(), format!("{label}: {title}")]);
         for text in [format!("  {detail}"), format!("  Remedy: {remedy} (In the runbook: {code})")] {
-            // Each alternative gets a line. A line break from a node must not begin one.
+            // Put each alternative on its own line. Escape the text first, so that a line break
+            // from a node cannot start a line.
             lines.extend(output::visible(&text).replace(". If ", ".\n    If ").lines().map(String::from));
         }
         if !is_accepted && *severity != Severity::Note {

@@ -1,6 +1,6 @@
 //! Reads a running etcd through its JSON gateway, for `kv import`. Nothing here writes to etcd.
 //!
-//! The gateway gives 64-bit numbers as strings, and leaves out all that is zero or empty.
+//! The gateway encodes 64-bit numbers as strings, and omits fields that are zero or empty.
 
 use super::import_options::ImportTask;
 use super::output::Exit;
@@ -16,30 +16,33 @@ use std::time::Duration;
 const ANSWER_BYTES_MAX: u64 = 32 << 20;
 /// Pages grow or shrink towards this many bytes of keys and values.
 const PAGE_BYTES: usize = 2 << 20;
-/// The most keys of a page. etcd holds a whole page in its memory, and the next keys may be large.
+/// The maximum number of keys in a page. etcd holds a whole page in memory, and the next keys may
+/// be large.
 const PAGE_KEYS_MAX: usize = 2048;
-/// How many times a request is sent before the import gives up. A page has one key by then.
+/// How many times a request is sent before the import gives up. By the last attempt, a page has
+/// shrunk to one key.
 const ATTEMPTS: u32 = 6;
 /// The pause between two attempts.
-const PAUSE: Duration = Duration::from_millis(500);
-/// Characters of a foreign answer that a message shows.
-const SHOWN: usize = 200;
-/// What helps if the gateway cannot be used.
-const DETOUR: &str = "Or save a snapshot of etcd, and give it to `kv restore`";
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// How many characters of an unexpected answer an error message shows.
+const SHOWN_CHARS_MAX: usize = 200;
+/// The workaround that error messages suggest if the gateway cannot be used.
+const WORKAROUND: &str = "Or save a snapshot of etcd, and give it to `kv restore`";
 
 /// Why a request to etcd has failed.
-enum Fault {
+enum RequestError {
     /// Another attempt may succeed.
-    Passing(String),
+    Transient(String),
     /// The answer has more than [`ANSWER_BYTES_MAX`].
     TooLong,
     /// etcd refuses the request, with this message.
     Refused(String),
-    /// The answer is none of etcd's gateway. It has this status, and begins with this text.
-    Foreign(u16, String),
+    /// The answer did not come from etcd's gateway. Holds the HTTP status and the start of the
+    /// body.
+    NotFromGateway(u16, String),
 }
 
-/// One member of etcd.
+/// A client for one etcd member.
 pub(super) struct Etcd {
     client: Client,
     /// The name and the password of the user.
@@ -50,7 +53,7 @@ pub(super) struct Etcd {
 }
 
 impl Etcd {
-    /// Makes sure that an etcd answers, and logs in.
+    /// Checks that etcd answers at the given address, and logs in.
     pub(super) fn connect(task: &ImportTask, timeout_ms: u32) -> Result<Etcd, Exit> {
         let (address, tls) = task.address().map_err(Failure::Usage)?;
         let login = task.login().map_err(Failure::Usage)?;
@@ -63,34 +66,40 @@ impl Etcd {
         };
         match etcd.send("GET", "/version", String::new()) {
             Ok(version) if version["etcdserver"].is_string() => {}
-            Err(Fault::Passing(why)) => return Err(Exit::new(1, format!("etcd at {address}: {why}. {hint}"))),
-            Err(Fault::Foreign(400, text)) if text.contains("HTTPS") => {
+            Err(RequestError::Transient(why)) => return Err(Exit::new(1, format!("etcd at {address}: {why}. {hint}"))),
+            Err(RequestError::NotFromGateway(400, text)) if text.contains("HTTPS") => {
                 return Err(Exit::new(1, format!("{address} answers {text:?}. {hint}")));
             }
-            _ => return Err(Exit::new(1, format!("{address} is no etcd: it does not answer /version as etcd does"))),
+            _ => {
+                return Err(Exit::new(
+                    1,
+                    format!("{address} is not an etcd server: it does not answer /version as etcd does"),
+                ));
+            }
         }
-        etcd.log_in().map_err(|fault| etcd.explain(fault))?;
+        etcd.log_in().map_err(|error| etcd.explain(error))?;
         Ok(etcd)
     }
 
-    /// The present revision, and the number of keys at `revision`. 0 stands for the present one.
+    /// Returns the current revision, and the number of keys at `revision`. Revision 0 means the
+    /// current one.
     pub(super) fn count(&mut self, revision: Revision) -> Result<(Revision, u64), Exit> {
         let body = json!({"key": "AA==", "range_end": "AA==", "count_only": true, "revision": revision.to_string()});
         let answer = self.call("/v3/kv/range", |_| body.clone())?;
-        let present = number(&answer["header"]["revision"]).filter(|present| *present > 0);
-        present.zip(number(&answer["count"]).map(i64::unsigned_abs)).ok_or_else(|| self.malformed())
+        let present = parse_number(&answer["header"]["revision"]).filter(|present| *present > 0);
+        present.zip(parse_number(&answer["count"]).map(i64::unsigned_abs)).ok_or_else(|| self.malformed())
     }
 
-    /// The first keys of `range` at `revision`, and whether it has more.
+    /// Returns the first page of `range` at `revision`, and whether the range has more keys.
     pub(super) fn page(&mut self, range: &KeyRange, revision: Revision) -> Result<(Vec<Record>, bool), Exit> {
         let key = to_base64(&range.key);
         let end = to_base64(&range.end);
         let at = revision.to_string();
         let answer =
             self.call("/v3/kv/range", |limit| json!({"key": key, "range_end": end, "revision": at, "limit": limit}))?;
-        let records: Vec<Record> = list(&answer["kvs"], record).ok_or_else(|| self.malformed())?;
+        let records: Vec<Record> = parse_list(&answer["kvs"], parse_record).ok_or_else(|| self.malformed())?;
         let has_more = answer["more"] == true;
-        // Otherwise the next page could be this one again.
+        // Reject a page that makes no progress, or the import could request it forever.
         let advances = !(has_more && records.is_empty()) && records.iter().all(|record| range.contains(&record.key));
         if !advances || !records.is_sorted_by(|first, second| first.key < second.key) {
             return Err(self.malformed());
@@ -101,133 +110,150 @@ impl Etcd {
         Ok((records, has_more))
     }
 
-    /// The IDs of the present leases.
+    /// Returns the IDs of all current leases.
     pub(super) fn leases(&mut self) -> Result<Vec<LeaseId>, Exit> {
         let answer = self.call("/v3/lease/leases", |_| json!({}))?;
-        list(&answer["leases"], |lease| number(&lease["ID"])).ok_or_else(|| self.malformed())
+        parse_list(&answer["leases"], |lease| parse_number(&lease["ID"])).ok_or_else(|| self.malformed())
     }
 
-    /// The TTL with which a lease was granted, or `None` if it has ended.
+    /// Returns the TTL with which a lease was granted, or `None` if the lease has ended.
     pub(super) fn granted_ttl(&mut self, lease: LeaseId) -> Result<Option<i64>, Exit> {
         let answer = self.call("/v3/lease/timetolive", |_| json!({"ID": lease.to_string()}))?;
-        let ttl = number(&answer["grantedTTL"]).ok_or_else(|| self.malformed())?;
+        let ttl = parse_number(&answer["grantedTTL"]).ok_or_else(|| self.malformed())?;
         Ok((ttl > 0).then_some(ttl))
     }
 
-    /// The users and the roles. etcd shows no hash of a password.
+    /// Returns etcd's users and roles. etcd's API does not reveal password hashes.
     pub(super) fn roles(&mut self) -> Result<Roles, Exit> {
         let mut all = Roles::default();
         let text = |name: &Value| name.as_str().map(Arc::<str>::from);
-        for name in
-            list(&self.call("/v3/auth/role/list", |_| json!({}))?["roles"], text).ok_or_else(|| self.malformed())?
-        {
+        let role_list = self.call("/v3/auth/role/list", |_| json!({}))?;
+        for name in parse_list(&role_list["roles"], text).ok_or_else(|| self.malformed())? {
             let answer = self.call("/v3/auth/role/get", |_| json!({"role": name}))?;
-            all.roles
-                .push(role_of(&name, list(&answer["perm"], permission).ok_or_else(|| self.malformed())?.into_iter()));
+            let permissions = parse_list(&answer["perm"], parse_permission).ok_or_else(|| self.malformed())?;
+            all.roles.push(role_of(&name, permissions.into_iter()));
         }
-        for name in
-            list(&self.call("/v3/auth/user/list", |_| json!({}))?["users"], text).ok_or_else(|| self.malformed())?
-        {
+        let user_list = self.call("/v3/auth/user/list", |_| json!({}))?;
+        for name in parse_list(&user_list["users"], text).ok_or_else(|| self.malformed())? {
             let answer = self.call("/v3/auth/user/get", |_| json!({"name": name}))?;
-            let roles = list(&answer["roles"], text).ok_or_else(|| self.malformed())?;
+            let roles = parse_list(&answer["roles"], text).ok_or_else(|| self.malformed())?;
             all.holders.push(Holder { name, roles, ..Holder::default() });
         }
         Ok(all)
     }
 
-    fn log_in(&mut self) -> Result<(), Fault> {
+    fn log_in(&mut self) -> Result<(), RequestError> {
         let Some((name, password)) = &self.login else { return Ok(()) };
         let body = json!({"name": name, "password": password}).to_string();
         self.token = None;
         match self.send("POST", "/v3/auth/authenticate", body) {
             Ok(answer) => self.token = answer["token"].as_str().map(str::to_owned),
-            Err(Fault::Refused(why)) if why.ends_with("authentication is not enabled") => self.login = None,
-            Err(fault) => return Err(fault),
+            Err(RequestError::Refused(why)) if why.ends_with("authentication is not enabled") => self.login = None,
+            Err(error) => return Err(error),
         }
         Ok(())
     }
 
-    /// Sends a request until it is answered. `body` is told how many keys a page may have.
+    /// Sends a request, and retries it after transient failures. `body` builds the request from the
+    /// maximum number of keys in a page.
     fn call(&mut self, path: &str, body: impl Fn(usize) -> Value) -> Result<Value, Exit> {
         let mut attempt = 1;
         loop {
-            let fault = match self.send("POST", path, body(self.page_keys).to_string()) {
-                // An answer without fields would pass for one of zeros: no keys, or an ended lease.
+            let error = match self.send("POST", path, body(self.page_keys).to_string()) {
+                // Require a header: an empty object would read as all zeros, meaning no keys or an
+                // ended lease.
                 Ok(answer) => return if answer["header"].is_object() { Ok(answer) } else { Err(self.malformed()) },
-                Err(fault) => fault,
+                Err(error) => error,
             };
-            match fault {
-                _ if attempt == ATTEMPTS => return Err(self.explain(fault)),
-                Fault::Refused(why) if why.ends_with("invalid auth token") || why.ends_with("auth store is old") => {
-                    self.log_in().map_err(|fault| self.explain(fault))?;
+            match error {
+                _ if attempt == ATTEMPTS => return Err(self.explain(error)),
+                RequestError::Refused(why)
+                    if why.ends_with("invalid auth token") || why.ends_with("auth store is old") =>
+                {
+                    self.log_in().map_err(|error| self.explain(error))?;
                 }
-                Fault::TooLong => {}
-                Fault::Passing(_) => std::thread::park_timeout(PAUSE),
-                Fault::Refused(_) | Fault::Foreign(..) => return Err(self.explain(fault)),
+                RequestError::TooLong => {}
+                RequestError::Transient(_) => std::thread::park_timeout(RETRY_PAUSE),
+                RequestError::Refused(_) | RequestError::NotFromGateway(..) => return Err(self.explain(error)),
             }
-            // The page may also have been too large for the time.
+            // Shrink the page, since it may have been too large to arrive before the timeout.
             self.page_keys = self.page_keys.div_ceil(8);
             attempt += 1;
         }
     }
 
-    fn send(&self, method: &'static str, path: &str, body: String) -> Result<Value, Fault> {
+    fn send(&self, method: &'static str, path: &str, body: String) -> Result<Value, RequestError> {
         let mut request = self.client.request(method, path, |_| true);
         request.body = body;
         request.headers.push(("content-type", "application/json".into()));
         request.headers.extend(self.token.iter().map(|token| ("authorization", token.clone())));
         let fetched = self.client.endpoints[0].fetch(&request, ANSWER_BYTES_MAX);
-        let (status, bytes) = fetched.map_err(|failure| Fault::Passing(Exit::from(failure).why.unwrap_or_default()))?;
-        let bytes = bytes.ok_or(Fault::TooLong)?;
+        let (status, bytes) =
+            fetched.map_err(|failure| RequestError::Transient(Exit::from(failure).why.unwrap_or_default()))?;
+        let bytes = bytes.ok_or(RequestError::TooLong)?;
         let answer: Value = serde_json::from_slice(&bytes).unwrap_or_default();
-        // Both versions of the gateway have these two fields in an error. Their statuses differ.
+        // Both versions of the gateway put these two fields in an error, but use different HTTP
+        // statuses.
         match (answer["code"].as_u64(), answer["message"].as_str()) {
             _ if status == 200 && answer.is_object() => Ok(answer),
             // gRPC's DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED and UNAVAILABLE.
-            (Some(4 | 8 | 14), Some(why)) => Err(Fault::Passing(why.to_owned())),
-            (Some(_), Some(why)) => Err(Fault::Refused(why.to_owned())),
-            _ => Err(Fault::Foreign(status, String::from_utf8_lossy(&bytes).trim().chars().take(SHOWN).collect())),
+            (Some(4 | 8 | 14), Some(why)) => Err(RequestError::Transient(why.to_owned())),
+            (Some(_), Some(why)) => Err(RequestError::Refused(why.to_owned())),
+            _ => Err(RequestError::NotFromGateway(
+                status,
+                String::from_utf8_lossy(&bytes).trim().chars().take(SHOWN_CHARS_MAX).collect(),
+            )),
         }
     }
 
-    fn explain(&self, fault: Fault) -> Exit {
-        let (status, what) = match fault {
-            Fault::Refused(why) if why.ends_with("has been compacted") => {
+    /// Converts a failed request into an exit status and a message with a remedy.
+    fn explain(&self, error: RequestError) -> Exit {
+        let (status, what) = match error {
+            RequestError::Refused(why) if why.ends_with("has been compacted") => {
                 let remedy = "Stop what compacts it, such as Kubernetes' API servers, and import the present revision";
                 (5, format!("has compacted the revision that is being copied. {remedy}"))
             }
-            Fault::Refused(why) if why.ends_with("user name is empty") => {
+            RequestError::Refused(why) if why.ends_with("user name is empty") => {
                 (2, "has authentication enabled: give --etcd-user".into())
             }
-            Fault::Refused(why) if why.ends_with("permission denied") => {
+            RequestError::Refused(why) if why.ends_with("permission denied") => {
                 (2, "does not let this user read all keys and leases: give one with the role root".into())
             }
-            Fault::Refused(why) => (2, format!("refuses: {why}")),
-            Fault::Foreign(404, _) => {
+            RequestError::Refused(why) => (2, format!("refuses: {why}")),
+            RequestError::NotFromGateway(404, _) => {
                 let remedy = "Start it with --enable-grpc-gateway, which is off if etcd has a configuration file";
-                (1, format!("has no JSON gateway under /v3: it is off, or etcd is older than 3.4. {remedy}. {DETOUR}"))
+                (
+                    1,
+                    format!(
+                        "has no JSON gateway under /v3: it is off, or etcd is older than 3.4. {remedy}. {WORKAROUND}"
+                    ),
+                )
             }
-            Fault::Foreign(400, text) if text.starts_with("CommonName") => {
-                let cause = "has authentication enabled, so its JSON gateway takes no certificate with a common name";
-                (2, format!("{cause}. Give a certificate without one, and --etcd-user. {DETOUR}"))
+            RequestError::NotFromGateway(400, text) if text.starts_with("CommonName") => {
+                let cause = "has authentication enabled, so its JSON gateway rejects certificates with a common name";
+                (2, format!("{cause}. Give a certificate without one, and --etcd-user. {WORKAROUND}"))
             }
-            Fault::Foreign(status, text) => (1, format!("answers with status {status}: {text:?}")),
-            Fault::Passing(why) if why.starts_with("connection ") && !why.starts_with("connection refused") => {
+            RequestError::NotFromGateway(status, text) => (1, format!("answers with status {status}: {text:?}")),
+            RequestError::Transient(why)
+                if why.starts_with("connection ") && !why.starts_with("connection refused") =>
+            {
                 let cause = "With TLS the gateway needs a server certificate that is also valid for clients";
-                (1, format!("is not reached by its own JSON gateway: {why}. {cause}. {DETOUR}"))
+                (1, format!("is not reached by its own JSON gateway: {why}. {cause}. {WORKAROUND}"))
             }
-            Fault::Passing(why) => (1, format!("is unavailable: {why}")),
-            Fault::TooLong => (2, format!("answers with more than {ANSWER_BYTES_MAX} bytes for one key or its leases")),
+            RequestError::Transient(why) => (1, format!("is unavailable: {why}")),
+            RequestError::TooLong => {
+                (2, format!("answers with more than {ANSWER_BYTES_MAX} bytes for one key or its leases"))
+            }
         };
         Exit::new(status, format!("etcd at {} {what}", self.client.endpoints[0].address))
     }
 
     fn malformed(&self) -> Exit {
-        Exit::new(1, format!("{} gives an answer that etcd would not give", self.client.endpoints[0].address))
+        Exit::new(1, format!("{} sent an answer that is not valid for etcd", self.client.endpoints[0].address))
     }
 }
 
-fn number(field: &Value) -> Option<i64> {
+fn parse_number(field: &Value) -> Option<i64> {
     match field {
         Value::Null => Some(0),
         Value::String(text) => text.parse().ok(),
@@ -235,27 +261,27 @@ fn number(field: &Value) -> Option<i64> {
     }
 }
 
-fn list<T>(field: &Value, element: impl Fn(&Value) -> Option<T>) -> Option<Vec<T>> {
+fn parse_list<T>(field: &Value, element: impl Fn(&Value) -> Option<T>) -> Option<Vec<T>> {
     if field.is_null() { Some(Vec::new()) } else { field.as_array()?.iter().map(element).collect() }
 }
 
-fn permission(fields: &Value) -> Option<(KeyRange, i32)> {
+fn parse_permission(fields: &Value) -> Option<(KeyRange, i32)> {
     let bytes = |name: &str| if fields[name].is_null() { Some(Vec::new()) } else { from_base64(&fields[name]) };
     let kind =
         ["READ", "WRITE", "READWRITE"].iter().position(|kind| *kind == fields["permType"].as_str().unwrap_or("READ"));
     Some((KeyRange { key: bytes("key")?.into(), end: bytes("range_end")?.into() }, kind? as i32))
 }
 
-fn record(fields: &Value) -> Option<Record> {
-    let version = number(&fields["version"]).filter(|version| *version > 0)?;
+fn parse_record(fields: &Value) -> Option<Record> {
+    let version = parse_number(&fields["version"]).filter(|version| *version > 0)?;
     Some(Record {
         key: from_base64(&fields["key"])?.into(),
         value: if fields["value"].is_null() { Vec::new() } else { from_base64(&fields["value"])? }.into(),
-        create_revision: number(&fields["create_revision"])?,
-        mod_revision: number(&fields["mod_revision"])?,
+        create_revision: parse_number(&fields["create_revision"])?,
+        mod_revision: parse_number(&fields["mod_revision"])?,
         version,
-        lease: number(&fields["lease"])?,
-        // As if the key had been written here as often.
+        lease: parse_number(&fields["lease"])?,
+        // Derive `ver` as if the key had been written equally often in this store.
         ver: version.unsigned_abs(),
     })
 }

@@ -1,31 +1,32 @@
 //! Chooses the range of each page that `kv import` reads from etcd.
 //!
-//! etcd counts all keys of a range, whatever the limit. With ranges that have no end, an import
-//! would take quadratic time. So a range ends where the leading bits of its start change. A full
-//! page shows how many bits make a range of a few pages. Each range that runs out makes the next
-//! one wider, which crosses the gaps between keys in few requests.
+//! etcd counts all keys in a requested range, regardless of the limit. With unbounded ranges, an
+//! import would therefore take quadratic time. So each range covers only the keys that share some
+//! leading bits with its start. The keys of a full page show how many bits make a range of a few
+//! pages. Each exhausted range makes the next one wider, so that gaps between keys take few
+//! requests to cross.
 
 use paxos::model::mvcc::{KeyRange, Record};
 
-/// A range has this many leading bits fewer than the keys of the last full page had in common.
+/// How many fewer leading bits define a range than the keys of the last full page had in common.
 const SPARE_BITS: usize = 4;
 
-/// The keys that are still to be read.
+/// The position of the import in etcd's key space.
 pub(super) struct Cursor {
     start: Vec<u8>,
     /// How many leading bits the keys of the next range share with `start`.
     bits: usize,
-    /// How many bits are dropped if that range runs out.
+    /// By how much `bits` is reduced if the next range is exhausted.
     widening: usize,
 }
 
 impl Cursor {
-    /// Before the first key.
+    /// Creates a cursor before the first key.
     pub(super) fn new() -> Cursor {
         Cursor { start: vec![0], bits: 0, widening: 1 }
     }
 
-    /// The range of the next page.
+    /// Returns the range to request for the next page.
     pub(super) fn range(&self) -> KeyRange {
         let mut prefix = self.start.clone();
         prefix.resize(self.bits.div_ceil(8), 0);
@@ -59,7 +60,8 @@ fn common_bits(first: &[u8], second: &[u8]) -> usize {
 mod tests {
     use super::*;
 
-    /// Reads all keys as from etcd. Returns the number of requests, and of the keys that it counts.
+    /// Reads all keys from a simulated etcd. Returns the number of requests, and the total number
+    /// of keys that etcd had to count.
     fn read(mut keys: Vec<Vec<u8>>, limit: usize) -> (usize, usize) {
         keys.sort();
         keys.dedup();
@@ -74,7 +76,8 @@ mod tests {
             let count = rest.partition_point(|record| range.contains(&record.key));
             let page = &rest[..count.min(limit)];
             read.extend_from_slice(page);
-            (requests, counted) = (requests + 1, counted + count);
+            requests += 1;
+            counted += count;
             next = cursor.after(page, count > limit);
         }
         assert!(read == records, "{} of {} keys were read", read.len(), records.len());

@@ -43,7 +43,7 @@ pub(crate) struct ImportTask {
 }
 
 impl ImportTask {
-    /// etcd's address with its scheme, and the TLS configuration for it.
+    /// Returns etcd's address with its scheme, and the TLS configuration for it.
     pub(crate) fn address(&self) -> Result<(String, TlsConfig), String> {
         let has_certificates = self.etcd_cacert.is_some() || self.etcd_cert.is_some();
         let scheme = match (self.from_etcd.contains("://"), has_certificates) {
@@ -63,7 +63,7 @@ impl ImportTask {
         }
     }
 
-    /// The name and the password of etcd's user, if one is given.
+    /// Returns the name and the password of etcd's user, if one is given.
     pub(crate) fn login(&self) -> Result<Option<(String, String)>, String> {
         let Some(user) = &self.etcd_user else { return Ok(None) };
         let (name, password) = match (&self.etcd_password_file, user.split_once(':')) {

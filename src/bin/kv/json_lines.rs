@@ -1,4 +1,4 @@
-//! The file of `kv save` and `kv load`: one JSON object for each key.
+//! The file format of `kv save` and `kv load`: one JSON object per line, for each key.
 //!
 //! A line has `key` or `key_base64`, `val` or `val_base64`, and a `lease` if the key had one. The
 //! output of `kv list` and `kv get` can be read, too.
@@ -23,11 +23,12 @@ use text_file::Utf8Reader;
 /// The longest line, in bytes. The largest value has 10 MiB, and an escape takes six bytes.
 const LINE_BYTES_MAX: u64 = 64 << 20;
 const FIELDS: [&str; 5] = ["key", "key_base64", "val", "val_base64", "lease"];
-/// What `kv list` also prints. The cluster assigns these when it writes a key.
+/// Fields that `kv list` prints, but that a load ignores, since the cluster assigns them on each
+/// write.
 const IGNORED_FIELDS: [&str; 4] = ["ver", "version", "create_revision", "mod_revision"];
 const EXAMPLE: &str = r#"{"key": "a", "val": "1"}"#;
 
-/// The line that `kv save` writes.
+/// Formats an entry as a line for `kv save`.
 pub(crate) fn line(entry: &Entry) -> String {
     let mut object = json!({});
     set_bytes(&mut object, "key", &entry.key);
@@ -38,7 +39,7 @@ pub(crate) fn line(entry: &Entry) -> String {
     object.to_string()
 }
 
-/// A key as a file has it.
+/// A key and its value, parsed from one line of the file.
 pub(crate) struct KeyLine {
     /// The number of the line, counted from 1.
     pub(crate) number: usize,
@@ -47,7 +48,7 @@ pub(crate) struct KeyLine {
     pub(crate) has_lease: bool,
 }
 
-/// The name of a file in messages.
+/// Returns the name of `file` for messages.
 pub(crate) fn name_of(file: &Path) -> String {
     if file == Path::new("-") { "the standard input".into() } else { file.display().to_string() }
 }
@@ -62,7 +63,8 @@ pub(crate) fn read(file: &Path) -> Result<Vec<KeyLine>, Failure> {
     input.by_ref().take(2).read_to_end(&mut magic).map_err(unreadable)?;
     match magic[..] {
         [0x1f, 0x8b] => return Err(Failure::Usage(format!("{name} is compressed: use `gzip -dc FILE | kv load -`"))),
-        // Some shells on Windows also garble other characters than ASCII when they write UTF-16.
+        // Print a note, since some Windows shells also garble non-ASCII characters when they write
+        // UTF-16.
         [0xff, 0xfe] | [0xfe, 0xff] | [1..=255, 0] | [0, 1..=255] => {
             output::note(&format!("{name} is in UTF-16, so its keys and values are converted to UTF-8"));
         }
@@ -91,7 +93,7 @@ pub(crate) fn read(file: &Path) -> Result<Vec<KeyLine>, Failure> {
     Ok(lines)
 }
 
-/// Returns `None` for a line without a key.
+/// Parses one line. Returns `None` for a line without a key, such as an empty one.
 fn parse(number: usize, bytes: &[u8]) -> Result<Option<KeyLine>, String> {
     if bytes.len() as u64 > LINE_BYTES_MAX {
         return Err(format!("it is longer than {LINE_BYTES_MAX} bytes"));
@@ -132,7 +134,7 @@ fn not_an_object(error: &serde_json::Error) -> String {
     format!("{cause} (column {}). Each line must be one JSON object, as in {EXAMPLE}", error.column().max(1))
 }
 
-/// The bytes in the field `name`, or in `NAME_base64`.
+/// Returns the bytes in the field `name`, or decodes them from the field `NAME_base64`.
 fn bytes_of(fields: &Map<String, Value>, name: &str) -> Result<Vec<u8>, String> {
     let encoded_name = format!("{name}_base64");
     match (fields.get(name), fields.get(&encoded_name)) {

@@ -8,19 +8,21 @@ use paxos_client::nodes::{Client, encode, with};
 use paxos_client::{Error, HistoryError};
 use serde_json::Value;
 
-/// How often a listing begins before it reports that compactions overtake it.
+/// How many times a listing is started before the command reports that compactions keep overtaking
+/// it.
 const ATTEMPTS: u32 = 3;
 
 pub(crate) fn run(client: &Client, prefix: &str, start: &str, limit: Option<u64>) -> Result<(), Exit> {
     let mut query = Query { limit: limit.unwrap_or(u64::MAX), keys_only: true, ..Query::prefix(prefix) };
     query.start = query.start.max(start.into());
     if query.is_empty() {
-        // `/range` takes the limit 0 for no limit, and a node must still check the permission.
+        // Use the legacy route for an empty query: `/range` reads the limit 0 as no limit, and a
+        // node must still check the permission.
         return Ok(print_legacy(client, prefix, start, limit)?);
     }
     let keys = match all_keys(client, &query) {
         Ok(keys) => keys,
-        Err(Error::Wrong(why) | Error::NotDone(why)) if has_no_ranges(&why) => {
+        Err(Error::Wrong(why) | Error::NotDone(why)) if lacks_range_route(&why) => {
             return Ok(print_legacy(client, prefix, start, limit)?);
         }
         Err(error) => return Err(error.into()),
@@ -29,7 +31,7 @@ pub(crate) fn run(client: &Client, prefix: &str, start: &str, limit: Option<u64>
     Ok(output::print_lines(keys.map_err(|_| Exit::new(2, output::NOT_TEXT))?)?)
 }
 
-fn has_no_ranges(why: &str) -> bool {
+fn lacks_range_route(why: &str) -> bool {
     Refusal::LevelTooLow.is(why) || Refusal::UnknownRoute.is(why)
 }
 

@@ -1,4 +1,5 @@
-//! `kv lease`: leases, whose keys are deleted when they end.
+//! `kv lease`: grants, renews, revokes and shows leases. The keys of a lease are deleted when it
+//! ends.
 
 use super::cli::LeaseTask;
 use super::output::{self, Exit};
@@ -10,8 +11,8 @@ use std::io::{self, IsTerminal};
 use std::thread;
 use std::time::Duration;
 
-/// How often `--keep-alive` looks whether the lease has ended.
-const TICK: Duration = Duration::from_millis(200);
+/// How often `--keep-alive` checks whether the lease has ended.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) fn run(store: &Store, task: LeaseTask) -> Result<(), Exit> {
     let id = match task {
@@ -27,7 +28,8 @@ fn exists(client: &Client, id: i64) -> Result<bool, Failure> {
     client.read_or_error(request, &["lease_not_found"]).map(|body| is_lease(&body))
 }
 
-/// Fails unless it is certain that the same digits do not name two live leases.
+/// Fails if the typed ID may name two live leases: one when read as decimal, another when read as
+/// hexadecimal.
 fn refuse_ambiguous(client: &Client, decimal: i64, hexadecimal: i64) -> Result<(), Exit> {
     let exact = |id: i64| format!("{}{:#x}", if id < 0 { "-" } else { "" }, id.unsigned_abs());
     let remedy = format!("write {} if it is decimal, or else {}", exact(decimal), exact(hexadecimal));
@@ -43,8 +45,9 @@ fn refuse_ambiguous(client: &Client, decimal: i64, hexadecimal: i64) -> Result<(
     Ok(())
 }
 
-/// Adds to a refusal that the digits of `id` name a live lease if they are hexadecimal. The key of
-/// a lock ends in such digits, without the zeros that would tell them from decimal ones.
+/// Adds a hint to a usage error if the digits of `id` name a live lease only when read as
+/// hexadecimal. A lock's key ends in such digits, without the leading zeros that would mark them as
+/// hexadecimal.
 pub(crate) fn with_other_reading(client: &Client, id: Option<i64>, mut exit: Exit) -> Exit {
     if let (2, Some(id), Some(why)) = (exit.status, id, &mut exit.why)
         && let Ok(other @ 10..) = i64::from_str_radix(&id.to_string(), 16)
@@ -69,15 +72,15 @@ fn perform(store: &Store, task: LeaseTask) -> Result<(), Exit> {
             output::print_written(&json!({"lease": id, "ttl": ttl.as_secs()}));
         }
         LeaseTask::Renew { id, keep_alive: true } => {
-            let kept = store.keep_alive(id)?.ok_or_else(|| missing(id))?;
-            output::print_written(&json!({"lease": id, "ttl": kept.ttl().as_secs()}));
-            while !kept.has_ended() {
-                thread::park_timeout(TICK);
+            let renewer = store.keep_alive(id)?.ok_or_else(|| missing(id))?;
+            output::print_written(&json!({"lease": id, "ttl": renewer.ttl().as_secs()}));
+            while !renewer.has_ended() {
+                thread::park_timeout(POLL_INTERVAL);
             }
             return Err(Exit::new(1, format!("lease {id} has ended, or this user may not renew it any more")));
         }
-        LeaseTask::Revoke { id: (id, of_etcdctl) } => {
-            refuse_ambiguous(store.client(), id, of_etcdctl.unwrap_or(id))?;
+        LeaseTask::Revoke { id: (id, etcdctl_id) } => {
+            refuse_ambiguous(store.client(), id, etcdctl_id.unwrap_or(id))?;
             store.revoke(id)?;
             output::print_written(&json!({"lease": id}));
         }
@@ -91,7 +94,8 @@ fn perform(store: &Store, task: LeaseTask) -> Result<(), Exit> {
             output::print(&shown.to_string())?;
         }
         LeaseTask::List => {
-            // etcdctl would read the decimal digits as hexadecimal ones.
+            // On a terminal, also show the ID for etcdctl, which would read the decimal digits as
+            // hexadecimal.
             let is_terminal = io::stdout().is_terminal();
             let line = |id: i64| match (is_terminal, id < 0) {
                 (false, _) => id.to_string(),

@@ -17,13 +17,15 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
-/// The most keys in a batch. The operations of a nested transaction count towards the limit.
+/// The maximum number of keys in a batch. The operations of a nested transaction count towards the
+/// cluster's limit.
 const BATCH_KEYS: usize = OPERATIONS_MAX - 2;
-/// The most bytes in a batch. It is well below the default limit, to leave other clients a turn.
+/// The maximum size of a batch, in bytes. It is well below the default request limit, so that other
+/// clients are not starved.
 const BATCH_BYTES: usize = 512 << 10;
-/// How often a batch is sent, and the pause in between. Together they outlast an election.
+/// How many times a batch is sent. With the pauses between them, the attempts outlast an election.
 const ATTEMPTS: u32 = 10;
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Args)]
 pub(crate) struct LoadTask {
@@ -39,7 +41,7 @@ pub(crate) struct LoadTask {
     ignore_leases: bool,
 }
 
-/// What became of the keys.
+/// The number of keys with each outcome.
 #[derive(Default)]
 struct Counts {
     created: u64,
@@ -52,10 +54,12 @@ struct Counts {
 pub(crate) fn run(client: &Client, task: &LoadTask) -> Result<(), Exit> {
     let mut lines = json_lines::read(&task.file)?;
     let leased = lines.iter().filter(|line| line.has_lease).count() as u64;
-    // A copy of a lock or a registration has no owner, and would stay for ever.
+    // Skip leased keys by default: a copy of a lock or a service registration has no owner, and
+    // would never expire.
     lines.retain(|line| task.ignore_leases || !line.has_lease);
 
-    let _last_words = LastWords::are(output::noted("the load was interrupted. Run it again to load the rest"));
+    let _interrupt_message =
+        LastWords::install(output::noted("the load was interrupted. Run it again to load the rest"));
     let mut loader = Loader {
         client,
         session: client.open_session()?,
@@ -95,7 +99,7 @@ struct Loader<'a> {
     counts: Counts,
 }
 
-/// About what a key adds to a request. The key itself is sent twice.
+/// Estimates how many bytes a line adds to a request. The key is sent twice.
 fn size(line: &KeyLine) -> usize {
     2 * line.key.len() + line.val.len()
 }
@@ -114,13 +118,14 @@ impl Loader<'_> {
             let batch = self.next_batch(rest);
             match self.write(batch) {
                 Ok(()) => rest = &rest[batch.len()..],
-                // Each node may have its own limits, and not every user may read them. Halving
-                // finds them, and also the one line that is refused for another reason.
+                // Halve the batch. Each node may have its own limits, which not every user may
+                // read. Halving finds those limits, and also isolates a line that is refused for
+                // another reason.
                 Err(Failure::Usage(why)) if batch.len() > 1 && Refusal::TooLarge.is(&why) => {
                     self.batch_bytes = batch.iter().map(size).sum::<usize>() / 2;
                 }
                 Err(Failure::Usage(_)) if batch.len() > 1 => self.batch_keys = batch.len() / 2,
-                Err(failure) => return Err(self.stopped(failure, file_name, batch)),
+                Err(failure) => return Err(self.interruption_error(failure, file_name, batch)),
             }
         }
         Ok(())
@@ -135,8 +140,8 @@ impl Loader<'_> {
         &rest[..fitting.count().max(1)]
     }
 
-    /// Says where the load has stopped, and what was written before.
-    fn stopped(&self, failure: Failure, file_name: &str, batch: &[KeyLine]) -> Exit {
+    /// Builds the error that says at which line the load stopped, and what was written before.
+    fn interruption_error(&self, failure: Failure, file_name: &str, batch: &[KeyLine]) -> Exit {
         let Exit { status, why } = failure.into();
         let place = match batch {
             [first, .., last] => format!("lines {} to {}", first.number, last.number),
@@ -170,7 +175,7 @@ impl Loader<'_> {
         Ok(())
     }
 
-    /// The transaction that loads one key.
+    /// Builds the transaction that loads one key.
     fn txn_of(&self, line: &KeyLine) -> Value {
         if self.overwrite {
             return json!({"success": [get(line), put(line)]});
@@ -202,7 +207,7 @@ impl Loader<'_> {
     /// Sends a transaction until it has an outcome. The session applies it at most once.
     fn send(&mut self, txn: &Value) -> Result<Value, Failure> {
         self.sequence += 1;
-        // Why an earlier attempt may have been applied.
+        // The error of an earlier attempt whose outcome is unknown.
         let mut unknown = None;
         let mut attempt = 1;
         loop {
@@ -212,7 +217,7 @@ impl Loader<'_> {
                 Err(Failure::Refused(_)) if attempt < ATTEMPTS => {}
                 Err(failure) => return Err(failure.after_unknown(unknown.as_deref())),
             }
-            thread::park_timeout(PAUSE);
+            thread::park_timeout(RETRY_PAUSE);
             attempt += 1;
         }
     }

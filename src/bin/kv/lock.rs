@@ -1,7 +1,8 @@
 //! `kv lock`: runs a command while it holds a lock.
 //!
-//! The command is asked to end while a part of the TTL is still left, and is killed when the lease
-//! can first expire. So it does not overlap with the next holder's, unless `kv` itself is paused.
+//! If the lock may be lost, the command gets SIGTERM while part of the TTL is still left, and
+//! SIGKILL at the earliest time the lease can expire. So the command never overlaps with that of
+//! the next holder, unless `kv` itself is paused.
 
 #![allow(clippy::disallowed_methods, reason = "a lease is valid by the clock")]
 
@@ -16,21 +17,22 @@ use std::process::{Command, ExitStatus};
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-// The statuses of `kv` itself are those that commands rarely have, as with `timeout` and `env`.
+// As with `timeout` and `env`, `kv` uses exit statuses for its own errors that commands rarely use.
 const BUSY: u8 = 123;
 const LOST: u8 = 124;
 pub(crate) const FAILED: u8 = 125;
 const CANNOT_RUN: u8 = 126;
 const NOT_FOUND: u8 = 127;
 
-/// The part of the TTL that a command has between SIGTERM and SIGKILL: one in so many.
-const GRACE: u32 = 5;
-/// How often the lock is looked at.
+/// The grace period between SIGTERM and SIGKILL is the TTL divided by this number.
+const GRACE_DIVISOR: u32 = 5;
+/// How often the lock's remaining time is checked.
 const TICK: Duration = Duration::from_millis(20);
-/// After this time, `kv` says why it still runs although its command has ended.
+/// If the command has exited but its child processes still run after this time, `kv` explains why
+/// it keeps running.
 const NOTE_AFTER: Duration = Duration::from_secs(2);
 
-fn status_after(signal: c_int) -> u8 {
+fn status_for_signal(signal: c_int) -> u8 {
     u8::try_from(128 + signal).unwrap_or(u8::MAX)
 }
 
@@ -53,7 +55,7 @@ pub(crate) fn run(store: &Store, task: &LockTask) -> Result<(), Exit> {
         Ok(None) => return Err(Exit::new(LOST, format!("the lock {name} may be lost, so the command was terminated"))),
         Err(error) => {
             process.signal(SIGKILL);
-            return Err(Exit::new(LOST, format!("the command was killed, since it cannot be awaited: {error}")));
+            return Err(Exit::new(LOST, format!("the command was killed, since waiting for it failed: {error}")));
         }
     };
     let is_valid = !lock.remaining().is_zero();
@@ -64,13 +66,13 @@ pub(crate) fn run(store: &Store, task: &LockTask) -> Result<(), Exit> {
     if !was_held {
         return Err(Exit::new(LOST, format!("the lock {name} may have been lost before the command ended ({status})")));
     }
-    match status.signal().map_or_else(|| status.code().unwrap_or_default() as u8, status_after) {
+    match status.signal().map_or_else(|| status.code().unwrap_or_default() as u8, status_for_signal) {
         0 => Ok(()),
         status => Err(Exit { status, why: None }),
     }
 }
 
-/// Waits for the lock. A signal ends the wait, and takes this contender out of the queue.
+/// Waits for the lock. A signal ends the wait, and removes this process from the lock's queue.
 fn acquire(store: &Store, task: &LockTask, signals: &Receiver<c_int>) -> Result<Lock, Exit> {
     let began = Instant::now();
     let name = &task.name;
@@ -81,16 +83,16 @@ fn acquire(store: &Store, task: &LockTask, signals: &Receiver<c_int>) -> Result<
         signal.is_some() || task.wait.is_some_and(|wait| began.elapsed().as_secs() >= wait)
     });
     if let Some(signal) = signal.or_else(next_signal) {
-        return Err(Exit { status: status_after(signal), why: None });
+        return Err(Exit { status: status_for_signal(signal), why: None });
     }
     lock.map_err(|error| Exit::new(FAILED, format!("the command was not run: {error}")))?
         .ok_or_else(|| Exit::new(BUSY, format!("the command was not run: the lock {name} was not free in time")))
 }
 
-/// Passes signals on until the command ends, and returns its status. Returns `None` if it had to be
-/// terminated.
+/// Forwards signals to the command until it exits, and returns its status. Returns `None` if the
+/// command had to be terminated because the lock may be lost.
 fn supervise(process: &mut Process, lock: &Lock, signals: &Receiver<c_int>) -> io::Result<Option<ExitStatus>> {
-    let grace = lock.ttl() / GRACE;
+    let grace = lock.ttl() / GRACE_DIVISOR;
     let pause = |process: &mut Process| {
         if let Some(signal) = signals.recv_timeout(TICK).ok().filter(|signal| *signal != SIGCHLD) {
             process.pass_on(signal);
@@ -112,11 +114,11 @@ fn supervise(process: &mut Process, lock: &Lock, signals: &Receiver<c_int>) -> i
         }
         pause(process);
     }
-    let asked = Instant::now();
+    let terminated_at = Instant::now();
     process.signal(SIGTERM);
-    // A process of another user may be beyond the reach of both signals.
-    while process.status()?.is_none() && !(process.has_exited() && asked.elapsed() > 2 * grace) {
-        if asked.elapsed() >= grace {
+    // Limit the wait, since `kv` may lack the permission to signal another user's process.
+    while process.status()?.is_none() && !(process.has_exited() && terminated_at.elapsed() > 2 * grace) {
+        if terminated_at.elapsed() >= grace {
             process.kill();
         }
         pause(process);

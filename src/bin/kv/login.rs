@@ -11,7 +11,7 @@ use std::time::Duration;
 
 const USER: &str = "PAXOS_USER";
 const PASSWORD: &str = "PAXOS_PASSWORD";
-/// How long one endpoint has before the next one is asked, too. Checking a password is slow.
+/// How long to wait for one endpoint before also trying the next. Checking a password is slow.
 const NEXT_ENDPOINT_AFTER: Duration = Duration::from_secs(1);
 const ANSWER_BYTES_MAX: u64 = 64 << 10;
 /// gRPC's status codes for a wrong password, and for a cluster without authentication.
@@ -35,7 +35,8 @@ impl Login {
     pub(crate) fn of_environment() -> Result<Option<Login>, String> {
         let user = variable(USER)?.filter(|user| !user.is_empty());
         match (user, variable(PASSWORD)?) {
-            // A secret that was made from a file ends with a line break, which members ignore, too.
+            // Strip the final line break of a secret that was created from a file. Members strip
+            // it, too.
             (Some(user), Some(password)) => {
                 Ok(Some(Login { user, password: password.trim_end_matches(['\r', '\n']).into() }))
             }
@@ -45,7 +46,8 @@ impl Login {
         }
     }
 
-    /// Logs in at the first endpoint that can decide. Returns no token if authentication is off.
+    /// Logs in at the first endpoint that gives a definite answer. Returns no token if
+    /// authentication is disabled.
     pub(crate) fn token(&self, client: &Client) -> Result<Option<String>, Failure> {
         let (sender, answers) = mpsc::channel();
         let mut sender = Some(sender);
@@ -61,9 +63,9 @@ impl Login {
                 sender = None;
             }
             match answers.recv_timeout(NEXT_ENDPOINT_AFTER) {
-                Ok(Outcome::Accepted(token)) => return Ok(token),
-                Ok(Outcome::WrongPassword) => return Err(Failure::Usage(self.wrong_password())),
-                Ok(Outcome::Undecided(why)) => causes.push(why),
+                Ok(LoginOutcome::Accepted(token)) => return Ok(token),
+                Ok(LoginOutcome::WrongPassword) => return Err(Failure::Usage(self.wrong_password())),
+                Ok(LoginOutcome::Undecided(why)) => causes.push(why),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => {
                     let why = format!("cannot log in as {}: {}. A login needs a quorum", self.user, causes.join("; "));
@@ -86,28 +88,28 @@ impl Login {
 }
 
 /// The result of a login at one endpoint.
-enum Outcome {
+enum LoginOutcome {
     Accepted(Option<String>),
     WrongPassword,
-    /// Another endpoint may decide.
+    /// The endpoint gave no definite answer, but another endpoint may.
     Undecided(String),
 }
 
-fn authenticate(endpoint: &Endpoint, request: &Request) -> Outcome {
-    let undecided = |why: &str| Outcome::Undecided(format!("{}: {why}", endpoint.address));
+fn authenticate(endpoint: &Endpoint, request: &Request) -> LoginOutcome {
+    let undecided = |why: &str| LoginOutcome::Undecided(format!("{}: {why}", endpoint.address));
     let (status, body) = match endpoint.fetch(request, ANSWER_BYTES_MAX) {
         Ok(answer) => answer,
         Err(failure) => return undecided(&Exit::from(failure).why.unwrap_or_default()),
     };
     let answer: Value = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
     if let (200, Some(token)) = (status, answer["token"].as_str()) {
-        return Outcome::Accepted(Some(token.to_owned()));
+        return LoginOutcome::Accepted(Some(token.to_owned()));
     }
     match (answer["code"].as_u64(), answer["error"].as_str()) {
-        (Some(INVALID_ARGUMENT), Some(why)) if why.contains("authentication failed") => Outcome::WrongPassword,
-        (Some(FAILED_PRECONDITION), Some(why)) if why.contains("not enabled") => Outcome::Accepted(None),
+        (Some(INVALID_ARGUMENT), Some(why)) if why.contains("authentication failed") => LoginOutcome::WrongPassword,
+        (Some(FAILED_PRECONDITION), Some(why)) if why.contains("not enabled") => LoginOutcome::Accepted(None),
         _ if status == 404 => undecided("this port has no JSON gateway, which a login needs (--enable-grpc-gateway)"),
         (_, Some(why)) => undecided(why),
-        (_, None) => undecided(&format!("the answer has status {status}, and is not that of a node")),
+        (_, None) => undecided(&format!("the answer has status {status}, and does not come from a node")),
     }
 }

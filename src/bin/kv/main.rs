@@ -1,7 +1,7 @@
 //! `kv`: reads and writes keys, and makes and restores backups.
 //!
-//! Each write is sent in a session of its own. So `kv` can send a write again, to another node, and
-//! it is still carried out once.
+//! Each write is sent in its own session. So `kv` can retry a write at another node, and the write
+//! is still applied only once.
 
 mod accept;
 mod backup;
@@ -61,7 +61,8 @@ pub(crate) fn main() -> ExitCode {
     };
     let done = match connection.client(reach) {
         Ok(client) => run(&client.into(), command),
-        // The lock's command may itself exit with 1.
+        // Use a distinct status for `kv lock`, since the command that it runs may itself exit with
+        // 1.
         Err(Failure::Refused(why)) if matches!(command, Task::Lock(_)) => Err(Exit::new(lock::FAILED, why)),
         Err(failure) => Err(failure.into()),
     };
@@ -88,7 +89,7 @@ fn run(store: &Store, command: Task) -> Result<(), Exit> {
             Selected::Prefix(prefix) => return ranges::delete_prefix(store, &prefix),
         },
         Task::Keys { prefix, start, after, limit } => {
-            // The least key above `after`.
+            // Appending a zero byte gives the smallest key after `after`.
             let start = after.map_or(start, |after| format!("{after}\0"));
             return keys::run(client, &prefix, &start, limit);
         }
@@ -134,13 +135,13 @@ fn run(store: &Store, command: Task) -> Result<(), Exit> {
     Ok(done?)
 }
 
-/// A request for one key whose value is base64 in the request and in the answer.
+/// Builds a request for one key, with the value encoded as base64 in the request and in the answer.
 fn binary_request(client: &Client, method: &'static str, key: &str) -> Request {
     let path = format!("/kvstore/?key={}&encoding=base64", encode(&to_base64(key.as_bytes())));
     client.request(method, &path, answer::is_entry)
 }
 
-/// The entry in the answer to a [`binary_request`], as it is printed.
+/// Converts the answer to a [`binary_request`] into the entry that is printed.
 fn decoded(key: &str, mut entry: Value) -> Value {
     let val = entry.as_object_mut().and_then(|fields| fields.remove("val")).unwrap_or_default();
     entry["key"] = key.into();
@@ -155,7 +156,8 @@ fn get(client: &Client, key: &str, local: bool, raw: bool) -> Result<(), Failure
         }
         client.read_or_error(request, codes)
     };
-    // Nodes below feature level 2 have only text, and those of a release know no other encoding.
+    // Ask for text first: nodes below feature level 2 have only text, and earlier releases know no
+    // other encoding.
     let mut entry = read(client.key_request("GET", key), &["not_text"])?;
     if !answer::is_entry(&entry) {
         entry = decoded(key, read(binary_request(client, "GET", key), &[])?);

@@ -40,14 +40,15 @@ pub(crate) fn run(client: &Client, task: MemberTask) -> Result<(), Failure> {
     }
 }
 
-/// The fields of a body. Those without a value are left out.
+/// The fields of a request body. Fields without a value are omitted.
 type Fields = Vec<(&'static str, Option<Value>)>;
 
 fn set(client: &Client, node: u64, fields: Fields, how: &How) -> Result<(), Failure> {
     change(client, "PUT", &format!("/members/{node}"), fields, how)
 }
 
-/// Asks for a change, and waits until it has come about if that is wanted.
+/// Requests a membership change, prints the next steps, and with `--wait` waits until the change is
+/// complete.
 fn change(client: &Client, method: &'static str, path: &str, fields: Fields, how: &How) -> Result<(), Failure> {
     let mut request = client.request(method, path, is_change);
     for (name, is_set) in [("dry_run", how.dry_run), ("force", how.force)] {
@@ -92,32 +93,33 @@ fn change(client: &Client, method: &'static str, path: &str, fields: Fields, how
     Ok(())
 }
 
-/// Waits until no change of the members is under way, and `node` is what it is to become.
+/// Waits until no membership change is in progress, and `node` has reached its target role.
 fn wait(client: &Client, node: &Value) -> Result<(), Failure> {
-    let mut is_told = false;
+    let mut has_noted = false;
     loop {
-        let told = client.poll(client.request("GET", "/members?settled=true", is_members))?;
-        let member = told["members"].as_array().into_iter().flatten().find(|member| member["node"] == *node);
-        let becomes = member.map_or(&Value::Null, |member| &member["then"]);
-        if told["complete"] == true && becomes.is_null() {
+        let answer = client.poll(client.request("GET", "/members?settled=true", is_members))?;
+        let member = answer["members"].as_array().into_iter().flatten().find(|member| member["node"] == *node);
+        let target_role = member.map_or(&Value::Null, |member| &member["then"]);
+        if answer["complete"] == true && target_role.is_null() {
             return Ok(());
         }
-        if !is_told && !becomes.is_null() {
+        if !has_noted && !target_role.is_null() {
             output::note(&format!("node {node} must be started and catch up; waiting for that"));
-            is_told = true;
+            has_noted = true;
         }
     }
 }
 
-/// Prints a line for each member: what the log has of it, and what it says itself.
+/// Prints a table of the members, with their replicated configuration and the status that each
+/// reports.
 fn list(client: &Client) -> Result<(), Failure> {
-    let told = client.read(client.request("GET", "/members", is_members))?;
+    let answer = client.read(client.request("GET", "/members", is_members))?;
     let nodes = every_node(client);
     let decided = |node: &Node| node.status.as_ref().ok().and_then(|status| status["decided"].as_u64());
-    let most = nodes.iter().filter_map(decided).max().unwrap_or(0);
+    let max_decided = nodes.iter().filter_map(decided).max().unwrap_or(0);
     let columns = ["node", "role", "then", "rpc", "http", "store", "behind", "version"];
     let mut rows = vec![columns.map(str::to_owned).to_vec()];
-    for member in told["members"].as_array().into_iter().flatten() {
+    for member in answer["members"].as_array().into_iter().flatten() {
         let node = nodes.iter().find(|node| node.number.is_some() && node.number == member["node"].as_u64());
         let text = |value: &Value| match value {
             Value::Null => "-".to_owned(),
@@ -125,7 +127,7 @@ fn list(client: &Client) -> Result<(), Failure> {
             other => other.to_string(),
         };
         let mut row: Vec<String> = columns[..6].iter().map(|column| text(&member[*column])).collect();
-        let behind = node.and_then(decided).map(|decided| (most - decided).to_string());
+        let behind = node.and_then(decided).map(|decided| (max_decided - decided).to_string());
         row.push(behind.unwrap_or_else(|| "no answer".into()));
         let version = node.and_then(|node| node.status.as_ref().ok()).map(|status| text(&status["version"]));
         row.push(version.unwrap_or_else(|| "-".into()));

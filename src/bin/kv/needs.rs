@@ -1,4 +1,5 @@
-//! Finds out, before a restore writes anything, whether the cluster could serve the backup.
+//! Checks, before a restore writes anything, that the cluster has the space, feature level and
+//! users that the backup needs.
 
 use super::output;
 use super::restore::{is_below_level, users_of};
@@ -9,16 +10,16 @@ use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
 use serde_json::Value;
 
-/// A node leaves a tenth of its file system free, and at most so many bytes.
-const MARGIN_MAX: u64 = 64 << 20;
+/// A node leaves a tenth of its file system free, but at most this many bytes.
+const MARGIN_BYTES_MAX: u64 = 64 << 20;
 
-/// About what the data directory of an empty store takes: its journal and its reserve.
-const EMPTY_BYTES: u64 = 12 << 20;
+/// The approximate size of an empty store's data directory, in bytes: its journal and its reserve.
+const EMPTY_STORE_BYTES: u64 = 12 << 20;
 
-/// What a backup needs of a cluster.
+/// The requirements that a backup places on a cluster.
 #[derive(Default)]
 pub(super) struct Needs {
-    /// The least space that its keys take in a store.
+    /// The minimum space that the backup's keys take in a store.
     bytes: u64,
     accounts: Vec<Account>,
     roles: Roles,
@@ -36,29 +37,30 @@ impl Needs {
         self.bytes += paxos_runtime::storage::bytes_on_disk(bytes).start();
     }
 
-    /// Fails with all that the cluster lacks. `is_enforced` says whether the backup's users are.
-    /// A run that `resumes` restores the keys even if it may not add the users.
+    /// Fails with a list of all unmet requirements. `is_enforced` says whether the backup enforces
+    /// permissions. A run that `resumes` restores the keys even if it is not allowed to add the
+    /// users.
     pub(super) fn check(&self, client: &Client, is_enforced: bool, resumes: bool) -> Result<(), Failure> {
         let statuses: Vec<Value> = every_node(client).into_iter().filter_map(|node| node.status.ok()).collect();
-        let mut lacking: Vec<String> = statuses.iter().filter_map(|status| self.lacking_space(status)).collect();
-        lacking.extend(self.lacking_together(&statuses).filter(|_| lacking.is_empty()));
+        let mut problems: Vec<String> = statuses.iter().filter_map(|status| self.node_space_problem(status)).collect();
+        problems.extend(self.shared_space_problem(&statuses).filter(|_| problems.is_empty()));
         if self.roles != Roles::default() && is_below_level(client, LEVEL_3) {
-            lacking.push(format!("roles and passwords need feature level {LEVEL_3}: run `kv upgrade finish`"));
+            problems.push(format!("roles and passwords need feature level {LEVEL_3}: run `kv upgrade finish`"));
         }
         if !self.accounts.is_empty() {
-            // The releases don't tell.
+            // Earlier releases do not report this field, so assume that they accept certificates.
             let takes_certificates = statuses.iter().any(|status| status["takes_certificates"] != false);
             let needs_tokens = is_enforced && !takes_certificates && !statuses.is_empty();
-            lacking.extend(self.lacking_for_users(client, needs_tokens, resumes));
+            problems.extend(self.user_problem(client, needs_tokens, resumes));
         }
-        if lacking.is_empty() {
+        if problems.is_empty() {
             Ok(())
         } else {
-            Err(Failure::Refused(format!("nothing was written: {}", lacking.join("; "))))
+            Err(Failure::Refused(format!("nothing was written: {}", problems.join("; "))))
         }
     }
 
-    fn lacking_space(&self, status: &Value) -> Option<String> {
+    fn node_space_problem(&self, status: &Value) -> Option<String> {
         let node = &status["node"];
         let limit = status["sizes"]["store_limit_bytes"].as_u64()? / 10 * 9;
         let why = format!(
@@ -73,15 +75,16 @@ impl Needs {
         (self.bytes >= limit).then_some(why)
     }
 
-    /// Nodes that share a file system each count all its space as their own.
-    fn lacking_together(&self, statuses: &[Value]) -> Option<String> {
+    /// Checks the space for nodes that share a file system, since each of them counts all its free
+    /// space as its own.
+    fn shared_space_problem(&self, statuses: &[Value]) -> Option<String> {
         statuses.iter().map(|status| &status["file_system"]).find_map(|disk| {
             let sharing = statuses.iter().filter(|other| other["file_system"]["id"] == disk["id"]);
-            // An interrupted restore has written a part already.
-            let written = sharing.clone().filter_map(|it| it["sizes"]["store_bytes"].as_u64()?.checked_sub(EMPTY_BYTES));
+            // Count the space that an interrupted restore has already used as available.
+            let written = sharing.clone().filter_map(|it| it["sizes"]["store_bytes"].as_u64()?.checked_sub(EMPTY_STORE_BYTES));
             let nodes = sharing.count() as u64;
             let free = disk["free_bytes"].as_u64()?.saturating_add(written.sum());
-            let usable = free - (free / 10).min(MARGIN_MAX);
+            let usable = free - (free / 10).min(MARGIN_BYTES_MAX);
             (nodes > 1 && nodes * self.bytes >= usable).then(|| {
                 format!(
                     "the keys take at least {} MiB at each of {nodes} nodes on one file system, which has space for {} MiB. \
@@ -93,13 +96,14 @@ impl Needs {
         })
     }
 
-    /// `needs_tokens` says whether a user without a token will be locked out.
-    fn lacking_for_users(&self, client: &Client, needs_tokens: bool, resumes: bool) -> Option<String> {
+    /// Checks that the backup's users can be added, and that an administrator can still log in
+    /// afterwards. `needs_tokens` says whether a user without a token will be locked out.
+    fn user_problem(&self, client: &Client, needs_tokens: bool, resumes: bool) -> Option<String> {
         let has_users = match users_of(client) {
             Ok(users) => users["users"].as_array().is_some_and(|users| !users.is_empty()),
             Err(Failure::Usage(_)) if !resumes => {
                 let why = "the backup has users, and only an administrator of this cluster may add them";
-                return Some(format!("{why}. Use the token of one, which `node token` makes"));
+                return Some(format!("{why}. Use an administrator's token, which `node token` makes"));
             }
             Err(_) => return None,
         };

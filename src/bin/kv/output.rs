@@ -1,4 +1,4 @@
-//! Prints results.
+//! Prints the results and messages of `kv`, and maps errors to exit statuses.
 //!
 //! Keys and values may contain control characters. These are escaped on a terminal, where they
 //! could move the cursor or overwrite text. Output to a pipe or a file is unchanged.
@@ -13,16 +13,17 @@ use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 
-/// Shows control characters, and those that change the direction of text, as JSON escapes them.
+/// Escapes control characters, and characters that change the direction of text, in JSON's `\uXXXX`
+/// notation.
 pub(crate) fn visible(text: &str) -> Cow<'_, str> {
-    let acts = |char: char| {
+    let needs_escape = |char: char| {
         char.is_control()
             || matches!(char, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
     };
-    if !text.contains(acts) {
+    if !text.contains(needs_escape) {
         return text.into();
     }
-    let escape = |char| if acts(char) { format!("\\u{:04x}", u32::from(char)) } else { char.to_string() };
+    let escape = |char| if needs_escape(char) { format!("\\u{:04x}", u32::from(char)) } else { char.to_string() };
     text.chars().map(escape).collect::<String>().into()
 }
 
@@ -48,7 +49,7 @@ pub(crate) fn line(text: &str) -> io::Result<()> {
     write_lines([text])
 }
 
-/// How a command ends if not with status 0.
+/// The exit status and the message of a command that failed.
 pub(crate) struct Exit {
     pub(crate) status: u8,
     /// The message for the standard error.
@@ -73,11 +74,11 @@ pub(crate) const NOT_TEXT: &str =
     "a key or a value is not UTF-8. `kv list`, `kv get`, `kv watch --prefix` and `kv txn --base64` show any bytes";
 
 impl From<Failure> for Exit {
-    /// Prints the present entry of a conflict.
+    /// Maps a failure to its exit status. For a conflict, also prints the key's current entry.
     fn from(failure: Failure) -> Exit {
         match failure {
             Failure::Refused(why) | Failure::Declined(why) => Exit::new(1, why),
-            // The node's advice is for clients of HTTP.
+            // Replace the node's advice, which is meant for HTTP clients.
             Failure::Usage(why) if Refusal::NotText.is(&why) => Exit::new(2, NOT_TEXT),
             Failure::Usage(why) => Exit::new(2, why),
             Failure::Conflict(entry) => {
@@ -116,7 +117,8 @@ pub(crate) enum Printed {
     NobodyReads,
 }
 
-/// Whether the reader of a pipe has closed it. Nothing needs to be printed to notice that.
+/// Returns whether the reader of the standard output has closed the pipe. This works without
+/// printing anything.
 pub(crate) fn nobody_reads() -> bool {
     let output = io::stdout();
     // macOS reports nothing unless an event is asked for.
@@ -133,12 +135,12 @@ fn printed(result: io::Result<()>) -> Result<Printed, Failure> {
     }
 }
 
-/// Prints a line of what was read.
+/// Prints one line of a read's result.
 pub(crate) fn print(text: &str) -> Result<Printed, Failure> {
     printed(line(text))
 }
 
-/// Prints lines of what was read.
+/// Prints several lines of a read's result.
 pub(crate) fn print_lines<'a>(lines: impl IntoIterator<Item = &'a str>) -> Result<(), Failure> {
     printed(write_lines(lines)).map(|_| ())
 }
@@ -156,17 +158,17 @@ pub(crate) fn print_written(result: &Value) {
     }
 }
 
-/// Prints a message for a person.
+/// Prints a message to the standard error.
 pub(crate) fn note(text: &str) {
     let _ = io::stderr().write_all(noted(text).as_bytes());
 }
 
-/// The line that [`note`] prints.
+/// Formats the line that [`note`] prints.
 pub(crate) fn noted(text: &str) -> String {
     format!("kv: {}\n", visible(&as_installed(text)))
 }
 
-/// Rows with aligned columns, the first of which has their names.
+/// Formats rows as a table with aligned columns. The first row is the header.
 pub(crate) fn table(rows: &[Vec<String>]) -> Vec<String> {
     let rows: Vec<Vec<Cow<str>>> = rows.iter().map(|row| row.iter().map(|cell| visible(cell)).collect()).collect();
     let columns = rows.first().map_or(0, Vec::len);
@@ -185,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_that_acts_on_a_terminal_is_escaped() {
+    fn control_characters_are_escaped() {
         assert_eq!(visible("tür 🚪 \"\\"), "tür 🚪 \"\\");
         assert_eq!(visible("\u{1b}[2Jx\r\n\u{7f}\u{9b}\u{202e}"), "\\u001b[2Jx\\u000d\\u000a\\u007f\\u009b\\u202e");
     }

@@ -10,23 +10,25 @@ use serde_json::{Value, json};
 use std::thread;
 use std::time::Duration;
 
-/// The keys in the first page. Nothing is known about their size yet.
+/// The number of keys in the first page. It is small, since their size is still unknown.
 const FIRST_PAGE_KEYS: u64 = 32;
 const PAGE_KEYS_MAX: u64 = 10_000;
-/// The factor by which a page may have more keys than the one before, or fewer after a failure.
-const GROWTH: u64 = 8;
+/// The maximum factor by which a page grows over the previous one. After a failure, a page shrinks
+/// by this factor.
+const GROWTH_FACTOR: u64 = 8;
 /// Pages grow or shrink towards this many bytes of keys and values.
 const PAGE_BYTES: u64 = 4 << 20;
-/// The longest path of a read, in bytes. Nodes take 64 KiB, and proxies less.
+/// The maximum length of a request's path, in bytes. Nodes accept 64 KiB, but proxies accept less.
 const PATH_BYTES_MAX: usize = 4000;
-/// How often a later page is requested, and the pause in between. Together they outlast an
-/// election.
+/// How many times a page after the first is requested. With the pauses between them, the attempts
+/// outlast an election.
 const ATTEMPTS: u32 = 10;
-const PAUSE: Duration = Duration::from_millis(500);
-/// As the end of a range, this means no end. As its start, it is the least key.
-const ZERO: [u8; 1] = [0];
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// As the end of a range, this key means that the range is unbounded. As its start, it is the
+/// smallest key.
+const ZERO_KEY: [u8; 1] = [0];
 
-/// A key with what `kv` prints of it.
+/// A key with the fields that `kv` prints.
 pub(crate) struct Entry {
     pub(crate) key: Vec<u8>,
     pub(crate) val: Vec<u8>,
@@ -35,7 +37,7 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    fn of(record: &Value) -> Option<Entry> {
+    fn from_record(record: &Value) -> Option<Entry> {
         Some(Entry {
             key: from_base64(&record["key"])?,
             val: from_base64(&record["val"])?,
@@ -45,12 +47,12 @@ impl Entry {
     }
 }
 
-/// What is read.
+/// The range of keys to read, and the options for reading it.
 #[derive(Clone)]
 pub(crate) struct Query {
     pub(crate) start: Vec<u8>,
     pub(crate) end: Vec<u8>,
-    /// `None` is the present revision.
+    /// `None` means the current revision.
     pub(crate) revision: Option<i64>,
     pub(crate) limit: u64,
     pub(crate) keys_only: bool,
@@ -59,8 +61,8 @@ pub(crate) struct Query {
 
 impl Query {
     pub(crate) fn prefix(prefix: &str) -> Query {
-        let start = if prefix.is_empty() { ZERO.to_vec() } else { prefix.into() };
-        let end = end_of(prefix.as_bytes());
+        let start = if prefix.is_empty() { ZERO_KEY.to_vec() } else { prefix.into() };
+        let end = prefix_end(prefix.as_bytes());
         Query { start, end, revision: None, limit: u64::MAX, keys_only: false, local: false }
     }
 
@@ -68,23 +70,23 @@ impl Query {
         Query { end: successor(key.as_bytes()), ..Query::prefix(key) }
     }
 
-    /// Whether no key can match.
+    /// Returns whether no key can match.
     pub(crate) fn is_empty(&self) -> bool {
-        self.limit == 0 || (self.end != ZERO && self.start >= self.end)
+        self.limit == 0 || (self.end != ZERO_KEY && self.start >= self.end)
     }
 }
 
-/// The least key above all that begin with `prefix`.
-fn end_of(prefix: &[u8]) -> Vec<u8> {
+/// Returns the smallest key after all keys that begin with `prefix`.
+fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     match prefix.iter().rposition(|byte| *byte < u8::MAX) {
         Some(last) => [&prefix[..last], &[prefix[last] + 1]].concat(),
-        None => ZERO.to_vec(),
+        None => ZERO_KEY.to_vec(),
     }
 }
 
-/// The least key above `key` that a node accepts.
+/// Returns the smallest key after `key` that a node accepts.
 fn successor(key: &[u8]) -> Vec<u8> {
-    if key.len() < KEY_BYTES_MAX { [key, &ZERO].concat() } else { end_of(key) }
+    if key.len() < KEY_BYTES_MAX { [key, &ZERO_KEY].concat() } else { prefix_end(key) }
 }
 
 fn is_range(body: &Value) -> bool {
@@ -93,7 +95,7 @@ fn is_range(body: &Value) -> bool {
 
 pub(crate) struct Pages<'a> {
     client: &'a Client,
-    /// What is still to be read.
+    /// The part of the query that is still to be read.
     rest: Query,
     page_keys: u64,
     has_begun: bool,
@@ -104,12 +106,12 @@ impl Pages<'_> {
         Pages { client, rest: query, page_keys: FIRST_PAGE_KEYS, has_begun: false }
     }
 
-    /// The revision of all pages. It is known after the first.
+    /// Returns the revision at which all pages are read. It is known after the first page.
     pub(crate) fn revision(&self) -> Option<i64> {
         self.rest.revision
     }
 
-    /// Returns `None` after the last page.
+    /// Reads the next page. Returns `None` after the last page.
     pub(crate) fn next_page(&mut self) -> Result<Option<Vec<Entry>>, HistoryError> {
         if self.rest.is_empty() {
             return Ok(None);
@@ -118,17 +120,19 @@ impl Pages<'_> {
         if body["code"] == "compacted" {
             return Err(HistoryError::Compacted { oldest: body["oldest"].as_i64().unwrap_or_default() });
         }
-        let entries: Option<Vec<Entry>> = body["records"].as_array().into_iter().flatten().map(Entry::of).collect();
+        let entries: Option<Vec<Entry>> =
+            body["records"].as_array().into_iter().flatten().map(Entry::from_record).collect();
         let entries = entries.ok_or_else(|| Failure::Refused("the answer has a record that cannot be read".into()))?;
         self.has_begun = true;
-        // The answer has the present revision, also for a read of an earlier one.
+        // Keep a requested revision: the answer has the current revision even for a read of an
+        // earlier one.
         self.rest.revision = self.rest.revision.or(body["revision"].as_i64());
         match entries.last() {
             Some(last) if body["more"] == true => {
                 let count = entries.len() as u64;
                 let bytes: usize = entries.iter().map(|entry| entry.key.len() + entry.val.len()).sum();
                 let fitting = PAGE_BYTES * count / (bytes as u64).max(1);
-                self.page_keys = fitting.clamp(1, PAGE_KEYS_MAX.min(GROWTH * self.page_keys));
+                self.page_keys = fitting.clamp(1, PAGE_KEYS_MAX.min(GROWTH_FACTOR * self.page_keys));
                 self.rest.start = successor(&last.key);
                 self.rest.limit = self.rest.limit.saturating_sub(count);
             }
@@ -142,12 +146,13 @@ impl Pages<'_> {
         loop {
             match self.client.read_or_error(self.request(), &["compacted"]) {
                 Ok(mut body) => return Ok(body.pointer_mut("/responses/0/get").map(Value::take).unwrap_or(body)),
-                // If not even the first page arrives, the endpoints are probably wrong.
-                Err(Failure::Refused(_)) if self.has_begun && attempt < ATTEMPTS => thread::park_timeout(PAUSE),
+                // Retry only later pages. If even the first page fails, the endpoints are probably
+                // wrong.
+                Err(Failure::Refused(_)) if self.has_begun && attempt < ATTEMPTS => thread::park_timeout(RETRY_PAUSE),
                 Err(failure) => return Err(failure),
             }
-            // Large values may have followed small ones, and made the page too slow.
-            self.page_keys = self.page_keys.div_ceil(GROWTH);
+            // Shrink the page: large values may have followed small ones, and made it too slow.
+            self.page_keys = self.page_keys.div_ceil(GROWTH_FACTOR);
             attempt += 1;
         }
     }

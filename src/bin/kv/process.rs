@@ -1,10 +1,11 @@
-//! The command of `kv lock` as a child process, and the signals that are passed on to it.
+//! Runs the command of `kv lock` as a child process, and forwards signals to it.
 //!
-//! The command gets a process group of its own, so that a signal also reaches what it has started.
-//! In the foreground of a terminal it stays in the group of `kv`: another group could not read
-//! from the terminal. There, what the command has started gets a signal once its parent has ended.
+//! The command gets its own process group, so that a signal also reaches its descendants. In the
+//! foreground of a terminal, the command stays in the group of `kv`, since another group could not
+//! read from the terminal. In that case, each descendant gets the signal once its parent has
+//! exited.
 //!
-//! Other commands of `kv` only say their [`LastWords`] when a signal ends them.
+//! The other commands of `kv` only print their [`LastWords`] when a signal ends them.
 
 #![allow(unsafe_code, reason = "the standard library sends no signal other than SIGKILL")]
 
@@ -18,7 +19,7 @@ use std::sync::mpsc::{self, Receiver};
 use std::{future, mem, ptr, thread};
 use tokio::signal::unix::{SignalKind, signal};
 
-const PASSED_ON: [c_int; 6] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2];
+const FORWARDED_SIGNALS: [c_int; 6] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2];
 
 fn is_ignored(signal: c_int) -> bool {
     // SAFETY: zeros are a valid `sigaction`, and without a new action the call only fills it in.
@@ -28,14 +29,14 @@ fn is_ignored(signal: c_int) -> bool {
     }
 }
 
-/// Catches SIGCHLD and the signals that are passed on. One that is ignored, as under `nohup`, stays
-/// ignored for the command, too.
+/// Catches SIGCHLD and the signals that are forwarded. A signal that is ignored, as under `nohup`,
+/// stays ignored for the command, too.
 pub(crate) fn signals() -> io::Result<Receiver<c_int>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
-    // `tokio` would call the handler of `end_on_signals`, too.
-    handle_endings(libc::SIG_DFL);
+    // Remove the handler of `end_on_signals` first, or `tokio` would call it, too.
+    set_termination_handler(libc::SIG_DFL);
     let (sender, receiver) = mpsc::sync_channel(64);
-    for number in PASSED_ON.into_iter().filter(|number| !is_ignored(*number)).chain([SIGCHLD]) {
+    for number in FORWARDED_SIGNALS.into_iter().filter(|number| !is_ignored(*number)).chain([SIGCHLD]) {
         let _entered = runtime.enter();
         let mut arrivals = signal(SignalKind::from_raw(number))?;
         let sender = sender.clone();
@@ -45,7 +46,8 @@ pub(crate) fn signals() -> io::Result<Receiver<c_int>> {
     Ok(receiver)
 }
 
-/// Returns whether any process got the signal.
+/// Sends `signal` to a process, or to a group if `id` is negative. Returns whether any process
+/// received it.
 fn send(id: pid_t, signal: c_int) -> bool {
     // SAFETY: the call touches no memory.
     unsafe { libc::kill(id, signal) == 0 }
@@ -55,9 +57,9 @@ pub(crate) struct Process {
     id: pid_t,
     status: Option<ExitStatus>,
     has_own_group: bool,
-    /// The last signal that has asked the command to end.
-    ending: Option<c_int>,
-    /// The processes that the command has left outside its own group, and that still run.
+    /// The most recent signal that asked the command to terminate.
+    termination_signal: Option<c_int>,
+    /// The command's orphaned descendants that are still running outside its process group.
     orphans: Vec<pid_t>,
 }
 
@@ -70,25 +72,29 @@ impl Process {
             command.process_group(0);
         }
         platform::kill_with_parent(&mut command);
-        // A zombie would stay in the group for good where the first process reaps none.
+        // Reap orphans here. If process 1 does not reap them, a zombie would stay in the group
+        // forever.
         platform::adopt_orphans();
         let id = command.spawn()?.id() as pid_t;
-        Ok(Process { id, status: None, has_own_group, ending: None, orphans: Vec::new() })
+        Ok(Process { id, status: None, has_own_group, termination_signal: None, orphans: Vec::new() })
     }
 
     /// Sends a signal to the command, or to its group.
     pub(crate) fn signal(&mut self, signal: c_int) {
-        self.ending = matches!(signal, SIGHUP | SIGINT | SIGQUIT | SIGTERM | SIGKILL).then_some(signal).or(self.ending);
+        self.termination_signal = matches!(signal, SIGHUP | SIGINT | SIGQUIT | SIGTERM | SIGKILL)
+            .then_some(signal)
+            .or(self.termination_signal);
         let own = if self.has_own_group { Some(-self.id) } else { self.status.is_none().then_some(self.id) };
         own.iter().chain(&self.orphans).for_each(|id| _ = send(*id, signal));
     }
 
-    /// Passes on a signal that `kv` got. A terminal sends those of its keys to the command itself.
+    /// Forwards a signal that `kv` received. A terminal sends SIGINT and SIGQUIT to the command
+    /// directly, so those are not sent twice.
     pub(crate) fn pass_on(&mut self, signal: c_int) {
         if self.has_own_group || !matches!(signal, SIGINT | SIGQUIT) {
             self.signal(signal);
         } else {
-            self.ending = Some(signal);
+            self.termination_signal = Some(signal);
         }
     }
 
@@ -105,27 +111,27 @@ impl Process {
         }
     }
 
-    /// The exit status, once the command has ended. If a signal has ended it, all that it has
-    /// started must have ended, too: a script dies at once, and its service may take its time.
+    /// Returns the exit status once the command has exited. After a signal, all its descendants
+    /// must have exited, too: a script dies at once, but a service that it started may take longer.
     pub(crate) fn status(&mut self) -> io::Result<Option<ExitStatus>> {
         self.reap()?;
-        let Some(signal) = self.status.and_then(|status| self.ending.or(status.signal())) else {
+        let Some(signal) = self.status.and_then(|status| self.termination_signal.or(status.signal())) else {
             return Ok(self.status);
         };
         let has_group = self.has_own_group && send(-self.id, 0);
         let known = mem::replace(&mut self.orphans, platform::children(if self.has_own_group { self.id } else { -1 }));
-        if matches!(signal, SIGHUP | SIGTERM | SIGKILL) || self.has_own_group && self.ending.is_some() {
+        if matches!(signal, SIGHUP | SIGTERM | SIGKILL) || self.has_own_group && self.termination_signal.is_some() {
             self.orphans.iter().filter(|id| !known.contains(id)).for_each(|id| _ = send(*id, signal));
         }
         Ok(self.status.filter(|_| !has_group && self.orphans.is_empty()))
     }
 
-    /// Whether the command itself has ended.
+    /// Returns whether the command itself has exited, regardless of its descendants.
     pub(crate) fn has_exited(&self) -> bool {
         self.status.is_some()
     }
 
-    /// Kills what is left.
+    /// Kills the command and its remaining descendants.
     pub(crate) fn kill(&mut self) {
         self.signal(SIGKILL);
         if self.status.is_none() {
@@ -135,11 +141,11 @@ impl Process {
     }
 }
 
-const ENDING: [c_int; 4] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM];
-static LAST_WORDS: OnceLock<String> = OnceLock::new();
+const TERMINATION_SIGNALS: [c_int; 4] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM];
+static INTERRUPT_MESSAGE: OnceLock<String> = OnceLock::new();
 
 /// Ends the process as `signal` does by default.
-extern "C" fn end(signal: c_int) {
+extern "C" fn exit_by_signal(signal: c_int) {
     // SAFETY: a signal handler may make these calls.
     unsafe {
         if libc::getpid() == 1 {
@@ -150,27 +156,32 @@ extern "C" fn end(signal: c_int) {
     }
 }
 
-/// Lets a signal end this process also if it is the first of a container. The kernel drops those
-/// for which that has no handler.
+/// Makes termination signals end this process even if it is process 1 of a container. The kernel
+/// drops signals for which process 1 has no handler.
 pub(crate) fn end_on_signals() {
-    let is_first = std::process::id() == 1;
-    handle_endings(if is_first { end as extern "C" fn(c_int) as libc::sighandler_t } else { libc::SIG_DFL });
+    let is_process_1 = std::process::id() == 1;
+    set_termination_handler(if is_process_1 {
+        exit_by_signal as extern "C" fn(c_int) as libc::sighandler_t
+    } else {
+        libc::SIG_DFL
+    });
 }
 
-/// While it exists, a signal that ends the process first prints a line.
+/// A guard that makes a termination signal print a message before it ends the process.
 pub(crate) struct LastWords;
 
 impl LastWords {
-    /// Only the first `line` of a process counts.
-    pub(crate) fn are(line: String) -> LastWords {
-        extern "C" fn say(signal: c_int) {
-            let line = LAST_WORDS.get().map_or("", String::as_str);
+    /// Installs the signal handlers that print `line`. If this is called again, the first `line`
+    /// stays.
+    pub(crate) fn install(line: String) -> LastWords {
+        extern "C" fn print_and_exit(signal: c_int) {
+            let line = INTERRUPT_MESSAGE.get().map_or("", String::as_str);
             // SAFETY: a signal handler may make this call, and the line is never freed.
             unsafe { libc::write(2, line.as_ptr().cast(), line.len()) };
-            end(signal);
+            exit_by_signal(signal);
         }
-        LAST_WORDS.get_or_init(|| line);
-        handle_endings(say as extern "C" fn(c_int) as libc::sighandler_t);
+        INTERRUPT_MESSAGE.get_or_init(|| line);
+        set_termination_handler(print_and_exit as extern "C" fn(c_int) as libc::sighandler_t);
         LastWords
     }
 }
@@ -181,8 +192,8 @@ impl Drop for LastWords {
     }
 }
 
-fn handle_endings(handler: libc::sighandler_t) {
-    for signal in ENDING.into_iter().filter(|signal| !is_ignored(*signal)) {
+fn set_termination_handler(handler: libc::sighandler_t) {
+    for signal in TERMINATION_SIGNALS.into_iter().filter(|signal| !is_ignored(*signal)) {
         // SAFETY: the handler is the default, or a function that is safe in a signal.
         unsafe { libc::signal(signal, handler) };
     }

@@ -7,7 +7,7 @@ use paxos_client::nodes::Client;
 use paxos_client::{Keys, Operation, Response, Store, Txn};
 use serde_json::json;
 
-/// An entry as `kv get` prints it.
+/// Formats an entry as `kv get` prints it.
 fn line(entry: &Entry) -> String {
     let mut object = json!({"ver": entry.ver});
     set_bytes(&mut object, "key", &entry.key);

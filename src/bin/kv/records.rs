@@ -9,7 +9,7 @@ use paxos_client::{Error, Event, Record, Store};
 use serde_json::{Value, json};
 use std::path::Path;
 
-/// The most bytes of a transaction that are read. Nodes refuse much less.
+/// The maximum number of bytes that are read for a transaction. Nodes have a much lower limit.
 const TXN_BYTES_MAX: usize = 16 << 20;
 
 /// Sets the field `name` if the bytes are text, and otherwise `NAME_base64`.
@@ -34,7 +34,7 @@ fn record(record: &Record) -> Value {
     object
 }
 
-/// An event as it is printed.
+/// Converts an event to the JSON that is printed.
 pub(crate) fn event(event: &Event) -> Value {
     let mut object = record(&event.record);
     object["type"] = if event.deleted { "delete" } else { "put" }.into();
@@ -55,7 +55,7 @@ pub(crate) fn list(store: &Store, prefix: &str, revision: Option<i64>, print_rev
     Ok(output::print_lines(lines.iter().map(String::as_str))?)
 }
 
-/// Whether all operations of a transaction are reads.
+/// Returns whether all operations of a transaction are reads.
 fn is_read_only(txn: &Value) -> bool {
     let mut operations = ["success", "failure"].iter().filter_map(|branch| txn[branch].as_array()).flatten();
     operations.all(|one| one.get("put").is_none() && one.get("delete").is_none() && is_read_only(&one["txn"]))
@@ -63,7 +63,7 @@ fn is_read_only(txn: &Value) -> bool {
 
 pub(crate) fn txn(client: &Client, file: &Path, base64: bool) -> Result<(), Exit> {
     let (name, bytes) = value::input(file, TXN_BYTES_MAX)?;
-    let wrong = |why: String| Failure::Usage(format!("{name} has no transaction: {why}"));
+    let wrong = |why: String| Failure::Usage(format!("{name} does not contain a valid transaction: {why}"));
     if bytes.len() > TXN_BYTES_MAX {
         return Err(wrong(format!("it is longer than {TXN_BYTES_MAX} bytes")).into());
     }
@@ -71,7 +71,8 @@ pub(crate) fn txn(client: &Client, file: &Path, base64: bool) -> Result<(), Exit
     let txn: Value = serde_json::from_str(&text).map_err(|error| wrong(error.to_string()))?;
     let path = if base64 { "/txn?encoding=base64" } else { "/txn" };
     let mut request = client.request("POST", path, |body| body["revision"].is_i64() && body["succeeded"].is_boolean());
-    // The node judges the text itself: parsing would hide a field that is given twice.
+    // Send the original text for the node to validate: the parsed value would hide a duplicate
+    // field.
     request.body = text;
     let result = if is_read_only(&txn) {
         let result = client.read(request)?;
@@ -87,7 +88,7 @@ pub(crate) fn txn(client: &Client, file: &Path, base64: bool) -> Result<(), Exit
 
 pub(crate) fn compact(store: &Store, revision: i64) -> Result<(), Exit> {
     match store.compact(revision) {
-        // An earlier compaction has done what is asked for.
+        // The history is already compacted that far, which counts as success.
         Err(Error::Wrong(why)) if Refusal::Compacted.is(&why) => {}
         done => done?,
     }

@@ -1,7 +1,8 @@
-//! Recognises the refusals of released nodes by their text.
+//! Recognises a node's refusals by their text.
 //!
-//! Their codes are too coarse for most of these, and the client's released `Failure` keeps no code.
-//! `kv` must work with every release, so these words stay in the messages of later nodes.
+//! The error codes are too coarse for most of these refusals, and the client's public `Failure`
+//! type keeps no code. `kv` must work with every release, so later releases must keep these phrases
+//! in their messages.
 
 #[derive(Clone, Copy)]
 pub(crate) enum Refusal {

@@ -28,14 +28,14 @@ const REQUEST_BYTES: usize = 256 << 10;
 /// How many times a request is sent to all nodes in turn before the restore gives up.
 const ROUNDS: u64 = 10;
 /// The pause between two such rounds.
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// The kinds of lines, in the order in which they are restored. The version floor, the settings and
 /// the users follow.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     Values,
-    /// They come late, since their time runs from then on.
+    /// Leases come late, since their TTL starts to run when they are restored.
     Leases,
     LeasedValues,
     /// Once the cluster has tombstones, it may garbage-collect them, even during the restore. That
@@ -45,7 +45,8 @@ enum Stage {
     Tombstones,
 }
 
-/// When a line is restored, and about how many bytes it takes. `None` for a user.
+/// Returns the stage in which a line is restored, and its approximate size in bytes. Returns `None`
+/// for users and roles.
 fn stage_of(line: &Line) -> Option<(Stage, usize)> {
     let (exists, lease, bytes) = match line {
         Line::Entry(entry) => (!entry.val.is_empty(), 0, entry.key.len() + entry.val.len()),
@@ -60,8 +61,8 @@ fn stage_of(line: &Line) -> Option<(Stage, usize)> {
     }
 }
 
-/// What the first reading of a file has found.
-struct Contents {
+/// What the first pass over a backup file has found.
+struct BackupContents {
     head: Head,
     /// `None` in format 1.
     state: Option<State>,
@@ -72,23 +73,33 @@ struct Contents {
 /// Restores the backup in `path`, and returns a summary.
 pub(crate) fn restore(client: &Client, path: &Path, resume: bool) -> Result<Value, Failure> {
     let bad_file = |why: String| Failure::Refused(format!("nothing was written, since {} {why}", path.display()));
-    // No option has a secret.
+    // The arguments are safe to print, since no option contains a secret.
     let mut words: Vec<String> = std::env::args_os().skip(1).map(|it| word(&it.to_string_lossy())).collect();
     if let Some(at) = words.iter().position(|it| it == "restore").filter(|_| !resume) {
         words.insert(at + 1, "--resume".into());
     }
-    let next = format!("`kv {}`", words.join(" "));
-    load(client, Saved::open(path).map_err(bad_file)?, bad_file, (resume.then_some(Origin::File), &next), &mut |_| ())
+    let resume_command = format!("`kv {}`", words.join(" "));
+    load(
+        client,
+        Saved::open(path).map_err(bad_file)?,
+        bad_file,
+        resume.then_some(Origin::File),
+        &resume_command,
+        &mut |_| (),
+    )
 }
 
-/// Restores `input`, and returns a summary. `progress` is told how many keys are done.
-/// Unless `resume` says where an earlier run had its input from, the cluster must be empty. `next`
-/// is the command that goes on after an interruption.
+/// Restores `input`, and returns a summary.
+///
+/// The cluster must be empty, unless `resume` names the kind of input of an interrupted run. `resume_command`
+/// is the command that resumes this run if it is interrupted. `progress` is called with the number
+/// of keys done so far.
 pub(super) fn load(
     client: &Client,
     mut input: Saved,
     bad_file: impl Fn(String) -> Failure,
-    (resume, next): (Option<Origin>, &str),
+    resume: Option<Origin>,
+    resume_command: &str,
     progress: &mut dyn FnMut(u64),
 ) -> Result<Value, Failure> {
     let mut users = Vec::new();
@@ -102,7 +113,7 @@ pub(super) fn load(
         }
         Ok(())
     })?;
-    let contents = Contents { head, state, users, stages };
+    let contents = BackupContents { head, state, users, stages };
     let earlier = match resume {
         Some(origin) => input.text().map_err(&bad_file).and_then(|text| resume::check(client, text, &bad_file, origin)),
         None => refuse_unless_empty(client).map(|()| Earlier::Resumable),
@@ -111,18 +122,18 @@ pub(super) fn load(
         Earlier::Resumable => {
             let is_enforced = contents.state.as_ref().is_some_and(|state| state.users == Users::Enforced);
             needs.check(client, is_enforced, resume.is_some())?;
-            write(client, &mut input, (&contents, next), progress)
+            write(client, &mut input, &contents, resume_command, progress)
         }
         Earlier::Complete { keys, floor } => {
             if contents.state.as_ref().is_some_and(|state| state.users == Users::Enforced) {
                 warn_if_open(client, "this run has restored no users");
             }
-            Ok(summary(&contents, (0, keys), floor))
+            Ok(summary(&contents, 0, keys, floor))
         }
     });
     let summary = summary.map_err(|failure| match failure {
-        Failure::Usage(why) => Failure::Usage(why + &about_users(client, &contents)),
-        Failure::Unknown(why) => Failure::Unknown(why + &about_users(client, &contents)),
+        Failure::Usage(why) => Failure::Usage(why + &users_hint(client, &contents)),
+        Failure::Unknown(why) => Failure::Unknown(why + &users_hint(client, &contents)),
         other => other,
     })?;
     warn_of_users(client, contents.state.map(|state| state.users));
@@ -132,13 +143,15 @@ pub(super) fn load(
 fn write(
     client: &Client,
     input: &mut Saved,
-    (contents, next): (&Contents, &str),
+    contents: &BackupContents,
+    resume_command: &str,
     progress: &mut dyn FnMut(u64),
 ) -> Result<Value, Failure> {
     let session = client.open_session_after_read()?;
-    let interrupted =
-        output::noted(&format!("interrupted: the cluster may have only a part of the data. Go on with {next}"));
-    let _last_words = process::LastWords::are(interrupted);
+    let interrupted = output::noted(&format!(
+        "interrupted: the cluster may have only a part of the data. Resume with {resume_command}"
+    ));
+    let _interrupt_message = process::LastWords::install(interrupted);
     let mut restore = Restore { client, session, sequence: 0, has_written: false, restored: 0, present: 0, progress };
     let floor = restore.run(input, contents);
     client.end_session(&restore.session);
@@ -152,7 +165,7 @@ fn write(
                 .into(),
         ),
         Failure::Usage(why) => Failure::Usage(format!(
-            "{restored} {entries_were} restored; the cluster refuses the next ones for good: {why}. Give this restore \
+            "{restored} {entries_were} restored; the cluster permanently refuses the next ones: {why}. Give this restore \
              up: stop the nodes, move their data directories aside (`logcat DIR` shows what one holds), and begin \
              again without the cause"
         )),
@@ -160,13 +173,13 @@ fn write(
             Failure::Refused(format!("nothing was written: {why}"))
         }
         Failure::Refused(why) | Failure::Declined(why) | Failure::Unknown(why) | Failure::SessionLost(why) => {
-            Failure::Unknown(format!("{restored} {entries_were} restored; go on with {next}: {why}"))
+            Failure::Unknown(format!("{restored} {entries_were} restored; resume with {resume_command}: {why}"))
         }
     })?;
-    Ok(summary(contents, (restored, present), floor))
+    Ok(summary(contents, restored, present, floor))
 }
 
-fn summary(contents: &Contents, (restored, present): (u64, u64), floor: u64) -> Value {
+fn summary(contents: &BackupContents, restored: u64, present: u64, floor: u64) -> Value {
     json!({"cluster": contents.head.cluster, "restored": restored, "present": present, "floor": floor})
 }
 
@@ -180,17 +193,19 @@ pub(super) fn is_below_level(client: &Client, level: u32) -> bool {
     status.is_ok_and(|status| status["level"]["present"].as_u64().unwrap_or(0) < level.into())
 }
 
-/// The answer to `GET /users`. [`Failure::Usage`] says that the caller is no administrator.
+/// Returns the answer to `GET /users`. [`Failure::Usage`] means that the caller is not an
+/// administrator.
 pub(super) fn users_of(client: &Client) -> Result<Value, Failure> {
     client.read(client.request("GET", "/users", |body| body["needs_rights"].is_boolean()))
 }
 
-/// What a failure must add if the backup's own users may be its cause, or are still missing.
-fn about_users(client: &Client, contents: &Contents) -> String {
+/// Returns a sentence to append to an error, if the backup's users may have caused the error or are
+/// not restored yet.
+fn users_hint(client: &Client, contents: &BackupContents) -> String {
     let is_protected = contents.state.as_ref().is_some_and(|state| matches!(state.users, Users::Enforced));
     match (!contents.users.is_empty()).then(|| users_of(client)) {
         Some(Err(Failure::Usage(_))) => {
-            ". The cluster has users, and you are none of its administrators. If this backup has brought them, its \
+            ". The cluster has users, and you are not an administrator. If this backup has brought them, its \
              restore is complete, since they come last: use the tokens of the old cluster"
         }
         Some(Ok(users)) if users["needs_rights"] == true => "",
@@ -203,7 +218,7 @@ fn about_users(client: &Client, contents: &Contents) -> String {
 /// Warns after a restore if the cluster is not protected as the old one may have been.
 fn warn_of_users(client: &Client, users: Option<Users>) {
     match users {
-        // This one is protected if the old one was.
+        // The new cluster is protected if the old one was.
         Some(Users::None | Users::Prepared | Users::Enforced) => return,
         Some(_) => output::note("warning: the users were left out of this backup, since no administrator took it"),
         None => {}
@@ -211,7 +226,7 @@ fn warn_of_users(client: &Client, users: Option<Users>) {
     warn_if_open(client, "the backup has no users");
 }
 
-/// Warns if the cluster lets everybody in. `cause` says why it got no users.
+/// Warns if the cluster requires no authentication. `cause` says why no users were restored.
 pub(super) fn warn_if_open(client: &Client, cause: &str) {
     let remedy = "`node token` makes the first user";
     match users_of(client) {
@@ -246,7 +261,7 @@ fn read_stage(
     let mut batch = Vec::new();
     let mut bytes = 0;
     read_all(input, changed, |line| {
-        let Some((_, size)) = stage_of(&line).filter(|(of_line, _)| *of_line == stage) else { return Ok(()) };
+        let Some((_, size)) = stage_of(&line).filter(|(line_stage, _)| *line_stage == stage) else { return Ok(()) };
         if batch.len() >= count_max || !batch.is_empty() && bytes + size > REQUEST_BYTES {
             each(&batch)?;
             batch.clear();
@@ -284,25 +299,30 @@ pub(super) fn refuse_unless_empty(client: &Client) -> Result<(), Failure> {
 struct Restore<'a> {
     client: &'a Client,
     session: String,
-    /// The number of the latest operation.
+    /// The sequence number of the latest operation.
     sequence: u64,
-    /// Whether any operation was done.
+    /// Whether any operation has succeeded.
     has_written: bool,
-    /// Entries that were written.
+    /// The number of entries that were written.
     restored: u64,
-    /// Entries that the cluster had already.
+    /// The number of entries that the cluster already had.
     present: u64,
     progress: &'a mut dyn FnMut(u64),
 }
 
 impl Restore<'_> {
-    /// Restores everything, and returns the cluster's resulting floor. The users come last, so
-    /// that the credentials with which the restore has begun count until its end.
-    fn run(&mut self, input: &mut Saved, Contents { head, state, users, stages }: &Contents) -> Result<u64, Failure> {
+    /// Restores everything, and returns the cluster's resulting version floor. The users come last,
+    /// so that the credentials with which the restore began stay valid until its end.
+    fn run(
+        &mut self,
+        input: &mut Saved,
+        BackupContents { head, state, users, stages }: &BackupContents,
+    ) -> Result<u64, Failure> {
         let begin = json!({"begin": {"revision": state.as_ref().map_or(0, |state| state.revision)}});
         let has_revisions = match self.send_part(begin, |body| body["revision"].is_i64()) {
             Ok(_) => true,
-            // Below feature level 2 there is no revision to raise. Other causes stop the rest.
+            // Below feature level 2 there is no revision to raise. If the refusal has another
+            // cause, the next requests fail, too.
             Err(Failure::Usage(_)) if state.is_none() => false,
             Err(failure) => return Err(failure),
         };
@@ -325,21 +345,23 @@ impl Restore<'_> {
         Ok(floor["floor"].as_u64().unwrap_or_default())
     }
 
-    /// Sends the lines of one stage, in lists that have this `name` and up to `count_max` elements.
-    /// A thread reads the next list while the cluster writes one.
+    /// Sends the lines of one stage in batches of up to `count_max`, each in the JSON field `name`.
+    /// A thread reads the next batch while the cluster writes the current one.
     fn write_stage(&mut self, input: &mut Saved, stage: Stage, name: &str, count_max: usize) -> Result<(), Failure> {
         thread::scope(|scope| {
             let (sender, bodies) = mpsc::sync_channel(0);
             let read = move || {
                 read_stage(input, stage, count_max, |batch| {
-                    // A detour through `Value` would take longer than reading the lines.
+                    // Serialize directly: converting to `Value` first would take longer than
+                    // reading the lines.
                     let body = serde_json::to_string(&BTreeMap::from([(name, batch)]));
                     let sent = sender.send(body.expect("every line has a form in JSON"));
                     sent.map_err(|_| Failure::Refused("a write has failed".into()))
                 })
             };
             let reader = thread::Builder::new().spawn_scoped(scope, read);
-            let reader = reader.map_err(|error| Failure::Refused(format!("no thread can read the file: {error}")))?;
+            let reader =
+                reader.map_err(|error| Failure::Refused(format!("cannot start a thread to read the file: {error}")))?;
             // A failure drops the receiver, which ends the reader.
             bodies.into_iter().try_for_each(|body| self.write_batch(&body))?;
             reader.join().unwrap_or_else(|panic| resume_unwind(panic))
@@ -349,7 +371,8 @@ impl Restore<'_> {
     fn write_batch(&mut self, body: &str) -> Result<(), Failure> {
         let is_done = |body: &Value| answer::is_restored(body) || body["leases"].is_u64();
         let answer = match self.send_part(body, is_done) {
-            // The old cluster took larger requests. Its setting comes back after the keys.
+            // The old cluster allowed larger requests. Raise the limit for now; the backup's own
+            // setting is restored after the keys.
             Err(Failure::Usage(why)) if body.len() > REQUEST_BYTES_MAX && Refusal::TooLarge.is(&why) => {
                 let most = RequestLimits::CEILING.bytes;
                 output::note(&format!("max_request_bytes is raised to {most} for a large value"));
@@ -364,12 +387,14 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Sets what differs. A setting may not suit this cluster, as a `snapshot_every` for which its
-    /// stores lack the space. That must not keep the other settings and the users out.
+    /// Restores the settings that differ from the cluster's. A rejected setting only causes a
+    /// warning, so that the other settings and the users are still restored. For example, the
+    /// stores may lack the space for the backup's `snapshot_every`.
     fn write_settings(&mut self, settings: &BTreeMap<String, u64>) -> Result<(), Failure> {
         let is_config = |body: &Value| body["settings"].is_object();
         let present = self.client.read(self.client.request("GET", "/config", is_config)).unwrap_or_default();
-        // Below feature level 3 this is the default, and nobody has asked for it.
+        // A backup from below feature level 3 has this value as a default, not because anybody
+        // chose it.
         let is_unset = |name: &str, value| {
             (name, value << 20) == ("history_mib", HISTORY_BYTES) && !settings.contains_key("max_txn_ops")
         };
@@ -384,6 +409,7 @@ impl Restore<'_> {
         Ok(())
     }
 
+    /// Ends the restore, and adds the backup's users and roles.
     fn end(&mut self, users: &[Line], enforced: bool) -> Result<(), Failure> {
         let (roles, accounts): (Vec<_>, Vec<_>) = users.iter().partition(|line| matches!(line, Line::Roles(_)));
         let mut body = json!({"end": {"users": accounts, "enforced": enforced}});
@@ -405,7 +431,7 @@ impl Restore<'_> {
         self.send("POST", "/restore", body, expected)
     }
 
-    /// Sends the next operation of the session, again and again until it is done.
+    /// Sends the next operation of the session, and retries it for up to [`ROUNDS`] rounds.
     fn send(
         &mut self,
         method: &'static str,
@@ -416,7 +442,7 @@ impl Restore<'_> {
         self.sequence += 1;
         let body = body.to_string();
         let mut round = 1;
-        // Why an earlier attempt may have been done.
+        // The error of an earlier attempt whose outcome is unknown.
         let mut unknown = None;
         loop {
             let mut request = self.client.request(method, path, expected);
@@ -430,7 +456,7 @@ impl Restore<'_> {
                 }
             }
             round += 1;
-            thread::park_timeout(PAUSE);
+            thread::park_timeout(RETRY_PAUSE);
         }
     }
 }

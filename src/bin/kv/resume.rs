@@ -1,8 +1,9 @@
-//! Decides whether `--resume` may go on, by comparing a backup of the cluster with the input.
+//! Decides whether `--resume` may continue a restore, by comparing a backup of the cluster with the
+//! input.
 //!
-//! The cluster knows whether a restore is unfinished, but not of which backup. So it must hold
-//! nothing that the restore of this input would not have left there: then a resume overwrites no
-//! client's write, and ends in the same state as a restore that was never interrupted.
+//! The cluster knows whether a restore is unfinished, but not which backup it came from. So the
+//! cluster must hold only data that a restore of this input would have written. Then resuming
+//! overwrites no client's write, and ends in the same state as an uninterrupted restore.
 
 use super::{backup, output};
 use paxos::backup::format2::{Line, Reader};
@@ -25,36 +26,36 @@ pub(super) enum Origin {
     Etcd,
 }
 
-/// How far an earlier run has come.
+/// The state in which an earlier run has left the cluster.
 pub(super) enum Earlier {
-    /// It was interrupted, or only repeats itself if it goes on.
+    /// The run was interrupted, or resuming would only repeat its writes.
     Resumable,
-    /// It has ended. Going on would undo later changes of users, settings and leases, and compact
-    /// the history.
+    /// The run has finished. Resuming would undo later changes to users, settings and leases, and
+    /// compact the history.
     Complete { keys: u64, floor: u64 },
 }
 
-/// The keys of a backup in order, and what else was read on the way.
-struct Keys<R, F> {
+/// Reads the keys of a backup in order, and collects the leases and token hashes that it passes.
+struct BackupKeys<R, F> {
     reader: Reader<R>,
-    /// Makes the failure for a backup that cannot be read.
+    /// Builds the error for a backup that cannot be read.
     unreadable: F,
     leases: BTreeSet<LeaseId>,
     token_hashes: BTreeSet<Arc<str>>,
 }
 
-impl<R: BufRead, F: Fn(String) -> Failure> Keys<R, F> {
+impl<R: BufRead, F: Fn(String) -> Failure> BackupKeys<R, F> {
     fn new(input: R, unreadable: F) -> Result<Self, Failure> {
         let reader = Reader::new(input).map_err(&unreadable)?;
-        Ok(Keys { reader, unreadable, leases: BTreeSet::new(), token_hashes: BTreeSet::new() })
+        Ok(BackupKeys { reader, unreadable, leases: BTreeSet::new(), token_hashes: BTreeSet::new() })
     }
 
-    /// `None` in format 1.
+    /// Returns the backup's revision, or `None` in format 1.
     fn revision(&self) -> Option<Revision> {
         self.reader.state.as_ref().map(|state| state.revision)
     }
 
-    /// The next key, which may be a deleted one. A record of format 1 has no revisions.
+    /// Returns the next key, which may be a tombstone. Records of format 1 have no revisions.
     fn next(&mut self) -> Result<Option<Record>, Failure> {
         for line in &mut self.reader {
             match line.map_err(&self.unreadable)? {
@@ -78,16 +79,16 @@ impl<R: BufRead, F: Fn(String) -> Failure> Keys<R, F> {
     }
 }
 
-/// Fails unless the cluster holds nothing but a part of `input`.
+/// Fails unless everything in the cluster is part of `input`. Returns how far the earlier run got.
 pub(super) fn check(
     client: &Client,
     input: impl BufRead,
     bad_input: impl Fn(String) -> Failure,
     origin: Origin,
 ) -> Result<Earlier, Failure> {
-    let mut input = Keys::new(input, bad_input)?;
+    let mut input = BackupKeys::new(input, bad_input)?;
     let bad_backup = |why| Failure::Refused(format!("nothing was written: the backup of the cluster {why}"));
-    // The releases know no such parameter, and show an unfinished restore without it.
+    // Earlier releases do not know this parameter, and back up an unfinished restore without it.
     let stream = match backup::begin(client, "unfinished=true") {
         Err(Failure::Usage(_)) => backup::begin(client, ""),
         begun => begun,
@@ -96,14 +97,15 @@ pub(super) fn check(
         Failure::Refused(why) => Failure::Refused(format!("nothing was written: {why}")),
         other => other,
     })?;
-    let mut cluster = Keys::new(BufReader::new(stream), bad_backup)?;
+    let mut cluster = BackupKeys::new(BufReader::new(stream), bad_backup)?;
     let revision = input.revision();
     let refusal = |record: &Record| refusal(origin, revision, record);
     let has_revisions = revision.and(cluster.revision()).is_some();
     let is_raised = cluster.revision() >= Some(RAISED_REVISION);
     let may_have_ended_leases = origin == Origin::Etcd && is_raised;
-    // The first value without a lease that the cluster lacks, and its keys that the input lacks.
-    let mut lacking = None;
+    // `first_missing` is the first key without a lease that the cluster lacks. `leased_extras` are the
+    // cluster's leased keys that the input lacks.
+    let mut first_missing = None;
     let mut leased_extras = Vec::<Record>::new();
     let mut keys = 0;
     let mut next_present = cluster.next()?;
@@ -127,39 +129,42 @@ pub(super) fn check(
             Some(present) if is_restored(&wanted, &present, has_revisions) => next_present = cluster.next()?,
             Some(present) if origin == Origin::File && present.ver >= wanted.ver => return Err(conflict(&present)),
             Some(present) => return Err(refusal(&present)),
-            None if wanted.exists() && wanted.lease == 0 => lacking = lacking.or(Some(wanted)),
+            None if wanted.exists() && wanted.lease == 0 => first_missing = first_missing.or(Some(wanted)),
             // The cluster may have collected a tombstone.
             None => has_all &= !wanted.exists() && wanted.ver <= floor,
         }
     }
-    // If its lease has ended in etcd, it will end here, too.
+    // An extra key is harmless only if its lease has ended in etcd, since that lease will then
+    // expire here, too.
     if let Some(extra) = leased_extras.iter().find(|extra| input.leases.contains(&extra.lease)) {
         return Err(refusal(extra));
     }
-    // If the backup's own cluster was restored a short time before, the clock is only a little
-    // ahead.
+    // A restore raises the revision according to the clock. If the backup's own cluster was
+    // restored shortly before, the revision rises only a little.
     let follows_clock = is_raised
         && revision >= Some(RAISED_REVISION)
         && is_unfinished(client)?.is_some_and(|is_unfinished| is_unfinished || origin == Origin::File);
     let jump_min = if follows_clock { 1 } else { RAISED_REVISION };
-    // Equal keys prove no restore: the cluster from which the backup was taken has them, too.
+    // Equal keys do not prove that a restore began: the cluster from which the backup was taken has
+    // them, too.
     let never_begun =
         revision.zip(cluster.revision()).is_some_and(|(backup, now)| now.saturating_sub(backup) < jump_min);
     let has_users = !input.token_hashes.is_disjoint(&cluster.token_hashes);
-    // Without keys in the backup, an empty cluster may be its source.
+    // If the backup has no keys, an empty cluster may be the one from which it was taken.
     if never_begun && (!is_empty || has_users || keys == 0) {
         let is_new = is_empty && cluster.token_hashes.is_empty() && cluster.leases.is_empty();
         let remedy = if is_new { "To begin one, leave out --resume" } else { "Use an empty cluster" };
         let why = format!("no restore of this data was begun in this cluster. {remedy}");
         return Err(Failure::Refused(format!("nothing was written: {why}")));
     }
-    // An import brings no users and no settings, so it may go on with keys that etcd has gained.
+    // An import brings no users and no settings, so it may continue with keys that etcd has gained
+    // since.
     let is_idle = origin == Origin::File && cluster.revision().is_some() && is_unfinished(client)? == Some(false);
     let has_ended = has_users || is_idle && has_revisions && !never_begun;
-    match lacking {
+    match first_missing {
         // A restore writes these values before anything that raises the floor, and before it ends.
         // So a client has deleted the key, or the cluster has restored another backup.
-        Some(lacking) if floor > 0 || has_ended => Err(refusal(&lacking)),
+        Some(first_missing) if floor > 0 || has_ended => Err(refusal(&first_missing)),
         None if has_ended => {
             if !has_all || !has_users && !input.token_hashes.is_empty() {
                 output::note(
@@ -175,19 +180,19 @@ pub(super) fn check(
     }
 }
 
-/// Whether the cluster has an unfinished restore. `None` from a node of version 0.2, which lacks
-/// the route.
+/// Returns whether the cluster has an unfinished restore. Returns `None` for a node of version 0.2,
+/// which lacks the route.
 fn is_unfinished(client: &Client) -> Result<Option<bool>, Failure> {
     let request = client.request("GET", "/restore/status", |body| body["unfinished"].is_boolean());
     Ok(client.read_or_error(request, &["not_found"])?["unfinished"].as_bool())
 }
 
-/// Whether the cluster's record `present` is what a restore of `wanted` leaves.
+/// Returns whether the cluster's record `present` is the result of restoring `wanted`.
 fn is_restored(wanted: &Record, present: &Record, has_revisions: bool) -> bool {
     match (wanted.exists(), present.exists()) {
         (true, true) if has_revisions => wanted == present,
         (true, true) | (false, false) => (&wanted.value, wanted.ver) == (&present.value, present.ver),
-        // Its lease has ended since.
+        // The key was restored, and then deleted when its lease ended.
         (true, false) => wanted.lease != 0 && present.ver > wanted.ver,
         (false, true) => false,
     }
@@ -205,10 +210,10 @@ fn refusal(origin: Origin, revision: Option<Revision>, record: &Record) -> Failu
         ),
     };
     let name = format!("{:?}", record.key);
-    Failure::Refused(format!("nothing was written: the cluster's key {name:.120} is not as in {why}"))
+    Failure::Refused(format!("nothing was written: the cluster's key {name:.120} differs from {why}"))
 }
 
-/// The failure that the cluster itself gives for a key whose version forbids the write.
+/// Builds the error that the cluster itself returns for a key whose version forbids the write.
 fn conflict(Record { key, value, ver, .. }: &Record) -> Failure {
     match key.as_text().zip(value.as_text()) {
         Some((key, val)) => Failure::Conflict(json!({"key": key, "val": val, "ver": ver})),

@@ -2,13 +2,13 @@
 //! deletes older ones, and `kv restore DIR` finds the newest.
 //!
 //! Nothing is deleted before the new backup is durable. A backup is deleted only if it is a regular
-//! file, has a name of this module, and is of the same cluster.
+//! file, its name matches [`NAME_PATTERN`], and it is from the same cluster.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 #![allow(clippy::disallowed_methods, reason = "a backup is named after the time")]
 
 use super::backup::{self, Source};
-use super::destination::failed;
+use super::destination::file_failure;
 use super::output;
 use paxos::backup::format2::{Line, Reader};
 use paxos_client::answer::Failure;
@@ -18,8 +18,9 @@ use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The form of a name, with `0` for any digit. Milliseconds keep quick successive runs apart.
-const NAME_FORM: &str = "backup-00000000T000000.000Z.ndjson";
+/// The pattern of a backup's file name, with `0` for any digit. The milliseconds keep the names of
+/// quick successive runs distinct.
+const NAME_PATTERN: &str = "backup-00000000T000000.000Z.ndjson";
 const DAY_SECONDS: u64 = 86_400;
 /// A temporary file that has not changed for this long belongs to a run that was killed.
 const ABANDONED_AFTER: Duration = Duration::from_secs(DAY_SECONDS);
@@ -27,12 +28,13 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(DAY_SECONDS);
 pub(crate) fn run(source: Source<'_>, directory: &Path, keep: Option<u64>) -> Result<(), Failure> {
     // A missing directory may be a volume that is not mounted, so it is not created.
     fs::read_dir(directory)
-        .map_err(|error| failed("--into needs an existing directory: cannot read", directory, &error))?;
+        .map_err(|error| file_failure("--into needs an existing directory: cannot read", directory, &error))?;
     let name = name_at(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
     let file = directory.join(&name);
     let mut summary = backup::backup(source, &file, false)?;
     let expired = keep.map_or(Ok(Vec::new()), |keep| expired(directory, &name, &summary["cluster"], keep));
-    let expired = expired.map_err(|error| failed("the backup is complete, but cannot list", directory, &error))?;
+    let expired =
+        expired.map_err(|error| file_failure("the backup is complete, but cannot list", directory, &error))?;
 
     let mut deleted = Vec::new();
     let mut outcome = Ok(());
@@ -40,9 +42,9 @@ pub(crate) fn run(source: Source<'_>, directory: &Path, keep: Option<u64>) -> Re
         let old = directory.join(&name);
         match fs::remove_file(&old) {
             Ok(()) => deleted.push(name),
-            // Another run was faster.
+            // A concurrent run has already deleted the file.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => outcome = Err(failed("the backup is complete, but cannot delete", &old, &error)),
+            Err(error) => outcome = Err(file_failure("the backup is complete, but cannot delete", &old, &error)),
         }
     }
     summary["file"] = file.display().to_string().into();
@@ -51,7 +53,8 @@ pub(crate) fn run(source: Source<'_>, directory: &Path, keep: Option<u64>) -> Re
     outcome
 }
 
-/// The file that `kv restore` reads: `path` itself, or the newest backup if it is a directory.
+/// Returns the file that `kv restore` reads: `path` itself, or the newest backup in it if it is a
+/// directory.
 pub(crate) fn file_to_restore(path: &Path) -> Result<PathBuf, Failure> {
     if !path.is_dir() {
         return Ok(path.to_owned());
@@ -64,7 +67,8 @@ pub(crate) fn file_to_restore(path: &Path) -> Result<PathBuf, Failure> {
     names.sort();
     let newest = names.pop().ok_or_else(|| refused("is a directory without files of `kv backup --into`".into()))?;
     let file = path.join(&newest);
-    // The schedule may have backed up the new cluster already, which would hide the real backups.
+    // A scheduled job may already have backed up the new, empty cluster. That backup would hide the
+    // real ones.
     if has_no_keys(&file) {
         let older = names.iter().rev().find(|name| !has_no_keys(&path.join(name)));
         let advice = older.map_or(String::new(), |name| format!(". The newest one with keys is {name}"));
@@ -74,7 +78,8 @@ pub(crate) fn file_to_restore(path: &Path) -> Result<PathBuf, Failure> {
     Ok(file)
 }
 
-/// False for a damaged file, so that the restore names the damage.
+/// Returns whether the backup has no keys. Returns false for a damaged file, so that the restore
+/// reports the damage.
 fn has_no_keys(file: &Path) -> bool {
     let is_no_key = |line| matches!(line, Ok(line) if !matches!(line, Line::Key(_) | Line::Entry(_)));
     reader_of(file).is_some_and(|mut reader| reader.all(is_no_key))
@@ -84,7 +89,8 @@ fn reader_of(file: &Path) -> Option<Reader<BufReader<File>>> {
     Reader::new(BufReader::new(File::open(file).ok()?)).ok()
 }
 
-/// The files to delete, so that `keep` backups remain, including `newest`.
+/// Returns the files to delete so that `keep` backups remain, including `newest`. Also returns
+/// abandoned temporary files.
 fn expired(directory: &Path, newest: &str, cluster: &Value, keep: u64) -> io::Result<Vec<String>> {
     let mut older = Vec::new();
     let mut abandoned = Vec::new();
@@ -92,7 +98,8 @@ fn expired(directory: &Path, newest: &str, cluster: &Value, keep: u64) -> io::Re
         let entry = entry?;
         let Ok(name) = entry.file_name().into_string() else { continue };
         let Some(metadata) = entry.metadata().ok().filter(fs::Metadata::is_file) else { continue };
-        // Later names, as after a wrong clock setting, must not push out the recent backups.
+        // Ignore names after `newest`, as left by a wrong clock, so that they do not push out the
+        // recent backups.
         if is_backup_name(&name) && name.as_str() < newest && is_backup_of(&entry.path(), cluster) {
             older.push(name);
         } else if is_temporary_name(&name) && metadata.modified()?.elapsed().is_ok_and(|age| age > ABANDONED_AFTER) {
@@ -107,10 +114,10 @@ fn expired(directory: &Path, newest: &str, cluster: &Value, keep: u64) -> io::Re
 
 fn is_backup_name(name: &str) -> bool {
     let fits = |(found, form): (u8, u8)| if form == b'0' { found.is_ascii_digit() } else { found == form };
-    name.len() == NAME_FORM.len() && name.bytes().zip(NAME_FORM.bytes()).all(fits)
+    name.len() == NAME_PATTERN.len() && name.bytes().zip(NAME_PATTERN.bytes()).all(fits)
 }
 
-/// Whether `name` is that of a backup that is still being written: see `destination.rs`.
+/// Returns whether `name` is the temporary file of an unfinished backup; see `destination.rs`.
 fn is_temporary_name(name: &str) -> bool {
     let random = name.strip_prefix(".backup-").and_then(|rest| rest.strip_suffix(".part"));
     random.is_some_and(|random| random.len() == 6 && random.bytes().all(|byte| byte.is_ascii_alphanumeric()))
@@ -120,7 +127,7 @@ fn is_backup_of(file: &Path, cluster: &Value) -> bool {
     reader_of(file).is_some_and(|reader| *cluster == *reader.head.cluster)
 }
 
-/// The name of a backup that begins at this time since 1970.
+/// Returns the file name for a backup that begins at `time`, counted from the Unix epoch.
 fn name_at(time: Duration) -> String {
     let date = date_after(time.as_secs() / DAY_SECONDS);
     let hour = time.as_secs() / 3600 % 24;
@@ -129,7 +136,7 @@ fn name_at(time: Duration) -> String {
     format!("backup-{date}T{hour:02}{minute:02}{second:02}.{:03}Z.ndjson", time.subsec_millis())
 }
 
-/// The date that is `days` after 1 January 1970, as YYYYMMDD.
+/// Returns the date that is `days` after 1 January 1970, as YYYYMMDD.
 fn date_after(mut days: u64) -> String {
     let mut year: u64 = 1970;
     loop {

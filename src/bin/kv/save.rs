@@ -65,7 +65,7 @@ fn write(client: &Client, task: &SaveTask, file: &mut dyn Write) -> Result<Value
 fn interrupted(error: HistoryError, saved: usize) -> Exit {
     let mut exit = Exit::from(error);
     if saved > 0 {
-        exit.why = exit.why.map(|why| format!("the save broke off after {saved} keys, so run it again: {why}"));
+        exit.why = exit.why.map(|why| format!("the save was interrupted after {saved} keys, so run it again: {why}"));
     }
     exit
 }

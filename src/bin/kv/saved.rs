@@ -1,8 +1,9 @@
-//! The file that `kv restore` reads: as `kv backup` wrote it, as a person saved it again, or as
-//! `etcdctl snapshot save` got it from a node or from etcd.
+//! Opens the input of `kv restore`. That is a file from `kv backup`, possibly saved again by an
+//! editor, or a snapshot that `etcdctl snapshot save` took from a node or from etcd.
 //!
-//! Such a snapshot is a file of bbolt, or a backup with line breaks up to a multiple of 512 bytes.
-//! The SHA-256 of all that follows. Any of these may be compressed with gzip.
+//! Such a snapshot is either a bbolt database, or a backup padded with line breaks to a multiple of
+//! 512 bytes. It ends with the SHA-256 of the preceding bytes. Any of these inputs may be
+//! compressed with gzip.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
@@ -19,10 +20,11 @@ use std::path::Path;
 const BLOCK_BYTES: u64 = 512;
 const HASH_BYTES: usize = 32;
 
-const GZIP: &[u8] = b"\x1f\x8b";
-/// The formats that are not unpacked: where each has which bytes, and the command that unpacks it.
-const PACKED: [(usize, &[u8], &str); 7] = [
-    (0, GZIP, "zcat"),
+const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
+/// The formats that the user must unpack first: the offset of the magic bytes, the magic bytes, and
+/// the command that unpacks the format.
+const ARCHIVE_FORMATS: [(usize, &[u8], &str); 7] = [
+    (0, GZIP_MAGIC, "zcat"),
     (0, b"\x28\xb5\x2f\xfd", "zstdcat"),
     (0, b"\xfd7zXZ", "xzcat"),
     (0, b"BZh", "bzcat"),
@@ -34,32 +36,34 @@ const PACKED: [(usize, &[u8], &str); 7] = [
 /// A backup that can be read repeatedly.
 pub(crate) struct Saved {
     file: File,
-    /// The bytes of the file that are text, at most.
+    /// The maximum number of bytes to read as text. This excludes the hash at the end of a
+    /// snapshot.
     text_bytes: u64,
 }
 
 impl From<File> for Saved {
-    /// A file that has nothing but a backup.
+    /// Wraps a file that contains only a backup.
     fn from(file: File) -> Saved {
         Saved { file, text_bytes: u64::MAX }
     }
 }
 
 impl Saved {
-    /// Opens a backup, and verifies the hash of a snapshot. An error goes on after the file's name.
+    /// Opens a backup, and verifies the hash if it is a snapshot. An error is worded to follow the
+    /// file's name in a sentence.
     pub(crate) fn open(path: &Path) -> Result<Saved, String> {
-        let mut file = rereadable(path).map_err(unreadable)?;
-        if beginning_of(&file)?.starts_with(GZIP) {
-            file = keep(MultiGzDecoder::new(file))
+        let mut file = open_rereadable(path).map_err(unreadable)?;
+        if beginning_of(&file)?.starts_with(GZIP_MAGIC) {
+            file = copy_to_temporary_file(MultiGzDecoder::new(file))
                 .map_err(|error| format!("is compressed with gzip, and cannot be unpacked: {error}"))?;
         }
         let beginning = beginning_of(&file)?;
         let length = file.metadata().map_err(unreadable)?.len();
         if beginning.get(16..20) == Some(&etcd_snapshot::MAGIC) {
-            return Saved::of_etcd(file, length);
+            return Saved::from_etcd_snapshot(file, length);
         }
         let has = |at: usize, bytes| beginning.get(at..).is_some_and(|rest| rest.starts_with(bytes));
-        if let Some((.., command)) = PACKED.iter().find(|(at, bytes, _)| has(*at, bytes)) {
+        if let Some((.., command)) = ARCHIVE_FORMATS.iter().find(|(at, bytes, _)| has(*at, bytes)) {
             return Err(format!("is compressed, or an archive: run `{command} FILE | kv restore -`"));
         }
         if length % BLOCK_BYTES != HASH_BYTES as u64 || !beginning.starts_with(b"{\"") {
@@ -71,15 +75,16 @@ impl Saved {
         if hash(&file, text_bytes).map_err(unreadable)? == end {
             Ok(Saved { file, text_bytes })
         } else if str::from_utf8(&end).is_ok() {
-            // A plain backup may have this length by chance. Its own checksum decides.
+            // A plain backup may have this length by chance. Its own checksum is verified when it
+            // is read.
             Ok(file.into())
         } else {
             Err("is damaged: it ends like a snapshot, but not with the SHA-256 of its contents".into())
         }
     }
 
-    /// Converts a snapshot in etcd's format, in a temporary file.
-    fn of_etcd(file: File, length: u64) -> Result<Saved, String> {
+    /// Converts a snapshot in etcd's format into a backup in a temporary file.
+    fn from_etcd_snapshot(file: File, length: u64) -> Result<Saved, String> {
         if length % BLOCK_BYTES != HASH_BYTES as u64 {
             return Err(
                 "is truncated, or the `db` of a data directory of etcd: it lacks the SHA-256 with which a snapshot \
@@ -106,11 +111,11 @@ impl Saved {
     /// and no carriage returns.
     pub(crate) fn text(&mut self) -> Result<impl BufRead, String> {
         self.file.rewind().map_err(unreadable)?;
-        Ok(BufReader::new(PlainLineBreaks(Utf8Reader::new((&self.file).take(self.text_bytes)))))
+        Ok(BufReader::new(CarriageReturnFilter(Utf8Reader::new((&self.file).take(self.text_bytes)))))
     }
 }
 
-/// The first block of a file. The next read begins at its start again.
+/// Reads the first block of a file, and rewinds the file.
 fn beginning_of(mut file: &File) -> Result<Vec<u8>, String> {
     let mut beginning = Vec::new();
     file.take(BLOCK_BYTES).read_to_end(&mut beginning).and_then(|_| file.rewind()).map_err(unreadable)?;
@@ -121,23 +126,24 @@ fn unreadable(error: io::Error) -> String {
     format!("cannot be read: {error}")
 }
 
-/// Standard input (`-`) and pipes are first copied to an anonymous temporary file.
-fn rereadable(path: &Path) -> io::Result<File> {
+/// Opens `path` so that it can be read repeatedly. The standard input (`-`) and pipes are first
+/// copied to an anonymous temporary file.
+fn open_rereadable(path: &Path) -> io::Result<File> {
     if path == Path::new("-") {
-        return keep(io::stdin());
+        return copy_to_temporary_file(io::stdin());
     }
     let file = File::open(path)?;
-    if file.metadata()?.is_file() { Ok(file) } else { keep(file) }
+    if file.metadata()?.is_file() { Ok(file) } else { copy_to_temporary_file(file) }
 }
 
-fn keep(mut input: impl Read) -> io::Result<File> {
+fn copy_to_temporary_file(mut input: impl Read) -> io::Result<File> {
     let mut kept = tempfile::tempfile()?;
     io::copy(&mut input, &mut kept)?;
     kept.rewind()?;
     Ok(kept)
 }
 
-/// The SHA-256 of the first `length` bytes.
+/// Returns the SHA-256 of the first `length` bytes.
 fn hash(mut file: &File, length: u64) -> io::Result<[u8; HASH_BYTES]> {
     file.rewind()?;
     let mut input = file.take(length);
@@ -151,10 +157,11 @@ fn hash(mut file: &File, length: u64) -> io::Result<[u8; HASH_BYTES]> {
     }
 }
 
-/// Leaves out carriage returns. A backup has none, since JSON escapes those of a value.
-struct PlainLineBreaks<R>(R);
+/// A reader that drops carriage returns. A backup contains none, since JSON escapes those in a
+/// value.
+struct CarriageReturnFilter<R>(R);
 
-impl<R: Read> Read for PlainLineBreaks<R> {
+impl<R: Read> Read for CarriageReturnFilter<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             let count = self.0.read(buffer)?;
@@ -165,7 +172,8 @@ impl<R: Read> Read for PlainLineBreaks<R> {
                     kept += 1;
                 }
             }
-            // No bytes would mean the end of the file.
+            // Read again if only carriage returns arrived, since returning 0 would signal the end
+            // of the file.
             if kept > 0 || count == 0 {
                 return Ok(kept);
             }
@@ -182,7 +190,7 @@ mod tests {
         for (saved, text) in [("a\r\nb\n", "a\nb\n"), ("\r\r", ""), ("", ""), ("\ra\r", "a")] {
             for size in [1, 2, 64] {
                 let mut read = String::new();
-                let mut input = BufReader::with_capacity(size, PlainLineBreaks(saved.as_bytes()));
+                let mut input = BufReader::with_capacity(size, CarriageReturnFilter(saved.as_bytes()));
                 input.read_to_string(&mut read).expect("text");
                 assert_eq!(read, text, "{saved:?}");
             }

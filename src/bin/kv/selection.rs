@@ -1,4 +1,4 @@
-//! The keys of `kv get` and `kv delete`: one key, or all with a prefix.
+//! Selects the keys for `kv get` and `kv delete`: one key, or all keys with a prefix.
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;

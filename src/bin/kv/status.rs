@@ -1,4 +1,4 @@
-//! `kv status`: what each node says of itself.
+//! `kv status`: queries and prints the status that each node reports.
 
 use super::output;
 use paxos_client::answer::{self, Failure};
@@ -8,8 +8,8 @@ use serde_json::Value;
 use std::thread;
 use std::time::Duration;
 
-/// The time for one question, in milliseconds. A node that works answers at once.
-const STATUS_MS: u32 = 2000;
+/// The timeout for one status request, in milliseconds. A healthy node answers at once.
+const STATUS_TIMEOUT_MS: u32 = 2000;
 /// The columns of the table. Those from the third to the sixth are fields of `/status`.
 const COLUMNS: [&str; 8] = ["node", "address", "role", "leader", "decided", "applied", "ready", "error"];
 /// The columns that `--wide` puts before the last one.
@@ -24,7 +24,7 @@ pub(crate) fn ask(
     allowance: Duration,
 ) -> Result<Value, String> {
     let mut request = client.request("GET", path, expected);
-    request.timeout_ms = client.timeout_ms.min(STATUS_MS + 1000 * allowance.as_secs() as u32);
+    request.timeout_ms = client.timeout_ms.min(STATUS_TIMEOUT_MS + 1000 * allowance.as_secs() as u32);
     endpoint.ask(&request).map_err(|failure| match failure {
         Failure::Refused(why)
         | Failure::Declined(why)
@@ -35,17 +35,17 @@ pub(crate) fn ask(
     })
 }
 
-/// Calls `question` for all of `asked` in parallel.
-pub(crate) fn ask_all<A: Sync, T: Send>(asked: &[A], question: impl Fn(&A) -> T + Sync) -> Vec<T> {
-    let question = &question;
+/// Calls `query` for each element of `targets`, in parallel.
+pub(crate) fn ask_all<A: Sync, T: Send>(targets: &[A], query: impl Fn(&A) -> T + Sync) -> Vec<T> {
+    let query = &query;
     thread::scope(|scope| {
-        let answers: Vec<_> = asked.iter().map(|one| scope.spawn(move || question(one))).collect();
+        let answers: Vec<_> = targets.iter().map(|one| scope.spawn(move || query(one))).collect();
         answers.into_iter().map(|answer| answer.join().expect("no question panics")).collect()
     })
 }
 
-/// Fails if some nodes were silent, or refused to answer.
-fn all_answered(silent: usize, nodes: usize) -> Result<(), Failure> {
+/// Fails if any nodes did not answer, or refused to answer.
+fn require_no_silent_nodes(silent: usize, nodes: usize) -> Result<(), Failure> {
     if silent == 0 {
         Ok(())
     } else {
@@ -55,17 +55,17 @@ fn all_answered(silent: usize, nodes: usize) -> Result<(), Failure> {
 
 /// Prints a line for each endpoint: its address, and its status as JSON.
 pub(crate) fn lines(client: &Client) -> Result<(), Failure> {
-    let told =
+    let statuses =
         ask_all(&client.endpoints, |endpoint| ask(client, endpoint, "/status", answer::is_status, Duration::ZERO));
-    let line = |(endpoint, told): (&Endpoint, &Result<Value, String>)| {
-        format!("{} {}", endpoint.address, told.as_ref().map_or_else(String::clone, Value::to_string))
+    let line = |(endpoint, status): (&Endpoint, &Result<Value, String>)| {
+        format!("{} {}", endpoint.address, status.as_ref().map_or_else(String::clone, Value::to_string))
     };
-    let lines: Vec<String> = client.endpoints.iter().zip(&told).map(line).collect();
+    let lines: Vec<String> = client.endpoints.iter().zip(&statuses).map(line).collect();
     output::print_lines(lines.iter().map(String::as_str))?;
-    all_answered(told.iter().filter(|told| told.is_err()).count(), told.len())
+    require_no_silent_nodes(statuses.iter().filter(|status| status.is_err()).count(), statuses.len())
 }
 
-/// What is known of one node: a row of the table.
+/// The status of one node: a row of the table.
 pub(crate) struct Node {
     /// The node's number, if it is known.
     pub(crate) number: Option<u64>,
@@ -86,13 +86,13 @@ impl Node {
         Node { number: expected.or(found), endpoint: endpoint.clone(), status }
     }
 
-    /// Whether the node is ready. An error says why not.
+    /// Checks whether the node is ready. The error says why it is not.
     fn ready(&self, client: &Client) -> Result<(), String> {
         let allowance = allowance_in(self.status.as_ref().map_err(String::clone)?);
         ask(client, &self.endpoint, "/readyz", answer::is_ready, allowance).map(|_| ())
     }
 
-    /// The number and the address, as a table shows them.
+    /// Returns the node's number and address as table cells.
     pub(crate) fn name(&self) -> [String; 2] {
         let number = self.number.map_or("-".to_owned(), |number| number.to_string());
         [number, self.endpoint.address.split("://").last().unwrap_or_default().to_owned()]
@@ -107,7 +107,8 @@ impl Node {
         let field = |name: &&str| text(self.status.as_ref().map_or(&Value::Null, |status| &status[*name]));
         let mut cells = self.name().to_vec();
         cells.extend(COLUMNS[2..6].iter().map(field));
-        // In JSON, `role` keeps the three values that programs know.
+        // The JSON field `role` keeps the three values that existing programs know, so learners are
+        // reported in a separate field.
         if self.status.as_ref().is_ok_and(|status| status["learner"] == true && status["role"] != "leader") {
             cells[2] = "learner".into();
         }
@@ -120,7 +121,8 @@ impl Node {
         cells
     }
 
-    /// Why the node is not ready, and which peers it refuses.
+    /// Returns the text of the `error` column: why the node is not ready, and which peers it
+    /// refuses.
     fn notes(&self, ready: &Result<(), String>) -> String {
         let refuses = self.status.as_ref().ok().and_then(|status| status["refuses"].as_array());
         let refuses = refuses.into_iter().flatten().filter_map(|peer| peer["why"].as_str());
@@ -128,19 +130,19 @@ impl Node {
     }
 }
 
-/// The members of the cluster, as the first node that answered names them: numbers and addresses.
+/// Returns the number and the address of each member, according to the first node that answered.
 fn members(client: &Client, nodes: &[Node]) -> Vec<(u64, String)> {
     members_in(client, nodes.iter().filter_map(|node| node.status.as_ref().ok()))
 }
 
-/// The members that the first status with some names: numbers and addresses.
+/// Returns the number and the address of each member, from the first status that lists members.
 pub(crate) fn members_in<'a>(client: &Client, mut statuses: impl Iterator<Item = &'a Value>) -> Vec<(u64, String)> {
-    let told = statuses.find_map(|status| status["members"].as_array());
+    let listed = statuses.find_map(|status| status["members"].as_array());
     let member = |member: &Value| Some((member["node"].as_u64()?, client.member(member["store"].as_str()?)));
-    told.into_iter().flatten().filter_map(member).collect()
+    listed.into_iter().flatten().filter_map(member).collect()
 }
 
-/// Asks each member of the cluster, and each endpoint that is none.
+/// Queries every member of the cluster, and every endpoint that is not a member.
 pub(crate) fn every_node(client: &Client) -> Vec<Node> {
     let mut nodes = ask_all(&client.endpoints, |endpoint| Node::ask(client, endpoint, None));
     let mut others = Vec::new();
@@ -152,7 +154,7 @@ pub(crate) fn every_node(client: &Client) -> Vec<Node> {
         }
     }
     nodes.extend(ask_all(&others, |(number, endpoint)| Node::ask(client, endpoint, Some(*number))));
-    // Two endpoints may be addresses of one node, which has one row.
+    // Two endpoints may be addresses of the same node, which gets only one row.
     nodes.sort_by_key(|node| (node.number.is_none(), node.number));
     nodes.dedup_by(|later, first| later.number.is_some() && later.number == first.number);
     nodes
@@ -164,14 +166,14 @@ pub(crate) fn table(client: &Client, wide: bool) -> Result<(), Failure> {
     let more: &[&str] = if wide { &WIDE_COLUMNS } else { &[] };
     let mut rows = vec![[&COLUMNS[..7], more, &COLUMNS[7..]].concat().into_iter().map(str::to_owned).collect()];
     let ready = ask_all(&nodes, |node| node.ready(client));
-    // Asked again, so that a node that is ready also shows what it had caught up with.
+    // Query the status again, so that the row of a ready node is not older than its readiness.
     let nodes = ask_all(&nodes, |node| Node::ask(client, &node.endpoint, node.number));
     rows.extend(nodes.iter().zip(&ready).map(|(node, ready)| node.cells(ready, wide)));
     output::print_lines(output::table(&rows).iter().map(String::as_str))?;
     every_one_answered(&nodes)
 }
 
-/// Fails if some nodes were silent.
+/// Fails if any node did not answer.
 pub(crate) fn every_one_answered(nodes: &[Node]) -> Result<(), Failure> {
-    all_answered(nodes.iter().filter(|node| node.status.is_err()).count(), nodes.len())
+    require_no_silent_nodes(nodes.iter().filter(|node| node.status.is_err()).count(), nodes.len())
 }

@@ -1,4 +1,4 @@
-//! `kv user`: who may do what.
+//! `kv user`: lists and changes users, their tokens and their permissions.
 
 use super::cli::UserTask;
 use super::output;
@@ -24,7 +24,7 @@ pub(crate) fn run(client: &Client, task: UserTask) -> Result<(), Failure> {
     let answer = match task {
         UserTask::List => return list(client),
         UserTask::Set { name, rights, certificate_only } => {
-            rights.iter().try_for_each(|permission| check(permission))?;
+            rights.iter().try_for_each(|permission| validate_permission(permission))?;
             let token = if certificate_only { "none" } else { "keep" };
             set(client, &name, &json!({"rights": rights, "token": token}))?
         }
@@ -45,24 +45,26 @@ pub(crate) fn run(client: &Client, task: UserTask) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Refuses a list in one word, which a node would take for one prefix. It is not split: a prefix
-/// that a script has from elsewhere could then add `admin`.
-fn check(permission: &str) -> Result<(), Failure> {
+/// Rejects several permissions in one argument, which a node would read as one prefix. The argument
+/// is deliberately not split: a prefix that a script got from untrusted input could then add
+/// `admin`.
+fn validate_permission(permission: &str) -> Result<(), Failure> {
     let is_permission = |text: &str| text.parse::<Permission>().is_ok();
     if permission.split(|it: char| it == ',' || it == ';' || it.is_whitespace()).skip(1).any(is_permission) {
-        let why = format!("{permission:?} has several permissions: give each as a word of its own, without commas");
+        let why = format!("{permission:?} has several permissions: give each as a separate argument, without commas");
         return Err(Failure::Usage(why));
     }
     let prefix = permission.split_once(':').map_or("", |(_, prefix)| prefix);
     let is_odd = prefix.trim() != prefix || prefix.contains(|it: char| it == ',' || it == '*' || it.is_control());
     if is_permission(permission) && is_odd {
-        let literal = "a comma, a * or white space stands for itself";
+        let literal = "a comma, a * or white space is taken literally";
         output::note(&format!("warning: {permission:?} is one prefix, in which {literal}"));
     }
     Ok(())
 }
 
-/// It sends no permissions, since they may change meanwhile. Only nodes before 0.3.0 need them.
+/// Replaces a user's token. The request omits the permissions, since they may change concurrently.
+/// They are sent only to nodes before 0.3.0, which require them.
 fn replace_token(client: &Client, name: &str) -> Result<Value, Failure> {
     let users = client.read(client.request("GET", "/users", is_users))?;
     let user = users["users"].as_array().into_iter().flatten().find(|user| user["user"] == name);
@@ -78,22 +80,23 @@ fn replace_token(client: &Client, name: &str) -> Result<Value, Failure> {
 fn set(client: &Client, name: &str, body: &Value) -> Result<Value, Failure> {
     let mut request = client.request("PUT", &format!("/users/{}", encode(name)), is_user);
     request.body = body.to_string();
-    // A repetition would make another token, and the first answer be that of a void one.
+    // Do not retry: a second request would create another token, and revoke the token in the first
+    // answer.
     client.once(request)
 }
 
 /// Prints a line for each user.
 fn list(client: &Client) -> Result<(), Failure> {
-    let told = client.read(client.request("GET", "/users", is_users))?;
-    if told["needs_rights"] == false {
-        output::note(if told["users"] == json!([]) {
+    let answer = client.read(client.request("GET", "/users", is_users))?;
+    if answer["needs_rights"] == false {
+        output::note(if answer["users"] == json!([]) {
             "there are no users: whoever reaches a node may do everything"
         } else {
             "permissions are not enforced: whoever reaches a node may read and write. `kv user enforce` ends that"
         });
     }
     let mut rows = vec![["user", "token", "rights"].map(str::to_owned).to_vec()];
-    for user in told["users"].as_array().into_iter().flatten() {
+    for user in answer["users"].as_array().into_iter().flatten() {
         let rights: Vec<&str> = user["rights"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
         let token = match (user["has_token"] == true, user["tokens"] == 2) {
             (_, true) => "two",

@@ -1,4 +1,4 @@
-//! `kv put --file`: a value from a file or from the standard input.
+//! `kv put --file`: reads a value from a file or from the standard input.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
@@ -9,7 +9,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-/// The name of a file for messages, and its first `limit` + 1 bytes. `-` is the standard input.
+/// Reads at most `limit` + 1 bytes of a file; `-` is the standard input. Returns the file's name
+/// for messages, and the bytes.
 pub(crate) fn input(path: &Path, limit: usize) -> Result<(String, Vec<u8>), Failure> {
     let (name, input): (_, Box<dyn Read>) = if path == Path::new("-") {
         ("the standard input".to_owned(), Box::new(io::stdin()))
@@ -46,12 +47,12 @@ fn check_length(bytes: &[u8]) -> Result<(), String> {
         return Err("is empty, and an empty value would delete the key: use `kv delete` for that".into());
     }
     if bytes.len() > VALUE_MAX {
-        return Err(format!("is longer than {VALUE_MAX} bytes, the longest value"));
+        return Err(format!("is longer than {VALUE_MAX} bytes, the maximum size of a value"));
     }
     Ok(())
 }
 
-/// The value that a file with these bytes has.
+/// Checks that a file's bytes are a valid text value, and converts them.
 fn text(bytes: Vec<u8>) -> Result<String, String> {
     check_length(&bytes)?;
     let is_utf16 = bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]);

@@ -39,13 +39,13 @@ pub(crate) fn watch(client: &Client, key: &str) -> Result<(), Failure> {
             Ok(_) => pause = PAUSE,
             Err(Failure::Refused(why) | Failure::Unknown(why) | Failure::SessionLost(why)) => {
                 if pause == PAUSE {
-                    output::note(&format!("no node answers, trying on: {why}"));
+                    output::note(&format!("no node answers, retrying: {why}"));
                 }
                 pause = (2 * pause).min(PAUSE_MAX);
             }
             Err(other @ (Failure::Declined(_) | Failure::Usage(_) | Failure::Conflict(_))) => return Err(other),
         }
-        // The next change may be far away.
+        // Check for a closed pipe now, since the next change may not come for a long time.
         if output::nobody_reads() {
             return Ok(());
         }
@@ -69,7 +69,7 @@ pub(crate) fn events(store: &Store, keys: &Keys, revision: i64, previous: bool) 
             }
             Err(HistoryError::Failed(Error::NotDone(why))) => {
                 if !std::mem::replace(&mut is_waiting, true) {
-                    output::note(&format!("no node answers, trying on: {why}"));
+                    output::note(&format!("no node answers, retrying: {why}"));
                 }
             }
             Err(error) => return Err(error.into()),

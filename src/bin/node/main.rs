@@ -1,6 +1,6 @@
 //! `node`: runs one node of a cluster, or a whole cluster to try out.
 //!
-//! This file has the command line. `src/daemon/` does the work.
+//! This file defines the command line. `src/daemon/` implements the commands.
 
 use clap::builder::RangedU64ValueParser;
 use clap::error::ErrorKind;
@@ -77,7 +77,7 @@ struct Cli {
     small_journal: bool,
     /// The number and the host of a member that was added while this node was down, for
     /// certificates that name only hosts. Repeat the option for each such member.
-    #[arg(long, value_name = "N=HOST", value_parser = peer, value_delimiter = ',')]
+    #[arg(long, value_name = "N=HOST", value_parser = parse_node_and_address, value_delimiter = ',')]
     peer_host: Vec<(u64, String)>,
     /// The interval between progress notifications for idle etcd watches that request them.
     #[arg(long, global = true, value_name = "MS", default_value_t = WATCH_PROGRESS.as_millis() as u64, value_parser = duration::<u64>(MILLISECONDS, 10..=86_400_000))]
@@ -120,7 +120,7 @@ enum Task {
     /// Runs a whole cluster in one process, and prints its addresses.
     Dev {
         /// How many nodes: 1, 2, 3, 5 or 7.
-        #[arg(long, default_value_t = 3, value_parser = count_of_nodes)]
+        #[arg(long, default_value_t = 3, value_parser = parse_node_count)]
         nodes: usize,
         /// Where the nodes keep their data. Without it they use a temporary directory.
         #[arg(long)]
@@ -171,7 +171,7 @@ enum Task {
         #[arg(long)]
         prepare: bool,
     },
-    /// Lets a node accept a peer that comes with a new store. Run this while the node is stopped.
+    /// Lets a node accept a peer that has got a new store. Run this while the node is stopped.
     /// At feature level 0, run it for every node that refuses the peer.
     Replace {
         /// The configuration file; or the data directory of a node that joined without one.
@@ -222,11 +222,11 @@ enum Task {
         listen_http: Option<String>,
         /// Another node's number and its new host:port. Use this if all nodes changed their
         /// addresses at once. Repeat the option for each other node.
-        #[arg(long, value_name = "N=HOST:PORT", value_parser = peer, value_delimiter = ',')]
+        #[arg(long, value_name = "N=HOST:PORT", value_parser = parse_node_and_address, value_delimiter = ',')]
         peer: Vec<(u64, String)>,
         /// A member's number and its host, for certificates that name only hosts. Used until the
         /// node has received the log. Repeat the option for each member.
-        #[arg(long, value_name = "N=HOST", value_parser = peer, value_delimiter = ',')]
+        #[arg(long, value_name = "N=HOST", value_parser = parse_node_and_address, value_delimiter = ',')]
         peer_host: Vec<(u64, String)>,
         /// A configuration file with the other options, such as `tls`. Its `cluster` is ignored.
         /// `nodes` is optional, and its entries are treated as --peer-host.
@@ -260,20 +260,20 @@ enum Task {
     },
 }
 
-fn peer(text: &str) -> Result<(u64, String), String> {
+fn parse_node_and_address(text: &str) -> Result<(u64, String), String> {
     let (node, address) = text.split_once('=').ok_or("it must begin with the number of a node and `=`")?;
     Ok((node.trim().parse().map_err(|_| format!("{node:?} is not the number of a node"))?, address.to_owned()))
 }
 
-fn count_of_nodes(text: &str) -> Result<usize, String> {
+fn parse_node_count(text: &str) -> Result<usize, String> {
     text.parse()
         .ok()
         .filter(|count| matches!(count, 1 | 2 | 3 | 5 | 7))
         .ok_or_else(|| "it must be 1, 2, 3, 5 or 7".into())
 }
 
-/// Exits as clap does for wrong arguments.
-fn refuse(kind: ErrorKind, why: &str) -> ! {
+/// Prints a usage error and exits, as clap does for invalid arguments.
+fn exit_with_usage_error(kind: ErrorKind, why: &str) -> ! {
     Cli::command().bin_name(recovered_members::command("").trim_end()).error(kind, why).exit()
 }
 
@@ -282,12 +282,12 @@ pub(crate) fn main() -> ExitCode {
     if cli.command.is_some() && cli.config.is_some() {
         // Reject a configuration file before a subcommand. clap's `args_conflicts_with_subcommands`
         // would do that too, but it would also forbid the logging flags before a subcommand.
-        refuse(ErrorKind::ArgumentConflict, "a configuration file goes after the command");
+        exit_with_usage_error(ErrorKind::ArgumentConflict, "a configuration file goes after the command");
     }
     if let Some(Task::Init { config, index: None, .. }) = &cli.command
         && !config.is_dir()
     {
-        refuse(ErrorKind::MissingRequiredArgument, &token::no_directory(config));
+        exit_with_usage_error(ErrorKind::MissingRequiredArgument, &token::no_directory(config));
     }
     if let Err(error) = output::start("node") {
         let _ = writeln!(io::stderr(), "node: cannot start a thread for the log: {error}");
@@ -303,8 +303,9 @@ pub(crate) fn main() -> ExitCode {
 
 fn run(cli: Cli) -> Result<(), String> {
     process_limits::ignore_size_signal();
-    // The log would bury the few lines that a newcomer needs. Even warnings would: each node warns
-    // about its peers while they start and stop.
+    // `node dev` logs only errors by default, so that the log does not bury the few lines that a
+    // new user needs. Warnings would be too noisy: each node warns about its peers while they start
+    // and stop.
     let is_quiet = matches!(cli.command, Some(Task::Dev { .. })) && !cli.log.log_json;
     let default_level = if is_quiet { "error" } else { "info" };
     log::start(cli.log.log_level.as_deref().unwrap_or(default_level), cli.log.log_json)?;
@@ -331,12 +332,12 @@ fn run(cli: Cli) -> Result<(), String> {
         };
         Options { serving, watch_progress, has_small_journal: cli.small_journal, own_limits, memory, ..config }
     };
-    let start = |requires_init| serve::Start { requires_init, may_repair: !cli.no_repair };
+    let start_policy = |requires_init| serve::StartPolicy { requires_init, may_repair: !cli.no_repair };
     match cli.command {
         Some(Task::Init { config, index: Some(index), force }) => init::init(&config, index, force, cli.allowed),
         Some(Task::Init { config, index: None, .. }) => init::unfence(&config),
         Some(Task::Replace { from, index, peer, accept_lost_writes, config }) => {
-            replace::replace((&from, config.as_deref()), index, peer, accept_lost_writes)
+            replace::replace(&from, config.as_deref(), index, peer, accept_lost_writes)
         }
         Some(Task::Recover { from, index, into, config, accept_lost_writes, add }) => {
             recover::Recovery { from, index, into, config, accept_lost_writes, add }.run(revision_jump)
@@ -363,12 +364,11 @@ fn run(cli: Cli) -> Result<(), String> {
             let config = options.and_then(|options| {
                 options.of_joining(cluster, own, listen)?.with_peers(peer)?.with_peer_hosts(peer_host)
             });
-            let config = (with_flags(config.map_err(|error| error.to_string())?), file.as_deref());
-            serve::block_on(
-                memory,
-                serve::one_node(config.clone(), Seat::Joins(node, cluster_id), start(false), &cli.trace, cli.allowed),
-            )
-            .map_err(|why| certs::with_remedy(why, (&config.0, Seat::Joins(node, cluster_id)), &certs))
+            let config = with_flags(config.map_err(|error| error.to_string())?);
+            let seat = Seat::Joins { number: node, cluster_id };
+            let serving =
+                serve::one_node(config.clone(), file.as_deref(), seat, start_policy(false), &cli.trace, cli.allowed);
+            serve::block_on(memory, serving).map_err(|why| certs::with_remedy(why, &config, seat, &certs))
         }
         Some(Task::Dev { nodes, data, listen, tls, initial_feature_level }) => {
             let options =
@@ -381,23 +381,12 @@ fn run(cli: Cli) -> Result<(), String> {
         None => match (cli.config, cli.index) {
             (Some(file), Some(index)) => {
                 let config = config_file::read(&file).and_then(|config| config.with_peer_hosts(cli.peer_host));
-                let config = (with_flags(config.map_err(|error| error.to_string())?), Some(&*file));
-                serve::block_on(
-                    memory,
-                    serve::one_node(
-                        config.clone(),
-                        Seat::InFile(index),
-                        start(cli.require_init),
-                        &cli.trace,
-                        cli.allowed,
-                    ),
-                )
-                .map_err(|why| {
-                    certs::with_remedy(
-                        why,
-                        (&config.0, Seat::InFile(index)),
-                        &certs_command(Some(&file), index as u64, &[]),
-                    )
+                let config = with_flags(config.map_err(|error| error.to_string())?);
+                let seat = Seat::InFile(index);
+                let policy = start_policy(cli.require_init);
+                let serving = serve::one_node(config.clone(), Some(&*file), seat, policy, &cli.trace, cli.allowed);
+                serve::block_on(memory, serving).map_err(|why| {
+                    certs::with_remedy(why, &config, seat, &certs_command(Some(&file), index as u64, &[]))
                 })
             }
             _ => unreachable!("the command line requires both"),

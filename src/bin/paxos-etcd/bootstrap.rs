@@ -1,5 +1,5 @@
-//! Which node a data directory belongs to. etcd's `--initial-*` flags say that once, and a file
-//! beside the store remembers it.
+//! Determines which node a data directory belongs to. etcd's `--initial-*` flags decide that at the
+//! first start, and `bootstrap.json` beside the store records the result.
 
 use super::discovery;
 use super::flags::Flags;
@@ -13,48 +13,50 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 
-/// What the first start has decided.
+/// The member's identity, as decided at its first start. This is the content of `bootstrap.json`.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Bootstrap {
     pub(crate) cluster: String,
     pub(crate) node: u64,
-    /// Its first URLs for peers, separated by commas.
+    /// The member's peer URLs at its first start, separated by commas.
     pub(crate) peer_urls: String,
-    /// The first advertised address, if `peer_urls` is from an SRV record. The two may differ in
-    /// their text although the member has not moved.
+    /// The first advertised address, if `peer_urls` came from an SRV record. The two may be spelled
+    /// differently even though the member has not moved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) advertised_at_discovery: Option<String>,
-    /// The names and the URLs of the founders, in the order of their numbers. None if it has
-    /// joined.
+    /// The name and the peer URLs of each initial member, ordered by node number. Empty if this
+    /// member joined later.
     pub(crate) founders: Vec<(String, String)>,
-    /// The names that other members had at its first start.
+    /// The names of the other members at this member's first start.
     pub(crate) others: Vec<String>,
-    /// The digest of the snapshot that the founders restore.
+    /// The digest of the etcd snapshot that the initial members restore.
     pub(crate) snapshot: Option<u64>,
-    /// If it has joined: the ID of its cluster, and the hosts of the members then.
+    /// The ID of the cluster, if this member joined later.
     pub(crate) cluster_id: u64,
+    /// The hosts of the members at the time when this member joined, by node number.
     pub(crate) hosts: BTreeMap<u64, String>,
 }
 
-/// This member's URLs for peers, as the flags have them.
+/// Returns this member's peer URLs according to the flags.
 pub(crate) fn own_urls(flags: &Flags) -> Result<Vec<Url>, String> {
     Ok(InitialCluster::of_flags(flags)?.own_urls().to_vec())
 }
 
-/// The name of the cluster that is bootstrapped with this `token`.
+/// Returns the name of the cluster that is bootstrapped with `token`.
 pub(crate) fn name_of_token(token: &str) -> String {
     if lineage::is_unambiguous(token) { token.into() } else { format!("{:x}", digest(token)) }
 }
 
-/// Whether an empty data directory means a new cluster.
+/// Returns whether the member may bootstrap a new cluster on an empty data directory.
 fn may_bootstrap(flags: &Flags, lacks_marker: bool) -> Result<bool, String> {
     let state = flags.one_of("initial-cluster-state", &["new", "existing"])?;
     Ok(if flags.given("bootstrap-once").is_some() { lacks_marker } else { state == "new" })
 }
 
 impl Bootstrap {
-    /// Decides by the flags. `config` has the certificates for peers. `lacks_marker` says that the
-    /// file of `--bootstrap-once` does not exist.
+    /// Decides the identity of a new member from the flags, and asks the other members if
+    /// necessary. `config` has the peer certificates. `lacks_marker` says that the file of
+    /// `--bootstrap-once` does not exist.
     pub(crate) async fn of_flags(flags: &Flags, config: &Options, lacks_marker: bool) -> Result<Bootstrap, String> {
         let may_bootstrap = may_bootstrap(flags, lacks_marker)?;
         let initial = discovery::initial_cluster(flags).await?;
@@ -69,9 +71,9 @@ impl Bootstrap {
             }
             tracing::warn!("{problem}, or no other member can join");
         }
-        let advertised = urls::of(flags, "initial-advertise-peer-urls")?;
+        let advertised = urls::parse_flag(flags, "initial-advertise-peer-urls")?;
         let is_from_dns = flags.given("discovery-srv").is_some();
-        let founder = Bootstrap {
+        let initial_member = Bootstrap {
             cluster: name_of_token(&initial.token),
             node: members.keys().take_while(|other| **other != initial.own_name).count() as u64,
             peer_urls: urls::joined(initial.own_urls()),
@@ -83,35 +85,39 @@ impl Bootstrap {
         let other_urls = initial.others().flat_map(|(_, urls)| urls).filter(has_own_scheme);
         let others = Vec::from_iter(other_urls.map(|url| url.address.clone()));
         let mut own = Vec::from_iter(initial.own_urls().iter().map(|url| url.address.clone()));
-        if may_bootstrap && (!flags.is_set("bootstrap-with-all") || founder.is_new_to(&others, &own[0], config).await?)
+        if may_bootstrap
+            && (!flags.is_set("bootstrap-with-all") || initial_member.is_new_to(&others, &own[0], config).await?)
         {
-            return Ok(founder);
+            return Ok(initial_member);
         }
         if others.is_empty() {
             return Err("--initial-cluster-state is existing, and --initial-cluster has no other member to ask".into());
         }
         // `member add` may have named the member by its SRV record, or by its advertised URL.
-        own.extend(founder.advertised_at_discovery.clone().filter(|advertised| *advertised != own[0]));
-        let place = find_join_info(&others, &own, (founder.digest_of_founders(), founder.node), config).await?;
-        let JoinInfo { cluster, cluster_id, node, hosts } = place;
+        own.extend(initial_member.advertised_at_discovery.clone().filter(|advertised| *advertised != own[0]));
+        let join_info =
+            find_join_info(&others, &own, (initial_member.digest_of_founders(), initial_member.node), config).await?;
+        let JoinInfo { cluster, cluster_id, node, hosts } = join_info;
         tracing::info!(cluster, node, "this node joins a cluster");
-        Ok(Bootstrap { cluster, node, founders: Vec::new(), cluster_id, hosts, ..founder })
+        Ok(Bootstrap { cluster, node, founders: Vec::new(), cluster_id, hosts, ..initial_member })
     }
 
-    /// Whether the cluster is new to all `others`. They may be asking this member the same.
+    /// Returns whether all `others` report that they have no cluster yet. They may be asking this
+    /// member the same question, so it listens meanwhile.
     async fn is_new_to(&self, others: &[String], own: &str, config: &Options) -> Result<bool, String> {
         let listeners = NodeSockets::bind_without_warning(config, 0).await?.peers;
         is_new_to_all(others, (own, &listeners), (self.digest_of_founders(), self.node), config).await
     }
 
-    /// A number that only founders with the same list and snapshot have; 0 if it has joined.
+    /// Returns a digest of the list of initial members and of their snapshot, or 0 if this member
+    /// joined later.
     pub(crate) fn digest_of_founders(&self) -> u64 {
-        let each =
+        let entries =
             self.founders.iter().flat_map(|(name, urls)| urls.split(',').map(move |url| format!("{name}={url}")));
-        let mut each = Vec::from_iter(each);
-        each.sort();
-        each.extend(self.snapshot.map(|digest| digest.to_string()));
-        if each.is_empty() { 0 } else { digest(&each.join(",")).max(1) }
+        let mut entries = Vec::from_iter(entries);
+        entries.sort();
+        entries.extend(self.snapshot.map(|digest| digest.to_string()));
+        if entries.is_empty() { 0 } else { digest(&entries.join(",")).max(1) }
     }
 }
 

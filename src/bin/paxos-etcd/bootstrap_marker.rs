@@ -12,14 +12,14 @@ use std::path::{Path, PathBuf};
 const FLAG: &str = "bootstrap-once";
 const CONTENT: &str = "This member has started before. While this file exists, it does not bootstrap a cluster.\n";
 
-/// The path of the marker, if the flag is given and the member has never started.
+/// Returns the path of the marker, if the flag is given and the marker does not exist yet.
 pub(crate) fn missing(flags: &Flags) -> Result<Option<PathBuf>, String> {
     let Some(path) = flags.given(FLAG).map(paxos::typed::path) else { return Ok(None) };
     let unusable = |why: String| format!("--{FLAG} {}: {why}", path.display());
     if path.try_exists().map_err(|error| unusable(error.to_string()))? {
         return Ok(None);
     }
-    // A marker on a volume that is not mounted must not pass for a first start.
+    // If the marker's volume is not mounted, that must not be mistaken for a first start.
     if !path.with_file_name(".").is_dir() {
         return Err(unusable("its directory does not exist. Mount its volume, or create the directory".into()));
     }

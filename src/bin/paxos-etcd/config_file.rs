@@ -1,10 +1,11 @@
-//! Reads etcd's configuration file. Its keys are the flags, except in a few sections.
+//! Reads etcd's YAML configuration file. Its keys have the names of the flags, except in a few
+//! nested sections.
 
 use super::flags::Values;
 use super::table::{self, Flag};
 use super::yaml::{self, Yaml};
 
-/// The keys whose values are maps of further keys, by their paths.
+/// The paths of the keys whose values are nested maps.
 const SECTIONS: [&str; 9] = [
     "client-transport-security",
     "peer-transport-security",
@@ -13,12 +14,14 @@ const SECTIONS: [&str; 9] = [
     "discovery-config.client",
     "discovery-config.client.secure",
     "discovery-config.client.auth",
-    // etcd also takes the names of its Go fields. A file has no other way to name a revocation list.
+    // etcd also accepts the names of its Go struct fields. They are the only way to name a
+    // revocation list in a file.
     "clienttlsinfo",
     "peertlsinfo",
 ];
 
-/// The flag that `key` stands for in `section`, which is empty at the top of the file.
+/// Returns the flag that `key` stands for in `section`. `section` is empty at the top level of the
+/// file.
 fn flag_in(section: &str, key: &str) -> Option<Flag> {
     let name = match (section, key) {
         ("", _) => key.into(),
@@ -41,8 +44,8 @@ fn is_duration(flag: &str) -> bool {
     flag.ends_with("notify-interval") || matches!(flag, "discovery-dial-timeout" | "discovery-request-timeout")
 }
 
-/// The value of a whole number in any of YAML's notations, such as `8_000`, `8e3` or `0x1f40`.
-fn whole_number(text: &str) -> Option<i128> {
+/// Parses an integer in any of YAML's notations, such as `8_000`, `8e3` or `0x1f40`.
+fn parse_integer(text: &str) -> Option<i128> {
     let digits = text.replace('_', "");
     if let Some(hexadecimal) = digits.strip_prefix("0x") {
         return i128::from_str_radix(hexadecimal, 16).ok();
@@ -51,11 +54,11 @@ fn whole_number(text: &str) -> Option<i128> {
     digits.parse().ok().or_else(as_float)
 }
 
-/// `scalar` as it would stand on the command line.
+/// Converts a YAML scalar to the text that `flag` would have on the command line.
 fn text_of_scalar(flag: Flag, scalar: &str) -> String {
     let is_numeric = flag.default.parse::<u64>().is_ok();
-    match whole_number(scalar) {
-        // Go reads a number as nanoseconds. etcd treats a negative time like none.
+    match parse_integer(scalar) {
+        // Go reads a bare number as nanoseconds. etcd treats a negative duration like zero.
         Some(number) if is_duration(flag.name) => format!("{}ns", number.max(0)),
         Some(number) if is_numeric => number.to_string(),
         _ if flag.is_switch() => match &*scalar.to_lowercase() {
@@ -67,7 +70,7 @@ fn text_of_scalar(flag: Flag, scalar: &str) -> String {
     }
 }
 
-/// `value` as it would stand on the command line.
+/// Converts a YAML value to the text that `flag` would have on the command line.
 fn text_of(flag: Flag, value: &Yaml) -> Result<String, String> {
     match value {
         Yaml::Null => Ok(String::new()),
@@ -83,7 +86,8 @@ fn text_of(flag: Flag, value: &Yaml) -> Result<String, String> {
     }
 }
 
-/// Whether etcd distinguishes `value`, which has this `text`, from an absent key.
+/// Returns whether etcd treats `value` differently from an absent key. `text` is the value in its
+/// command-line form.
 fn is_given(key: &str, value: &Yaml, text: &str) -> bool {
     match value {
         Yaml::Null => false,
@@ -92,7 +96,7 @@ fn is_given(key: &str, value: &Yaml, text: &str) -> bool {
     }
 }
 
-/// The flags in `file`. Adds a line to `notes` for each key that stands for none.
+/// Reads the flags from `file`. Adds a warning to `notes` for each key that matches no flag.
 pub(crate) fn read(file: &str, notes: &mut Vec<String>) -> Result<Values, String> {
     let text = text_file::read(&paxos::typed::path(file)).map_err(|why| format!("it cannot be read: {why}"))?;
     let document = yaml::parse(&text).map_err(|why| format!("it is not valid YAML: {why}"))?;
@@ -117,7 +121,8 @@ fn read_section(section: &str, map: &Yaml, values: &mut Values, notes: &mut Vec<
             read_section(&path, value, values, notes)?;
         } else if let Some(flag) = flag_in(section, key) {
             let text = text_of(flag, value)?;
-            // etcd reads the options of a section only there, so they win over keys at the top.
+            // etcd reads a section's options only inside that section, so they override keys at the
+            // top level.
             let is_overridden = section.is_empty() && values.contains_key(flag.name);
             if is_given(key, value, &text) && !is_overridden {
                 values.insert(flag.name, text);

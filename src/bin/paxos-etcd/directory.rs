@@ -13,19 +13,21 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
-/// Refuses a directory of `node`. Nothing is written.
+/// Resolves the paths of the data directory from the flags. Refuses a directory that belongs to
+/// `node`. Nothing is written.
 pub(crate) fn open(flags: &Flags) -> Result<EtcdDirectory, String> {
     let given = flags.given("data-dir").map_or(format!("{}.etcd", flags.text("name")), Into::into);
     image_paths::check_data_directory(given.as_ref())?;
     let path = paxos::typed::path(given);
     if path.join(STORE_FILE).exists() {
-        return Err(format!("{} holds a store of `node`: start it with that program", path.display()));
+        return Err(format!("{} holds a store of `node`: start it with that binary", path.display()));
     }
     let wal = flags.given("wal-dir").map_or(path.join("member/wal"), paxos::typed::path);
     Ok(EtcdDirectory { member: path.join("member"), path, wal })
 }
 
-/// Refuses to start empty on a "backup" that has only the placeholders of etcd's files.
+/// Refuses to start with an empty store on a supposed backup that contains only the placeholders
+/// for etcd's files.
 pub(crate) fn refuse_placeholders_alone(directory: &EtcdDirectory) -> Result<(), String> {
     let store = directory.path.join(ETCD_SUBDIRECTORY);
     if store.exists() || !placeholders::is_placeholder(&directory.member.join("snap/db")) {
@@ -39,7 +41,7 @@ pub(crate) fn refuse_placeholders_alone(directory: &EtcdDirectory) -> Result<(),
     ))
 }
 
-/// What an earlier start has decided, if there was one.
+/// Reads the identity that an earlier start recorded in `store`. Returns `None` at a first start.
 pub(crate) fn remembered(store: &Path, flags: &Flags) -> Result<Option<Bootstrap>, String> {
     let path = store.join(FILE);
     let unusable = |why: String| format!("{}: {why}. Bring it back, or replace this member", path.display());
@@ -50,7 +52,7 @@ pub(crate) fn remembered(store: &Path, flags: &Flags) -> Result<Option<Bootstrap
         Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|error| unusable(error.to_string())),
         Err(error) if error.kind() != ErrorKind::NotFound => Err(unusable(error.to_string())),
         Err(_) if !store.join(STORE_FILE).exists() => Ok(None),
-        // `node recover` and `node join` make such stores.
+        // `node recover` and `node join` create stores without `bootstrap.json`.
         Err(_) if has_joined_in(store)? => {
             let identity = identity_in(store).map_err(|error| error.to_string())?;
             let cluster = identity.cluster;

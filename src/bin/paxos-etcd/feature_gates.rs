@@ -1,15 +1,15 @@
-//! What each of etcd's `--feature-gates` means here. One has an effect; for the others the log says
-//! why they have none.
+//! Handles etcd's `--feature-gates`. Only `SetMemberLocalAddr` has an effect. For each other gate,
+//! the log says why it has none.
 
 use super::flags::{Flags, truth};
 use super::urls::Url;
 use std::net::IpAddr;
 
 const LOCAL_ADDRESS: &str = "SetMemberLocalAddr";
-/// Sets every alpha gate that the list does not name, among them [`LOCAL_ADDRESS`].
+/// The gate that sets every alpha gate not named in the list, including [`LOCAL_ADDRESS`].
 const ALL_ALPHA: &str = "AllAlpha";
 
-/// The other gates of etcd 3.7.
+/// The other gates of etcd 3.7, each with the reason why it has no effect.
 const WITHOUT_EFFECT: [(&str, &str); 9] = [
     ("InitialCorruptCheck", "nodes always check their files, and compare their states"),
     ("CompactHashCheck", "nodes always compare their states"),
@@ -19,16 +19,16 @@ const WITHOUT_EFFECT: [(&str, &str); 9] = [
     ("StopGRPCServiceOnDefrag", "defragmentation blocks no client"),
     ("TxnModeWriteWithSharedBuffer", "the store has no bbolt"),
     ("PriorityRequest", "calls for health, members and the operator always go first"),
-    ("AllBeta", "none of etcd's beta gates has one"),
+    ("AllBeta", "none of etcd's beta gates has an effect"),
 ];
 
-/// The name and the value of each gate in `list`.
+/// Splits `list` into the name and the value of each gate.
 fn gates(list: &str) -> impl DoubleEndedIterator<Item = (&str, &str)> {
     let pairs = list.split(',').map(|gate| gate.split_once('=').unwrap_or((gate, "")));
     pairs.map(|(name, value)| (name.trim(), value.trim())).filter(|(name, _)| !name.is_empty())
 }
 
-/// One line for the log for each gate in `list` that has no effect.
+/// Returns a log message for each gate in `list` that has no effect.
 pub(crate) fn notes(list: &str) -> impl Iterator<Item = String> {
     gates(list).filter_map(|(name, value)| {
         let why = match name {
@@ -37,14 +37,14 @@ pub(crate) fn notes(list: &str) -> impl Iterator<Item = String> {
             ALL_ALPHA => {
                 return Some(format!("the feature gate {name:?} has no effect on any gate but {LOCAL_ADDRESS}"));
             }
-            _ => WITHOUT_EFFECT.iter().find(|(gate, _)| *gate == name).map_or("it is no gate of etcd 3.7", |it| it.1),
+            _ => WITHOUT_EFFECT.iter().find(|(gate, _)| *gate == name).map_or("etcd 3.7 has no such gate", |it| it.1),
         };
         Some(format!("the feature gate {name:?} has no effect: {why}"))
     })
 }
 
-/// The address from which the member connects to its peers, if [`LOCAL_ADDRESS`] is on: the first
-/// IP address in its `peer_urls` that other hosts can reach.
+/// Returns the source address for connections to peers, if [`LOCAL_ADDRESS`] is on: the first IP
+/// address in `peer_urls` that other hosts can reach.
 pub(crate) fn peer_source(flags: &Flags, peer_urls: &[Url]) -> Option<IpAddr> {
     let last_value = |gate: &str| {
         gates(flags.text("feature-gates")).rev().find_map(|(name, value)| truth(value).filter(|_| name == gate))

@@ -18,11 +18,11 @@ pub(crate) enum Parsed {
 pub(crate) struct Flags {
     values: Values,
     is_from_file: bool,
-    /// Lines for the log.
+    /// Warnings to log once logging has started.
     pub(crate) notes: Vec<String>,
 }
 
-/// Go's `strconv.ParseBool`.
+/// Parses a boolean like Go's `strconv.ParseBool`.
 pub(crate) fn truth(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
@@ -31,10 +31,12 @@ pub(crate) fn truth(text: &str) -> Option<bool> {
     }
 }
 
-fn is_same(flag: Flag, one: &str, other: &str) -> bool {
+fn is_same_value(flag: Flag, one: &str, other: &str) -> bool {
     one == other || flag.is_switch() && truth(one) == truth(other)
 }
 
+/// Parses the command line and the `ETCD_*` variables, and reads the configuration file if they
+/// name one.
 pub(crate) fn parse(
     words: impl Iterator<Item = OsString>,
     environment: impl Iterator<Item = (OsString, OsString)>,
@@ -57,7 +59,7 @@ pub(crate) fn parse(
         let value =
             value.map(str::to_owned).or_else(|| if flag.is_switch() { Some("true".into()) } else { words.next() });
         let value = value.ok_or_else(|| format!("flag needs an argument: -{name}"))?;
-        // Of any other flag, the last value counts.
+        // Repeated `--feature-gates` accumulate. For any other flag, the last value wins.
         let earlier_gates = values.get(flag.name).filter(|_| flag.name == "feature-gates");
         let value = earlier_gates.map_or(value.clone(), |earlier| format!("{earlier},{value}"));
         values.insert(flag.name, value);
@@ -66,7 +68,7 @@ pub(crate) fn parse(
         let variable = variable.to_string_lossy();
         let Some(name) = variable.strip_prefix("ETCD_").filter(|_| !value.is_empty()) else { continue };
         match table::find(&name.to_lowercase().replace('_', "-")) {
-            None => notes.push(format!("the variable {variable} is none of etcd's, and is ignored")),
+            None => notes.push(format!("the variable {variable} is not an etcd variable, and is ignored")),
             Some(flag) if values.contains_key(flag.name) => notes.push(format!("--{} overrides {variable}", flag.name)),
             Some(flag) => {
                 values.insert(flag.name, value.into_string().map_err(|_| format!("{variable} is not UTF-8"))?);
@@ -76,24 +78,28 @@ pub(crate) fn parse(
     values.values_mut().for_each(|value| *value = value.trim().to_owned());
     let file = values.remove("config-file").filter(|file| !file.is_empty());
     if let Some(file) = &file {
-        let of_file = config_file::read(file, &mut notes).map_err(|why| format!("{file}: {why}"))?;
+        let file_values = config_file::read(file, &mut notes).map_err(|why| format!("{file}: {why}"))?;
         for flag in table::all() {
-            let in_force = of_file.get(flag.name).map_or(flag.default, String::as_str);
-            match values.get(flag.name).filter(|value| !is_same(flag, value, in_force)) {
+            let in_force = file_values.get(flag.name).map_or(flag.default, String::as_str);
+            match values.get(flag.name).filter(|value| !is_same_value(flag, value, in_force)) {
                 Some(_) if flag.row.protects => {
-                    return Err(format!("--{} would be ignored, since only {file} counts: put it there", flag.name));
+                    return Err(format!("--{} would be ignored, since only {file} is read: put it there", flag.name));
                 }
-                Some(_) => notes.push(format!("--{} is ignored, since only {file} counts", flag.name)),
+                Some(_) => notes.push(format!("--{} is ignored, since only {file} is read", flag.name)),
                 None => {}
             }
         }
-        // It agrees with a file that lacks the key, but absent and false differ for this flag.
+        // Keep `--client-cert-auth=false`. It passes the check above if the file lacks the key, but
+        // for this flag an absent value and `false` behave differently.
         values.retain(|name, _| *name == "client-cert-auth");
-        values.extend(of_file);
+        values.extend(file_values);
     }
-    // The default of a switch for access is the open one, so an unset variable must not select it.
-    let guards = |flag: &Flag| flag.is_switch() && (flag.row.protects || flag.name == "enable-grpc-gateway");
-    for flag in table::all().filter(|flag| values.get(flag.name).is_some_and(|it| !it.is_empty() || guards(flag))) {
+    // An access-control switch defaults to the permissive setting. Reject an empty value, so that
+    // an unset shell variable does not select that default.
+    let controls_access = |flag: &Flag| flag.is_switch() && (flag.row.protects || flag.name == "enable-grpc-gateway");
+    for flag in
+        table::all().filter(|flag| values.get(flag.name).is_some_and(|it| !it.is_empty() || controls_access(flag)))
+    {
         if flag.is_switch() && flag.row.fate != Fate::Ignored && truth(&values[flag.name]).is_none() {
             return Err(format!("--{} is {:?}, and must be true or false", flag.name, values[flag.name]));
         }
@@ -104,31 +110,34 @@ pub(crate) fn parse(
 }
 
 impl Flags {
-    /// The value of a flag, unless it was left out or empty.
+    /// Returns the value of a flag, or `None` if it is absent or empty.
     pub(crate) fn given(&self, name: &str) -> Option<&str> {
         assert!(table::find(name).is_some(), "there is no flag {name}");
         self.values.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
-    /// Whether it was given with an empty value. For a few flags, etcd reads that as a restriction.
+    /// Returns whether the flag was given with an empty value. For a few flags, etcd reads that as
+    /// a restriction.
     pub(crate) fn is_blank(&self, name: &str) -> bool {
         self.given(name).is_none() && self.values.contains_key(name)
     }
 
-    /// Its value, or else its default.
+    /// Returns the flag's value, or else its default.
     pub(crate) fn text(&self, name: &str) -> &str {
         self.given(name).or(table::find(name).map(|flag| flag.default)).unwrap_or_default()
     }
 
-    /// Whether it was given, and with another value than its default.
+    /// Returns whether the flag was given with a value other than its default.
     pub(crate) fn is_changed(&self, name: &str) -> bool {
-        table::find(name).is_some_and(|flag| !is_same(flag, self.text(name), flag.default))
+        table::find(name).is_some_and(|flag| !is_same_value(flag, self.text(name), flag.default))
     }
 
+    /// Returns the error message for an invalid value. `wanted` describes the valid values.
     pub(crate) fn wrong(&self, name: &str, wanted: &str) -> String {
         format!("--{name} is {:?}, and must be {wanted}", self.text(name))
     }
 
+    /// Returns whether a boolean flag is true.
     pub(crate) fn is_set(&self, name: &str) -> bool {
         truth(self.text(name)) == Some(true)
     }
@@ -137,7 +146,8 @@ impl Flags {
         self.text(name).parse().map_err(|_| self.wrong(name, "a whole number, 0 or more"))
     }
 
-    /// A count of `unit`, as etcd takes it, or a time with units.
+    /// Parses a duration: either a plain number of `unit`, as etcd takes it, or a number with a
+    /// unit such as `2s`.
     pub(crate) fn time(&self, name: &str, unit: Unit) -> Result<u64, String> {
         let wanted = |_| self.wrong(name, &format!("a whole number of {}, or have units as in 2s", unit.0));
         duration(unit, 0..=u64::MAX)(self.text(name)).map_err(wanted)
@@ -148,7 +158,7 @@ impl Flags {
         found.copied().ok_or_else(|| self.wrong(name, &format!("one of {allowed:?}")))
     }
 
-    /// The parts of its value between commas.
+    /// Splits the flag's value at commas.
     pub(crate) fn list(&self, name: &str) -> Vec<String> {
         self.text(name).split(',').map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect()
     }
@@ -161,8 +171,9 @@ impl Flags {
         Ok(())
     }
 
-    /// Reports a setting that does not do what it seems to. That is an error on the command line
-    /// and in the environment. A configuration file only gets a warning, since it starts etcd, too.
+    /// Reports a setting that does not do what it seems to. This is an error on the command line
+    /// and in the environment. In a configuration file it is only a warning, since etcd starts with
+    /// such a file, too.
     pub(crate) fn refuse_unless_from_file(&self, problem: String) -> Result<(), String> {
         if !self.is_from_file {
             return Err(problem);

@@ -1,29 +1,31 @@
-//! The member that restores a `db` of etcd. etcd's files name the founders, whatever the flags say.
+//! Sets up an initial member that restores an etcd `db`. etcd's files determine the initial
+//! members, regardless of the flags.
 
 use super::bootstrap::{Bootstrap, name_of_token};
 use super::flags::Flags;
+use super::options::NodeLimits;
 use super::urls::{self, Url};
 use paxos::daemon::directory::EtcdData;
 use paxos::etcd_snapshot::{Measure, Snapshot};
 use paxos::model::identity::lineage;
-use paxos::model::mvcc::RequestLimits;
 use std::fs::File;
 
+/// An initial member of a cluster that is restored from an etcd snapshot.
 pub(crate) struct Founder {
     pub(crate) bootstrap: Bootstrap,
-    /// If it restores alone, the peer addresses of the other members.
+    /// The peer addresses of the other members, if this member restores alone.
     pub(crate) left_out: Vec<String>,
-    /// The space that the keys may take in a store.
+    /// The disk space that the keys may need in a store, in bytes.
     pub(crate) disk_bytes: u64,
 }
 
-/// Reads all of the snapshot, which must fit the node's `limits` and a store of `store_mib`.
-/// Nothing is written.
-pub(crate) fn of(
+/// Reads the whole snapshot, checks that it fits the node's `limits`, and determines the member's
+/// identity. Nothing is written.
+pub(crate) fn from_etcd_data(
     data: &EtcdData,
     is_alone: bool,
     flags: &Flags,
-    (limits, store_mib, quota): (RequestLimits, usize, u64),
+    limits: NodeLimits,
 ) -> Result<Founder, String> {
     let unusable = |why: String| format!("{} {why}. The directory is untouched", data.db.display());
     let file = File::open(&data.db).and_then(|file| Ok((file.metadata()?.len(), file)));
@@ -33,15 +35,18 @@ pub(crate) fn of(
     if data.is_restored() && snapshot.applied != members.len() as u64 {
         return Err(unusable("is not the one that `etcdutl snapshot restore` wrote with this WAL".into()));
     }
-    let Measure { digest, stored_bytes, disk_bytes, footprint } = snapshot.measure(limits).map_err(unusable)?;
-    for (flag, needed, most) in [
-        ("quota-backend-bytes", stored_bytes, ((store_mib as u64) << 20) / 10 * 9),
-        ("memory-max-mib", footprint.quota_needed(), quota),
+    let Measure { digest, stored_bytes, disk_bytes, footprint } =
+        snapshot.measure(limits.requests).map_err(unusable)?;
+    for (flag, needed, available) in [
+        ("quota-backend-bytes", stored_bytes, ((limits.store_mib as u64) << 20) / 10 * 9),
+        ("memory-max-mib", footprint.quota_needed(), limits.memory_quota_bytes),
     ] {
-        if needed >= most {
+        if needed >= available {
             let needed = needed.div_ceil(1 << 20);
-            let most = most >> 20;
-            return Err(unusable(format!("needs more than {needed} MiB, and --{flag} allows {most} MiB: raise it")));
+            let available = available >> 20;
+            return Err(unusable(format!(
+                "needs more than {needed} MiB, and --{flag} allows {available} MiB: raise it"
+            )));
         }
     }
     let left_out = members.extract_if(.., |member| is_alone && member.id != data.cluster.own);
@@ -53,15 +58,17 @@ pub(crate) fn of(
         let own = member.peer_urls.iter().map(|url| Url::parse("initial-cluster", url));
         founders.push((member.name.clone(), urls::joined(&own.collect::<Result<Vec<_>, _>>()?)));
     }
-    // Most runbooks restore a single member with the defaults of etcdutl.
+    // Most runbooks restore a single member with etcdutl's default peer URL, so the flag overrides
+    // that URL.
     if let ([(_, own)], Some(_)) = (&mut founders[..], flags.given("initial-advertise-peer-urls")) {
-        *own = urls::joined(&urls::of(flags, "initial-advertise-peer-urls")?);
+        *own = urls::joined(&urls::parse_flag(flags, "initial-advertise-peer-urls")?);
     }
     let node = members.iter().position(|member| member.id == data.cluster.own);
     let node = node.ok_or_else(|| unusable("belongs to no member of its cluster".into()))?;
-    tracing::info!(members = members.len(), "this node founds a cluster from a snapshot of etcd");
+    tracing::info!(members = members.len(), "this node bootstraps a cluster from a snapshot of etcd");
     let bootstrap = Bootstrap {
-        // Members that join later know the snapshot only by this name.
+        // Put the snapshot's digest into the cluster's name: members that join later learn only
+        // that name.
         cluster: lineage::restored(&name_of_token(flags.text("initial-cluster-token")), data.cluster.id ^ digest),
         node: node as u64,
         peer_urls: founders[node].1.clone(),

@@ -1,4 +1,4 @@
-//! The members with which a cluster begins, as the flags list them or as discovery finds them.
+//! The initial members of a cluster, as the flags list them or as discovery finds them.
 
 use super::flags::Flags;
 use super::urls::{self, Url};
@@ -10,15 +10,15 @@ pub(crate) struct InitialCluster {
     pub(crate) members: BTreeMap<String, Vec<Url>>,
     /// This member's key in `members`. It is not `--name` if the list comes from DNS.
     pub(crate) own_name: String,
-    /// The text from which the cluster gets its name.
+    /// The token from which the cluster's name is derived.
     pub(crate) token: String,
 }
 
 impl InitialCluster {
-    /// The members of `--initial-cluster`, among which this one must be.
+    /// Reads the members from `--initial-cluster`. Fails unless this member is among them.
     pub(crate) fn of_flags(flags: &Flags) -> Result<InitialCluster, String> {
         let name = flags.text("name");
-        let advertised = urls::of(flags, "initial-advertise-peer-urls")?;
+        let advertised = urls::parse_flag(flags, "initial-advertise-peer-urls")?;
         let members = urls::initial_cluster(flags)?;
         let listed =
             members.get(name).ok_or_else(|| format!("--initial-cluster has no member with the --name {name:?}"))?;
@@ -37,13 +37,14 @@ impl InitialCluster {
         &self.members[&self.own_name]
     }
 
-    /// The names and the URLs of all members but this one.
+    /// Returns the name and the URLs of every member except this one.
     pub(crate) fn others(&self) -> impl Iterator<Item = (&String, &Vec<Url>)> {
         self.members.iter().filter(|(name, _)| **name != self.own_name)
     }
 }
 
-/// Whether two URLs could be equal once their host names are resolved, which is how etcd compares.
+/// Returns whether two URLs could be equal once their host names are resolved, which is how etcd
+/// compares them.
 fn may_be_same(one: &Url, other: &Url) -> bool {
     let may_have_same_host = one.has_host_name() || other.has_host_name();
     one == other || may_have_same_host && one.port() == other.port() && one.is_https == other.is_https

@@ -1,11 +1,13 @@
 //! `paxos-etcd`: starts the same node as `node` does, from etcd's flags.
 //!
-//! `table.rs` says what becomes of each flag, and `flags.rs` reads them from the command line, the
-//! environment or a YAML file. `urls.rs`, `security.rs` and `options.rs` make a configuration of
-//! them. `directory.rs` knows the data directory, and `bootstrap.rs` decides which node an empty
-//! one belongs to, by the list of `initial_cluster.rs` or `discovery/`. `founder.rs` does so for
-//! etcd's files. `bootstrap_marker.rs` tells a first start from a lost disk. `start.rs` puts these
-//! together.
+//! `table.rs` defines how each flag is handled, and `flags.rs` reads the flags from the command
+//! line, the environment or a YAML file. `urls.rs`, `security.rs` and `options.rs` translate them
+//! into a node's configuration.
+//!
+//! `directory.rs` locates the data directory. If it is empty, `bootstrap.rs` decides which node
+//! this is, using the member list from `initial_cluster.rs` or `discovery/`. If it has etcd's
+//! files, `founder.rs` decides that instead. `bootstrap_marker.rs` distinguishes a first start from
+//! a lost disk. `start.rs` combines these steps.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
@@ -27,7 +29,7 @@ mod yaml;
 
 use flags::{Flags, Parsed};
 use paxos::checked_build;
-use paxos::daemon::serve::{self, Allowed, Start, TraceFlags};
+use paxos::daemon::serve::{self, Allowed, StartPolicy, TraceFlags};
 use paxos::daemon::signals::Signals;
 use paxos::daemon::{log, output};
 use paxos::storage::process_limits;
@@ -68,7 +70,7 @@ fn main() -> ExitCode {
     if ended.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Sends the log where `--log-outputs` says.
+/// Starts the log writers for the targets in `--log-outputs`.
 fn start_output(flags: &mut Flags) -> io::Result<()> {
     let mut files = Vec::new();
     let mut has_stdout = false;
@@ -114,7 +116,7 @@ fn run(flags: &Flags) -> Result<(), String> {
     serve::block_on(memory, async {
         let signals = Signals::listen()?;
         let (config, seat) = start::prepare(flags, memory, allowed).await?;
-        let start = Start { requires_init: false, may_repair: true };
-        serve::one_node_until(signals, (config, None), seat, start, &TraceFlags::default(), allowed).await
+        let policy = StartPolicy { requires_init: false, may_repair: true };
+        serve::one_node_until(signals, config, None, seat, policy, &TraceFlags::default(), allowed).await
     })
 }

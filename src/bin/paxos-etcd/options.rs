@@ -1,4 +1,5 @@
-//! Makes the configuration of a node of etcd's flags, and of what its first start has decided.
+//! Builds a node's configuration from etcd's flags and from the identity recorded at its first
+//! start.
 
 use super::bootstrap::Bootstrap;
 use super::flags::Flags;
@@ -16,24 +17,27 @@ use paxos_runtime::storage::ETCD_SUBDIRECTORY;
 use std::path::Path;
 use std::time::Duration;
 
-/// A smaller store has no room for its log.
+/// The minimum size of a store, in MiB. A smaller store has no space for its log.
 const STORE_MIB_MIN: u64 = 8;
 
-/// A limit of requests, if it was given.
-fn limit(flags: &Flags, name: &str, most: usize) -> Result<Option<usize>, String> {
+/// Reads a flag that limits requests, and caps it at `max`. Returns `None` if the flag is absent
+/// or 0.
+fn request_limit(flags: &Flags, name: &str, max: usize) -> Result<Option<usize>, String> {
     let wanted = flags.number(name)?;
-    if wanted > most as u64 {
-        tracing::warn!("--{name} is lowered to {most}, the most that this store takes");
+    if wanted > max as u64 {
+        tracing::warn!("--{name} is lowered to {max}, the maximum that this store supports");
     } else if wanted == 0 {
         tracing::warn!("--{name}=0 has no effect: the cluster's own limit applies");
     }
-    Ok(Some(wanted.min(most as u64) as usize).filter(|limit| *limit > 0 && flags.given(name).is_some()))
+    Ok(Some(wanted.min(max as u64) as usize).filter(|limit| *limit > 0 && flags.given(name).is_some()))
 }
 
-fn kept(flags: &Flags) -> Result<Option<HistoryRetention>, String> {
+/// Reads how much history to keep from the `--auto-compaction-*` flags.
+fn history_retention(flags: &Flags) -> Result<Option<HistoryRetention>, String> {
     const FLAG: &str = "auto-compaction-retention";
-    let kept = if flags.one_of("auto-compaction-mode", &["periodic", "revision"])? == "revision" {
-        // As in etcd, a time counts by its nanoseconds.
+    let retention = if flags.one_of("auto-compaction-mode", &["periodic", "revision"])? == "revision" {
+        // As in etcd, a duration is converted to nanoseconds, and that number is taken as the count
+        // of revisions.
         let of_time = |why| go_duration(flags.text(FLAG)).map(|time| time.as_nanos() as u64).ok_or(why);
         HistoryRetention::Revisions(flags.number(FLAG).or_else(of_time)?)
     } else {
@@ -43,33 +47,37 @@ fn kept(flags: &Flags) -> Result<Option<HistoryRetention>, String> {
             time.ok_or_else(|| flags.wrong(FLAG, "a number of hours, or a time such as 30m"))?.as_millis() as u64,
         )
     };
-    Ok(Some(kept).filter(|kept| !matches!(kept, HistoryRetention::Time(0) | HistoryRetention::Revisions(0))))
+    Ok(Some(retention)
+        .filter(|retention| !matches!(retention, HistoryRetention::Time(0) | HistoryRetention::Revisions(0))))
 }
 
-/// Sets the options that are the same for all nodes. Returns the quota, if one was given.
-fn tune(flags: &Flags, config: &mut Options) -> Result<Option<u64>, String> {
+/// Sets the timeouts and the store size, which are the same for all nodes. Returns
+/// `--quota-backend-bytes`, if it is positive.
+fn set_timeouts_and_quota(flags: &Flags, config: &mut Options) -> Result<Option<u64>, String> {
     let heartbeat = flags.time("heartbeat-interval", MILLISECONDS)?;
     let election = flags.time("election-timeout", MILLISECONDS)?;
     if heartbeat == 0 || election > 50_000 || election / 5 < heartbeat {
         return Err("--election-timeout must be at least 5 times --heartbeat-interval, and at most 50000 ms".into());
     }
     if flags.given("heartbeat-interval").or(flags.given("election-timeout")).is_some() {
-        (config.resend_ms, config.election_timeout_ms) = (heartbeat, [election, 2 * election]);
+        config.resend_ms = heartbeat;
+        config.election_timeout_ms = [election, 2 * election];
     }
-    // etcd's own time for a request.
+    // This is how etcd computes its request timeout.
     config.request_timeout_ms = (5000 + 2 * election as u32).min(paxos::TIMEOUT_MS_MAX);
-    // A negative quota stands for none.
+    // A negative quota means no quota.
     let quota =
         if flags.text("quota-backend-bytes").starts_with('-') { 0 } else { flags.number("quota-backend-bytes")? };
     if quota > 0 {
-        // A store refuses values at nine tenths of its size.
+        // A store rejects writes once it is 90% full, so make it larger than the quota.
         let mib = (quota / 9).saturating_mul(10).div_ceil(1 << 20).max(STORE_MIB_MIN);
         config.store_max_mib = mib.min(paxos::storage::STORE_MIB_MAX as u64) as usize;
     }
     Ok(Some(quota).filter(|quota| *quota > 0))
 }
 
-/// etcd's default. Many programs take each answer of a watch for a change.
+/// etcd's default interval for progress notifications. Many clients treat every watch response as a
+/// change.
 const ETCD_WATCH_PROGRESS: Duration = Duration::from_secs(600);
 
 fn watch_progress(flags: &Flags) -> Result<Option<Duration>, String> {
@@ -79,7 +87,7 @@ fn watch_progress(flags: &Flags) -> Result<Option<Duration>, String> {
     Ok((!time.is_zero()).then(|| time.clamp(Duration::from_millis(100), Duration::from_secs(86_400))))
 }
 
-fn logins(flags: &Flags) -> Result<LoginLifetime, String> {
+fn login_lifetime(flags: &Flags) -> Result<LoginLifetime, String> {
     let mut options = flags.text("auth-token").split(',').map(str::trim);
     match (options.next(), flags.time("auth-token-ttl", SECONDS)?) {
         (Some("simple"), 0) => Ok(LoginLifetime::default()),
@@ -92,9 +100,9 @@ fn logins(flags: &Flags) -> Result<LoginLifetime, String> {
 }
 
 fn revision_jump(flags: &Flags) -> Result<RevisionJump, String> {
-    let most = RevisionJump::known_max();
-    let floor = flags.number("revision-floor")?.try_into().ok().filter(|floor| *floor <= most);
-    let floor = floor.ok_or_else(|| flags.wrong("revision-floor", &format!("at most {most}")))?;
+    let max = RevisionJump::known_max();
+    let floor = flags.number("revision-floor")?.try_into().ok().filter(|floor| *floor <= max);
+    let floor = floor.ok_or_else(|| flags.wrong("revision-floor", &format!("at most {max}")))?;
     Ok(RevisionJump { is_short: true, floor })
 }
 
@@ -143,34 +151,41 @@ fn labels(name: &str, client_urls: &[Url], bootstrap: &Bootstrap) -> Vec<Label> 
     labels
 }
 
-/// The founders, each at the address that the present flags have for its name. A copy of a cluster
-/// that was given new addresses must not call the old ones.
-fn founders(flags: &Flags, bootstrap: &Bootstrap, own: &NodeConfig) -> Result<Vec<NodeConfig>, String> {
-    let present = urls::initial_cluster(flags)?;
-    let founder = |(node, (name, urls)): (u64, &(String, String))| {
-        let rpc = present.get(name).map_or_else(|| first_address(urls), |urls| Ok(urls[0].address.clone()))?;
-        // Where clients reach another founder is known once it has started.
+/// Returns the configuration of each initial member, at the address that the current flags list for
+/// its name. A copy of a cluster that was given new addresses must not connect to the old ones.
+fn initial_member_configs(flags: &Flags, bootstrap: &Bootstrap, own: &NodeConfig) -> Result<Vec<NodeConfig>, String> {
+    let current_members = urls::initial_cluster(flags)?;
+    let config_of_member = |(node, (name, urls)): (u64, &(String, String))| {
+        let rpc = current_members.get(name).map_or_else(|| first_address(urls), |urls| Ok(urls[0].address.clone()))?;
+        // Another member's client port is unknown until that member has started.
         let store = format!("{}:0", paxos_runtime::options::split(&rpc).map_or("", |(host, _)| host));
         let other = NodeConfig { data: format!("the data of node {node}").into(), rpc, store, transport: None };
         Ok(if node == bootstrap.node { own.clone() } else { other })
     };
-    (0..).zip(&bootstrap.founders).map(founder).collect()
+    (0..).zip(&bootstrap.founders).map(config_of_member).collect()
 }
 
-/// Whether the member advertises the IP address behind the name that its SRV record gave it. That
-/// address may differ at each start, and the other members still reach it by the name.
+/// Returns whether the member advertises the IP address to which its SRV target resolves. That
+/// address may differ at each start, while the other members still reach the member by name.
 fn is_behind_srv_target(flags: &Flags, bootstrap: &Bootstrap, advertised: &Url) -> bool {
     let Some(domain) = flags.given("discovery-srv") else { return false };
     let Ok(known) = Url::parse("initial-cluster", bootstrap.peer_urls.split(',').next().unwrap_or_default()) else {
         return false;
     };
     let is_in_domain = known.bare_host().contains(&format!(".{}", domain.trim_end_matches('.').to_ascii_lowercase()));
-    // A restored snapshot gives the member its name without discovery.
+    // A member that was restored from a snapshot got its host name without discovery.
     let is_srv_target = bootstrap.advertised_at_discovery.is_some() || is_in_domain;
     is_srv_target && known.has_host_name() && !advertised.has_host_name() && known.port() == advertised.port()
 }
 
-/// What the flags say, whichever member this is.
+/// A node's limits on requests, disk space and memory.
+pub(crate) struct NodeLimits {
+    pub(crate) requests: RequestLimits,
+    pub(crate) store_mib: usize,
+    pub(crate) memory_quota_bytes: u64,
+}
+
+/// The configuration that follows from the flags alone, before the member's identity is known.
 pub(crate) struct Translation<'a> {
     flags: &'a Flags,
     config: Options,
@@ -179,7 +194,7 @@ pub(crate) struct Translation<'a> {
 }
 
 impl<'a> Translation<'a> {
-    /// Reads all flags but those of TLS.
+    /// Reads all flags except the TLS flags.
     pub(crate) fn read(flags: &'a Flags, memory: Gauge) -> Result<Translation<'a>, String> {
         let name = flags.text("name");
         let mut config = Options { memory, ..Options::default() };
@@ -187,19 +202,22 @@ impl<'a> Translation<'a> {
             return Err(flags.wrong("name", &format!("at most {LABEL_BYTES_MAX} bytes long")));
         }
         let advertises = flags.given("advertise-client-urls").is_some();
-        let client_urls = urls::of(flags, if advertises { "advertise-client-urls" } else { "listen-client-urls" })?;
-        let quota_bytes = tune(flags, &mut config)?;
-        let kept = kept(flags)?;
+        let client_urls =
+            urls::parse_flag(flags, if advertises { "advertise-client-urls" } else { "listen-client-urls" })?;
+        let quota_bytes = set_timeouts_and_quota(flags, &mut config)?;
+        let kept = history_retention(flags)?;
         let ports = urls::ports(flags)?;
         config.own_limits = OwnLimits {
-            operations: limit(flags, "max-txn-ops", RequestLimits::CEILING.operations)?,
-            bytes: limit(flags, "max-request-bytes", RequestLimits::CEILING.bytes)?,
+            operations: request_limit(flags, "max-txn-ops", RequestLimits::CEILING.operations)?,
+            bytes: request_limit(flags, "max-request-bytes", RequestLimits::CEILING.bytes)?,
         };
         config.watch_progress = watch_progress(flags)?.unwrap_or(ETCD_WATCH_PROGRESS).max(Duration::from_millis(1));
-        let peer_urls = urls::of(flags, "initial-advertise-peer-urls")?;
+        let peer_urls = urls::parse_flag(flags, "initial-advertise-peer-urls")?;
         let mut serving = Serving { is_like_etcd: true, ports, kept, quota_bytes, ..Serving::default() };
-        (serving.is_auth_open, serving.has_etcd_snapshots, serving.logins) = (true, true, logins(flags)?);
-        // etcd goes by its default, too, if bcrypt has no such cost.
+        serving.is_auth_open = true;
+        serving.has_etcd_snapshots = true;
+        serving.logins = login_lifetime(flags)?;
+        // Like etcd, use the default if the cost is outside bcrypt's range.
         serving.bcrypt_cost =
             Some(flags.number("bcrypt-cost")?).filter(|cost| (4..=31).contains(cost)).map(|it| it as u32);
         serving.root_password = root_password(flags, serving.bcrypt_cost)?;
@@ -213,16 +231,19 @@ impl<'a> Translation<'a> {
         Ok(Translation { flags, config: Options { serving, ..config }, client_urls, peer_urls })
     }
 
-    /// Reads the flags of TLS. Self-signed certificates are made below `folder`.
+    /// Reads the TLS flags. Self-signed certificates are created below `folder`.
     pub(crate) fn secure(&mut self, folder: &Path) -> Result<(), String> {
         let Translation { flags, config, client_urls, peer_urls } = self;
         let serving = &mut config.serving;
-        let hosts = |urls: &[Url]| Vec::from_iter(urls.iter().map(|url| url.bare_host().to_owned()));
-        serving.peer_tls =
-            security::of_peers(flags, &serving.ports, (&folder.join("fixtures/peer"), hosts(peer_urls)))?;
+        let self_signed = |subdirectory: &str, urls: &[Url]| security::SelfSigned {
+            directory: folder.join(subdirectory),
+            hosts: Vec::from_iter(urls.iter().map(|url| url.bare_host().to_owned())),
+        };
+        serving.peer_tls = security::of_peers(flags, &serving.ports, self_signed("fixtures/peer", peer_urls))?;
         let (options, tls) =
-            security::of_clients(flags, &serving.ports, (&folder.join("fixtures/client"), hosts(client_urls)))?.unzip();
-        (config.tls, serving.tls) = (options, tls.unwrap_or_default());
+            security::of_clients(flags, &serving.ports, self_signed("fixtures/client", client_urls))?.unzip();
+        config.tls = options;
+        serving.tls = tls.unwrap_or_default();
         serving.tls.queries_peers_without_tls = !urls::first_tcp(client_urls).is_https;
         if serving.has_gateway_certificate_login() {
             tracing::warn!("unlike in etcd, certificates log in at the gateway: --enable-grpc-gateway=false closes it");
@@ -230,17 +251,22 @@ impl<'a> Translation<'a> {
         Ok(())
     }
 
-    /// A configuration without nodes.
+    /// Returns the configuration, which lists no nodes yet.
     pub(crate) fn config(&self) -> Options {
         self.config.clone()
     }
 
-    /// The limits of requests, that of the store in MiB, and the memory quota.
-    pub(crate) fn limits(&self) -> (RequestLimits, usize, u64) {
-        (self.config.own_limits.over(RequestLimits::default()), self.config.store_max_mib, self.config.memory.quota())
+    /// Returns the limits that a restored snapshot must fit.
+    pub(crate) fn limits(&self) -> NodeLimits {
+        NodeLimits {
+            requests: self.config.own_limits.over(RequestLimits::default()),
+            store_mib: self.config.store_max_mib,
+            memory_quota_bytes: self.config.memory.quota(),
+        }
     }
 
-    /// The configuration of the member that `bootstrap` describes, and which node it is.
+    /// Completes the configuration for the member that `bootstrap` describes. Also returns which
+    /// node that is.
     pub(crate) fn of_member(
         &self,
         bootstrap: &Bootstrap,
@@ -252,30 +278,33 @@ impl<'a> Translation<'a> {
         let mut serving = self.config.serving.clone();
         let name = flags.text("name");
         let data = directory.path.join(ETCD_SUBDIRECTORY);
-        // Only a first start knows that it has peers, which will check its certificate.
+        // Only at a first start is it certain that the member has peers, which will check its
+        // certificate.
         if let Some((_, rules)) = &mut serving.peer_tls {
             rules.starts_untrusted = bootstrap.others.is_empty() || has_store;
         }
         serving.seed = bootstrap.snapshot.map(|_| directory.seed());
         if bootstrap.others.iter().any(|other| other == name) {
             return Err(format!(
-                "{} holds the store of another member than {name:?}. A member never starts on a copy of another's",
+                "{} holds the store of another member than {name:?}. A member never starts on a copy of another member's data",
                 data.display()
             ));
         }
-        (serving.labels, serving.founders) = (labels(name, client_urls, bootstrap), bootstrap.digest_of_founders());
+        serving.labels = labels(name, client_urls, bootstrap);
+        serving.founders = bootstrap.digest_of_founders();
         // As in etcd, a member that has joined starts even if this flag is unusable.
         let named = urls::initial_cluster(flags).unwrap_or_default().into_iter();
         serving.named_peers = named.map(|(name, urls)| (name, urls[0].address.clone())).collect();
         let is_listed = |url: &Url| flags.list("initial-cluster").iter().any(|it| it.ends_with(&url.address));
-        // After `member update`, the flags have the address at which the node is now.
+        // After `member update`, the flags have the node's new address.
         let has_moved = flags.given("initial-advertise-peer-urls").is_some()
             && peer_urls[0].socket.is_none()
             && bootstrap.advertised_at_discovery.as_ref() != Some(&peer_urls[0].address)
             && !is_behind_srv_target(flags, bootstrap, &peer_urls[0])
             && !bootstrap.peer_urls.split(',').any(|url| url.ends_with(&format!("//{}", peer_urls[0].address)))
             && (is_listed(&peer_urls[0]) || !flags.text("initial-cluster").contains(&bootstrap.peer_urls));
-        // If this is a copy, the founders that the flags leave out are its originals.
+        // If this cluster is a copy at new addresses, the initial members that the flags omit
+        // belong to the original cluster.
         let is_outdated = |name: &String| has_moved && serving.named_peers.iter().all(|(listed, _)| listed != name);
         serving.outdated_peers =
             (0..).zip(&bootstrap.founders).filter(|(_, (name, _))| is_outdated(name)).map(|(node, _)| node).collect();
@@ -287,10 +316,13 @@ impl<'a> Translation<'a> {
         let (config, seat) = if bootstrap.founders.is_empty() {
             let config = config.of_joining(bootstrap.cluster.clone(), own, Listen::default());
             let config = config.and_then(|config| config.with_peer_hosts(bootstrap.hosts.clone()));
-            (config.map_err(|error| error.to_string())?, Seat::Joins(bootstrap.node, bootstrap.cluster_id))
+            (
+                config.map_err(|error| error.to_string())?,
+                Seat::Joins { number: bootstrap.node, cluster_id: bootstrap.cluster_id },
+            )
         } else {
             let cluster = bootstrap.cluster.clone();
-            let nodes = founders(flags, bootstrap, &own)?;
+            let nodes = initial_member_configs(flags, bootstrap, &own)?;
             (Options { cluster, nodes, ..config }, Seat::InFile(bootstrap.node as usize))
         };
         let config = Options { serving, ..config };

@@ -1,5 +1,5 @@
-//! Makes the options for TLS of etcd's flags. A flag that would have no effect is refused, or
-//! logged if it is in a configuration file.
+//! Translates etcd's TLS flags into a node's TLS options. A flag that would have no effect is
+//! refused, or only logged if it is in a configuration file.
 
 use super::flags::Flags;
 use paxos::daemon::directory::EtcdDirectory;
@@ -9,79 +9,86 @@ use paxos_runtime::options::{Audience, CertificateFiles, CertificateLogin, Port,
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The certificates for peers or for clients, and their rules. `None` without TLS.
-pub(crate) type Side = Option<(TlsOptions, TlsRules)>;
+/// The certificates and rules for either peer or client connections. `None` without TLS.
+pub(crate) type TlsSettings = Option<(TlsOptions, TlsRules)>;
 
-/// Where certificates are made if the operator gives none, and for which hosts.
-pub(crate) type SelfSigned<'a> = (&'a Path, Vec<String>);
+/// Where to create a self-signed certificate if the operator provides none, and for which hosts.
+pub(crate) struct SelfSigned {
+    pub(crate) directory: PathBuf,
+    pub(crate) hosts: Vec<String>,
+}
 
-/// The files of such a certificate, its key and its CA.
-const SELF_SIGNED: [&str; 3] = ["node0.pem", "node0.key", "ca.pem"];
+/// The file names of a self-signed certificate, its key and its CA.
+const SELF_SIGNED_FILES: [&str; 3] = ["node0.pem", "node0.key", "ca.pem"];
 
-/// The flags that say the same for clients and for peers.
-struct Names {
+/// The names of the TLS flags for one kind of connection. Clients and peers have equivalent flags.
+struct TlsFlagNames {
     certificate: &'static str,
     key: &'static str,
     outgoing_certificate: &'static str,
     outgoing_key: &'static str,
     ca: &'static str,
-    demands: &'static str,
+    client_cert_auth: &'static str,
     revoked: &'static str,
     hosts: &'static str,
     common_names: &'static str,
-    is_automatic: &'static str,
+    auto_tls: &'static str,
 }
 
-const CLIENTS: Names = Names {
+const CLIENT_FLAGS: TlsFlagNames = TlsFlagNames {
     certificate: "cert-file",
     key: "key-file",
     outgoing_certificate: "client-cert-file",
     outgoing_key: "client-key-file",
     ca: "trusted-ca-file",
-    demands: "client-cert-auth",
+    client_cert_auth: "client-cert-auth",
     revoked: "client-crl-file",
     hosts: "client-cert-allowed-hostname",
     common_names: "client-cert-allowed-cn",
-    is_automatic: "auto-tls",
+    auto_tls: "auto-tls",
 };
 
-const PEERS: Names = Names {
+const PEER_FLAGS: TlsFlagNames = TlsFlagNames {
     certificate: "peer-cert-file",
     key: "peer-key-file",
     outgoing_certificate: "peer-client-cert-file",
     outgoing_key: "peer-client-key-file",
     ca: "peer-trusted-ca-file",
-    demands: "peer-client-cert-auth",
+    client_cert_auth: "peer-client-cert-auth",
     revoked: "peer-crl-file",
     hosts: "peer-cert-allowed-hostname",
     common_names: "peer-cert-allowed-cn",
-    is_automatic: "peer-auto-tls",
+    auto_tls: "peer-auto-tls",
 };
 
-fn self_signed(flags: &Flags, (directory, hosts): SelfSigned<'_>) -> Result<[PathBuf; 3], String> {
+fn create_self_signed(flags: &Flags, request: SelfSigned) -> Result<[PathBuf; 3], String> {
+    let directory = request.directory.as_path();
     let wanted_years = flags.number("self-signed-cert-validity")?;
     let years = wanted_years.clamp(1, 100);
     if years != wanted_years {
-        tracing::warn!(years, "--self-signed-cert-validity is outside 1 to 100 years, and the nearest applies");
+        tracing::warn!(
+            years,
+            "--self-signed-cert-validity is outside 1 to 100 years, so the nearest valid value is used"
+        );
     }
-    // Each start renews the certificate. A usable CA stays, since clients may trust it.
+    // Each start renews the certificate. A usable CA is kept, since clients may already trust it.
     let _ = fs::remove_file(directory.join("node0.pem"));
-    let wanted = Wanted::Node(0, hosts);
+    let wanted = Wanted::Node(0, request.hosts);
     let certify = || Authority::open(directory, "self-signed")?.certify(&wanted, 365 * years as u32, true);
     certify().or_else(|_| {
         let _ = fs::remove_dir_all(directory);
         certify()
     })?;
-    Ok(SELF_SIGNED.map(|file| directory.join(file)))
+    Ok(SELF_SIGNED_FILES.map(|file| directory.join(file)))
 }
 
-/// Copies the self-signed certificates to where etcd has them, and scripts read them.
+/// Copies the self-signed certificates to the paths that etcd uses, since scripts read them there.
 pub(crate) fn publish_self_signed(directory: &EtcdDirectory) {
     for side in ["fixtures/client", "fixtures/peer"] {
         let from = directory.member.join(side);
         let to = directory.path.join(side);
         let publish = || {
-            let [certificate, key, ca] = SELF_SIGNED.map(|file| fs::read(from.join(file)));
+            let [certificate, key, ca] = SELF_SIGNED_FILES.map(|file| fs::read(from.join(file)));
             files::create_folder(&to)?;
             files::write(&to.join("key.pem"), &key?)?;
             files::write(&to.join("cert.pem"), &[certificate?, ca?].concat())
@@ -92,8 +99,9 @@ pub(crate) fn publish_self_signed(directory: &EtcdDirectory) {
     }
 }
 
-/// The names that `flag` allows. etcd reads an empty value as a list that has the empty name.
-fn allowed(flags: &Flags, flag: &str, has_ca: bool) -> Vec<String> {
+/// Returns the names that `flag` allows. etcd reads an empty value as a list that contains only the
+/// empty name.
+fn allowed_names(flags: &Flags, flag: &str, has_ca: bool) -> Vec<String> {
     let mut names = flags.list(flag);
     if names.is_empty() && (flags.is_blank(flag) || flags.is_changed(flag)) && has_ca {
         tracing::warn!("--{flag} is empty, and allows no name: leave the flag out to allow all");
@@ -103,21 +111,21 @@ fn allowed(flags: &Flags, flag: &str, has_ca: bool) -> Vec<String> {
 }
 
 fn certificate_login(flags: &Flags, has_ca: bool) -> CertificateLogin {
-    let Names { demands, ca, .. } = CLIENTS;
-    if flags.is_set(demands) && has_ca {
+    let TlsFlagNames { client_cert_auth, ca, .. } = CLIENT_FLAGS;
+    if flags.is_set(client_cert_auth) && has_ca {
         CertificateLogin::On
-    } else if flags.given(demands).is_some() || flags.given(ca).is_none() || !has_ca {
+    } else if flags.given(client_cert_auth).is_some() || flags.given(ca).is_none() || !has_ca {
         CertificateLogin::Off
     } else {
         tracing::warn!(
-            "--{demands} is absent, and unlike in etcd a client's certificate logs in as the user of its common \
-             name. Set --{demands}=false to demand passwords, or --{demands}=true to keep this"
+            "--{client_cert_auth} is absent, and unlike in etcd a client's certificate logs in as the user of its common \
+             name. Set --{client_cert_auth}=false to demand passwords, or --{client_cert_auth}=true to keep this"
         );
         CertificateLogin::Implicit
     }
 }
 
-/// The file with the CAs that the system trusts, which stand in for the missing `flag`.
+/// Returns the system's file of trusted CAs, which is used when `flag` is absent.
 pub(crate) fn system_cas(flag: &str) -> Result<PathBuf, String> {
     // Go reads this variable, so etcd's operators may rely on it.
     let chosen = std::env::var_os("SSL_CERT_FILE").filter(|file| !file.is_empty()).map(PathBuf::from);
@@ -128,13 +136,13 @@ pub(crate) fn system_cas(flag: &str) -> Result<PathBuf, String> {
     file.ok_or_else(|| format!("--{flag} is missing, and this system has no list of trusted CAs"))
 }
 
-/// Those of the flags `names` that do not have their default value.
-fn changed(flags: &Flags, names: &[&'static str]) -> Vec<&'static str> {
+/// Returns the flags among `names` that differ from their defaults.
+fn changed_flags(flags: &Flags, names: &[&'static str]) -> Vec<&'static str> {
     names.iter().copied().filter(|name| flags.is_changed(name)).collect()
 }
 
-/// The certificate for connections that the member opens, if it has a separate one.
-fn outgoing(flags: &Flags, names: &Names) -> Result<Option<CertificateFiles>, String> {
+/// Returns the separate certificate for outgoing connections, if the flags name one.
+fn outgoing(flags: &Flags, names: &TlsFlagNames) -> Result<Option<CertificateFiles>, String> {
     let path = |name| flags.given(name).map(paxos::typed::path);
     match (path(names.outgoing_certificate), path(names.outgoing_key)) {
         (Some(certificate), Some(key)) => Ok(Some(CertificateFiles { certificate, key })),
@@ -143,17 +151,22 @@ fn outgoing(flags: &Flags, names: &Names) -> Result<Option<CertificateFiles>, St
     }
 }
 
-/// Reads the flags in `names`. `has_https` says whether any URL needs them.
-fn side(flags: &Flags, names: &Names, has_https: bool, made: SelfSigned<'_>) -> Result<Side, String> {
-    let Names { certificate, key, ca, demands, revoked, hosts, common_names, is_automatic, .. } = *names;
-    let restrictions = changed(flags, &[demands, revoked, hosts, common_names]);
-    let other_files = changed(flags, &[ca, names.outgoing_certificate, names.outgoing_key]);
+/// Reads the TLS flags in `names`. `has_https` says whether any URL uses TLS.
+fn read_tls_flags(
+    flags: &Flags,
+    names: &TlsFlagNames,
+    has_https: bool,
+    self_signed: SelfSigned,
+) -> Result<TlsSettings, String> {
+    let TlsFlagNames { certificate, key, ca, client_cert_auth, revoked, hosts, common_names, auto_tls, .. } = *names;
+    let restrictions = changed_flags(flags, &[client_cert_auth, revoked, hosts, common_names]);
+    let other_files = changed_flags(flags, &[ca, names.outgoing_certificate, names.outgoing_key]);
     let have_no_effect = |unused: &[Vec<&str>], why: &str| {
         let mut problems = unused.iter().flatten().map(|name| format!("--{name} has no effect, since {why}"));
         problems.try_for_each(|problem| flags.refuse_unless_from_file(problem))
     };
     if !has_https {
-        let unused = [restrictions, changed(flags, &[certificate, key, is_automatic]), other_files];
+        let unused = [restrictions, changed_flags(flags, &[certificate, key, auto_tls]), other_files];
         return have_no_effect(&unused, "no URL for it has https://").map(|()| None);
     }
     let path = |name| flags.given(name).map(paxos::typed::path);
@@ -164,14 +177,14 @@ fn side(flags: &Flags, names: &Names, has_https: bool, made: SelfSigned<'_>) -> 
     };
     let options = match (path(certificate), path(key)) {
         (Some(certificate), Some(key)) => options_of(certificate, key, path(ca)),
-        (None, None) if flags.is_set(is_automatic) => {
-            let why = format!("--{is_automatic} checks no certificates: give --{certificate} and --{key}");
+        (None, None) if flags.is_set(auto_tls) => {
+            let why = format!("--{auto_tls} checks no certificates: give --{certificate} and --{key}");
             have_no_effect(&[restrictions, other_files], &why)?;
             rules.skips_verification = true;
-            let [certificate, key, ca] = self_signed(flags, made)?;
+            let [certificate, key, ca] = create_self_signed(flags, self_signed)?;
             return Ok(Some((options_of(certificate, key, Some(ca)), rules)));
         }
-        _ => return Err(format!("a URL with https:// needs --{certificate} and --{key}, or --{is_automatic} alone")),
+        _ => return Err(format!("a URL with https:// needs --{certificate} and --{key}, or --{auto_tls} alone")),
     };
     let mut options = TlsOptions { revoked: path(revoked), ..options };
     if let Some(name) = restrictions.first().filter(|_| options.ca.is_none()) {
@@ -180,23 +193,24 @@ fn side(flags: &Flags, names: &Names, has_https: bool, made: SelfSigned<'_>) -> 
         rules.has_system_cas = true;
     }
     let has_ca = options.ca.is_some();
-    rules.allowed_hosts = allowed(flags, hosts, has_ca);
-    rules.allowed_names = allowed(flags, common_names, has_ca);
+    rules.allowed_hosts = allowed_names(flags, hosts, has_ca);
+    rules.allowed_names = allowed_names(flags, common_names, has_ca);
     rules.outgoing = outgoing(flags, names)?;
     Ok(Some((options, rules)))
 }
 
-pub(crate) fn of_clients(flags: &Flags, ports: &[Port], made: SelfSigned<'_>) -> Result<Side, String> {
+pub(crate) fn of_clients(flags: &Flags, ports: &[Port], self_signed: SelfSigned) -> Result<TlsSettings, String> {
     let has_https = ports.iter().any(|port| port.audience != Audience::Peers && !port.is_plain);
-    let least = flags.one_of("tls-min-version", &["TLS1.2", "TLS1.3"])?;
+    let min_version = flags.one_of("tls-min-version", &["TLS1.2", "TLS1.3"])?;
     let disables_tls13 = flags.one_of("tls-max-version", &["", "TLS1.2", "TLS1.3"])? == "TLS1.2";
     let suites = flags.list("cipher-suites");
     if suites.iter().any(|suite| !suite.starts_with("TLS_")) {
         return Err(flags.wrong("cipher-suites", "a list of names that begin with TLS_"));
     }
-    let tls12_suites = if least == "TLS1.3" { Some(Vec::new()) } else { Some(suites).filter(|it| !it.is_empty()) };
-    Ok(side(flags, &CLIENTS, has_https, made)?.map(|(options, rules)| {
-        // The CA of a self-signed certificate vouches for no client.
+    let tls12_suites =
+        if min_version == "TLS1.3" { Some(Vec::new()) } else { Some(suites).filter(|it| !it.is_empty()) };
+    Ok(read_tls_flags(flags, &CLIENT_FLAGS, has_https, self_signed)?.map(|(options, rules)| {
+        // The CA of a self-signed certificate must not be used to verify clients.
         let client_ca = options.ca.clone().filter(|_| !rules.skips_verification);
         let requires_client_certificate = client_ca.is_some();
         let login = certificate_login(flags, requires_client_certificate);
@@ -205,16 +219,19 @@ pub(crate) fn of_clients(flags: &Flags, ports: &[Port], made: SelfSigned<'_>) ->
     }))
 }
 
-pub(crate) fn of_peers(flags: &Flags, ports: &[Port], made: SelfSigned<'_>) -> Result<Side, String> {
+pub(crate) fn of_peers(flags: &Flags, ports: &[Port], self_signed: SelfSigned) -> Result<TlsSettings, String> {
     let has_https = ports.iter().any(|port| port.audience == Audience::Peers && !port.is_plain);
-    let Some((mut options, mut rules)) = side(flags, &PEERS, has_https, made)? else { return Ok(None) };
+    let Some((mut options, mut rules)) = read_tls_flags(flags, &PEER_FLAGS, has_https, self_signed)? else {
+        return Ok(None);
+    };
     if options.ca.is_none() {
-        tracing::warn!("--{} is absent, so peers may have a certificate from any CA of this system", PEERS.ca);
-        options.ca = Some(system_cas(PEERS.ca)?);
+        tracing::warn!("--{} is absent, so peers may have a certificate from any CA of this system", PEER_FLAGS.ca);
+        options.ca = Some(system_cas(PEER_FLAGS.ca)?);
         rules.has_system_cas = true;
-        // etcd then asks no caller for a certificate, and public CAs issue only those for servers.
+        // Without a CA, etcd asks no connecting peer for a certificate, and public CAs issue only
+        // server certificates.
         rules.accepts_server_certificates = true;
-        // etcd then expects the domain in the certificate of each member.
+        // Without a CA, etcd expects the discovery domain in each member's certificate.
         rules.shared_name = flags.given("discovery-srv").map(|domain| domain.trim_end_matches('.').to_owned());
     }
     if flags.given("cipher-suites").is_some() || flags.text("tls-max-version").eq_ignore_ascii_case("TLS1.2") {

@@ -12,7 +12,8 @@ use paxos::model::storage::planner::{Outcome, Request, Step};
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::options::Options;
 
-/// The configuration of the node, and which node it is. A new member first asks its cluster.
+/// Prepares the data directory, and returns the node's configuration and which node it is. A member
+/// that joins first queries its cluster.
 pub(crate) async fn prepare(flags: &Flags, memory: Gauge, allowed: Allowed) -> Result<(Options, Seat), String> {
     let directory = directory::open(flags)?;
     let mut options = Translation::read(flags, memory)?;
@@ -36,11 +37,12 @@ pub(crate) async fn prepare(flags: &Flags, memory: Gauge, allowed: Allowed) -> R
     let mut found = inspect(Request::Start { forces }, paths, &settings)?;
     let plan = found.plan()?;
 
-    // An operation that is refused leaves no new certificates in the directory.
-    let signs_itself = flags.is_set("auto-tls") || flags.is_set("peer-auto-tls");
+    // If the operation may be refused, create self-signed certificates in a temporary directory
+    // first, so that a refusal leaves none in the data directory.
+    let uses_auto_tls = flags.is_set("auto-tls") || flags.is_set("peer-auto-tls");
     let may_refuse = matches!(plan.steps[..], [Step::Check(_), ..]) || may_succeed(&found.paths.store);
-    let trial = (signs_itself && may_refuse).then(|| tempfile::tempdir().ok()).flatten();
-    options.secure(trial.as_ref().map_or(&directory.member, |it| it.path()))?;
+    let trial_directory = (uses_auto_tls && may_refuse).then(|| tempfile::tempdir().ok()).flatten();
+    options.secure(trial_directory.as_ref().map_or(&directory.member, |it| it.path()))?;
 
     let mut new = None;
     let mut left_out = Vec::new();
@@ -51,7 +53,7 @@ pub(crate) async fn prepare(flags: &Flags, memory: Gauge, allowed: Allowed) -> R
                 tracing::info!("--force-new-cluster has no effect, since this is the only member");
             } else if forces {
                 tracing::warn!(
-                    "--force-new-cluster is ignored, since the previous start had it, too. It acts after a start without it"
+                    "--force-new-cluster is ignored, since the previous start had it, too. It takes effect again after a start without it"
                 );
             }
             known
@@ -65,41 +67,44 @@ pub(crate) async fn prepare(flags: &Flags, memory: Gauge, allowed: Allowed) -> R
         }
         (Outcome::Recovered, _) => {
             let survivor = found.old.as_ref().expect("a recovery has a survivor");
-            of_survivor(flags, old, new.insert(settings.recovered(survivor, &[])))
+            bootstrap_of_survivor(flags, old, new.insert(settings.recovered(survivor, &[])))
         }
         (Outcome::Resumed, _) => remembered(&found.paths.new, flags)?.ok_or("the recovered store has disappeared")?,
         (Outcome::Seeded { is_alone }, _) => {
             let data = found.etcd.take().map_or_else(|| directory.read_seed(), Ok)?;
-            let founder = founder::of(found.etcd.insert(data), is_alone, flags, options.limits())?;
-            (left_out, seed_bytes) = (founder.left_out, founder.disk_bytes);
-            founder.bootstrap
+            let member = founder::from_etcd_data(found.etcd.insert(data), is_alone, flags, options.limits())?;
+            left_out = member.left_out;
+            seed_bytes = member.disk_bytes;
+            member.bootstrap
         }
     };
 
     let (config, seat) = options.of_member(&bootstrap, &directory, has_store)?;
     let start = || check_start(&config, seat, allowed, true);
     if plan.result == Outcome::Unchanged {
-        succeed(&config, (seat.index(), bootstrap.node), start()).await?;
+        succeed(&config, seat.index(), bootstrap.node, start()).await?;
     }
     let bytes = serde_json::to_vec(&bootstrap).map_err(|error| error.to_string())?;
     let inputs =
         Inputs { start: Some(start()), new, bootstrap: bytes, seed_bytes, founders: Some((&config, left_out)) };
     apply(&plan, found, inputs).await?;
-    if trial.is_some() {
+    if trial_directory.is_some() {
         options.secure(&directory.member)?;
     }
     security::publish_self_signed(&directory);
     let (config, seat) = options.of_member(&bootstrap, &directory, has_store)?;
     if let Some(marker) = missing_marker {
-        // A start that fails on a port or a certificate must not use up the one bootstrap.
+        // Create the marker only after the check: a start that fails on a port or a certificate
+        // must not use up the member's only bootstrap.
         check_start(&config, seat, allowed, true).await?;
         bootstrap_marker::create(&marker)?;
     }
     Ok((config, seat))
 }
 
-/// The only member of the `new` cluster, which was `old` before.
-fn of_survivor(flags: &Flags, old: Bootstrap, new: &NewCluster) -> Bootstrap {
+/// Returns the survivor's identity as the only member of the `new` cluster. `old` is its previous
+/// identity.
+fn bootstrap_of_survivor(flags: &Flags, old: Bootstrap, new: &NewCluster) -> Bootstrap {
     let names_urls = flags.given("initial-cluster").or(flags.given("initial-advertise-peer-urls")).is_some();
     let peer_urls = own_urls(flags).ok().filter(|_| names_urls).map_or(old.peer_urls, |own| urls::joined(&own));
     Bootstrap { cluster: new.name.clone(), node: new.node, peer_urls, ..Bootstrap::default() }

@@ -1,23 +1,25 @@
-//! What becomes of each flag of etcd 3.5 to 3.7. `--help` prints this table, and a test compares
-//! it with `docs/reference/etcd-flags.md`.
+//! Defines how each flag of etcd 3.5 to 3.7 is handled. `--help` prints this table, and a test
+//! compares it with `docs/reference/etcd-flags.md`.
 
-/// What becomes of a flag that is given.
+/// How a flag is handled when it is given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
     Honoured,
-    /// With a line in the log. No flag that restricts access is.
+    /// The flag is ignored, with a warning in the log. No flag that restricts access is ignored.
     Ignored,
-    /// Unless it has its default value. In a configuration file it is ignored, as by etcd 3.7.
+    /// The flag is refused unless it has its default value. In a configuration file it is ignored,
+    /// as by etcd 3.7.
     Refused,
 }
 
-/// Flags with the same fate, and the same reason for it.
+/// A group of flags that are handled in the same way, for the same reason.
 pub(crate) struct Row {
     pub(crate) fate: Fate,
-    /// Each is `name=default`. A flag whose default is `true` or `false` needs no value.
+    /// The flags as `name=default`, separated by spaces. A flag whose default is `true` or `false`
+    /// needs no value.
     pub(crate) flags: &'static str,
     pub(crate) why: &'static str,
-    /// Whether they are about security.
+    /// Whether the flags affect security.
     pub(crate) protects: bool,
 }
 
@@ -197,7 +199,7 @@ pub(crate) const ROWS: &[Row] = &[
     ),
 ];
 
-/// One flag.
+/// A flag with its default value and its row of the table.
 #[derive(Clone, Copy)]
 pub(crate) struct Flag {
     pub(crate) name: &'static str,
@@ -212,14 +214,14 @@ impl Flag {
 }
 
 impl Row {
-    fn each(&'static self) -> impl Iterator<Item = Flag> {
+    fn parse_flags(&'static self) -> impl Iterator<Item = Flag> {
         let flags = self.flags.split_whitespace().filter_map(|flag| flag.split_once('='));
         flags.map(move |(name, default)| Flag { name, default, row: self })
     }
 }
 
 pub(crate) fn all() -> impl Iterator<Item = Flag> {
-    ROWS.iter().flat_map(Row::each)
+    ROWS.iter().flat_map(Row::parse_flags)
 }
 
 pub(crate) fn find(name: &str) -> Option<Flag> {
@@ -234,7 +236,7 @@ pub(crate) fn help() -> String {
         .to_owned();
     for row in ROWS {
         text += &format!("\n{}: {}\n", format!("{:?}", row.fate).to_lowercase(), row.why);
-        text.extend(row.each().map(|flag| format!("  --{}\n", flag.name)));
+        text.extend(row.parse_flags().map(|flag| format!("  --{}\n", flag.name)));
     }
     text
 }

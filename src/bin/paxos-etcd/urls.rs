@@ -1,4 +1,4 @@
-//! The URLs in etcd's flags.
+//! Parses the URLs in etcd's flags, and derives the ports on which the node listens.
 
 use super::flags::Flags;
 use paxos::model::mvcc::LABEL_BYTES_MAX;
@@ -45,12 +45,12 @@ impl Url {
         Ok(Url { is_https, address, socket: None })
     }
 
-    /// The host, without the brackets of an IPv6 address.
+    /// Returns the host, without the brackets of an IPv6 address.
     pub(crate) fn bare_host(&self) -> &str {
         split(&self.address).map_or("", |(host, _)| host).trim_matches(['[', ']'])
     }
 
-    /// Whether the host is a name, and not an IP address.
+    /// Returns whether the host is a name rather than an IP address.
     pub(crate) fn has_host_name(&self) -> bool {
         self.bare_host().parse::<IpAddr>().is_err()
     }
@@ -60,12 +60,13 @@ impl Url {
     }
 }
 
-/// The URL at which other members can ask for the status, or else the first one.
+/// Returns the first TCP URL, at which other members can query the status. Falls back to the first
+/// URL.
 pub(crate) fn first_tcp(urls: &[Url]) -> &Url {
     urls.iter().find(|url| url.socket.is_none()).unwrap_or(&urls[0])
 }
 
-/// The URLs as one text.
+/// Formats the URLs as a comma-separated list.
 pub(crate) fn joined(urls: &[Url]) -> String {
     let text = |url: &Url| match &url.socket {
         Some(path) => format!("{}://{path}", if url.is_https { "unixs" } else { "unix" }),
@@ -74,8 +75,8 @@ pub(crate) fn joined(urls: &[Url]) -> String {
     urls.iter().map(text).collect::<Vec<_>>().join(",")
 }
 
-/// The URLs of a flag. There is one at least, unless its default is empty.
-pub(crate) fn of(flags: &Flags, name: &str) -> Result<Vec<Url>, String> {
+/// Parses the URLs of the flag `name`. Returns at least one, unless the flag's default is empty.
+pub(crate) fn parse_flag(flags: &Flags, name: &str) -> Result<Vec<Url>, String> {
     let urls = flags.list(name).iter().map(|text| Url::parse(name, text)).collect::<Result<Vec<_>, _>>()?;
     if urls.is_empty() && flags.given(name).is_some() || joined(&urls).len() > LABEL_BYTES_MAX {
         return Err(flags.wrong(name, &format!("a list of URLs, of at most {LABEL_BYTES_MAX} bytes")));
@@ -83,7 +84,7 @@ pub(crate) fn of(flags: &Flags, name: &str) -> Result<Vec<Url>, String> {
     Ok(urls)
 }
 
-/// Where the node listens.
+/// Returns the ports on which the node listens.
 pub(crate) fn ports(flags: &Flags) -> Result<Vec<Port>, String> {
     let mut ports = Vec::new();
     let is_shared = flags.given("listen-client-http-urls").is_none();
@@ -98,10 +99,10 @@ pub(crate) fn ports(flags: &Flags) -> Result<Vec<Port>, String> {
         ("listen-client-http-urls", Audience::Clients { grpc: false, gateway, metrics: true }),
         ("listen-metrics-urls", Audience::Probes),
     ] {
-        let urls = if audience == Audience::Peers { of_peer_listeners(flags)? } else { of(flags, name)? };
+        let urls = if audience == Audience::Peers { peer_listen_urls(flags)? } else { parse_flag(flags, name)? };
         let mut ports_of_flag = Vec::new();
         for url in urls {
-            // In Go, this address stands for those of IPv6, too.
+            // In Go, listening on 0.0.0.0 includes all IPv6 addresses.
             let address =
                 url.address.strip_prefix("0.0.0.0:").map_or(url.address.clone(), |port| format!("[::]:{port}"));
             let audience = match audience {
@@ -125,7 +126,7 @@ pub(crate) fn ports(flags: &Flags) -> Result<Vec<Port>, String> {
     Ok(ports)
 }
 
-/// Makes one port of an address that is listed both with and without TLS.
+/// Merges the two entries of an address that is listed both with and without TLS into one port.
 fn merge_schemes(mut ports: Vec<Port>) -> Vec<Port> {
     let listed = ports.clone();
     let with_other_scheme =
@@ -137,12 +138,12 @@ fn merge_schemes(mut ports: Vec<Port>) -> Vec<Port> {
     ports
 }
 
-/// The URLs of `--listen-peer-urls`. All peers use TLS or none does, so of a mixed list only those
-/// with the scheme of the first advertised URL remain.
-fn of_peer_listeners(flags: &Flags) -> Result<Vec<Url>, String> {
-    let mut urls = of(flags, "listen-peer-urls")?;
+/// Parses `--listen-peer-urls`. Either all peers use TLS or none does, so if the list mixes
+/// schemes, only URLs with the scheme of the first advertised URL are kept.
+fn peer_listen_urls(flags: &Flags) -> Result<Vec<Url>, String> {
+    let mut urls = parse_flag(flags, "listen-peer-urls")?;
     if urls.iter().any(|url| url.is_https != urls[0].is_https) {
-        let is_https = of(flags, "initial-advertise-peer-urls")?[0].is_https;
+        let is_https = parse_flag(flags, "initial-advertise-peer-urls")?[0].is_https;
         let unused = Vec::from_iter(urls.extract_if(.., |url| url.is_https != is_https));
         tracing::warn!(
             "{} in --listen-peer-urls has no effect: peers connect only with the scheme of the first advertised URL",
@@ -152,26 +153,27 @@ fn of_peer_listeners(flags: &Flags) -> Result<Vec<Url>, String> {
     Ok(urls)
 }
 
-/// The hosts of `--host-whitelist`, or none if it allows all.
+/// Returns the hosts of `--host-whitelist`, or an empty list if it allows all hosts.
 pub(crate) fn allowed_http_hosts(flags: &Flags) -> Vec<String> {
     let hosts = flags.list("host-whitelist");
     if hosts.iter().any(|host| host == "*") { Vec::new() } else { hosts }
 }
 
-/// The members of `--initial-cluster` with their URLs, by their names.
+/// Parses `--initial-cluster` into each member's URLs, by member name.
 pub(crate) fn initial_cluster(flags: &Flags) -> Result<BTreeMap<String, Vec<Url>>, String> {
     const FLAG: &str = "initial-cluster";
-    // Sample files spell out etcd's default, which stands for this member under any name.
+    // Sample configuration files contain etcd's default list, which means this member alone,
+    // whatever its name.
     let has_discovery = flags.given("discovery-srv").or(flags.given("discovery-token")).is_some();
     let is_default = flags.text(FLAG) == DEFAULT_CLUSTER && (flags.text("name") != "default" || has_discovery);
     let mut members = members_in(FLAG, if is_default { "" } else { flags.text(FLAG) })?;
     if members.is_empty() {
-        members.insert(flags.text("name").into(), of(flags, "initial-advertise-peer-urls")?);
+        members.insert(flags.text("name").into(), parse_flag(flags, "initial-advertise-peer-urls")?);
     }
     Ok(members)
 }
 
-/// The members in `list`, which has `name=URL` pairs between commas. Errors name `flag`.
+/// Parses `list`, which consists of comma-separated `name=URL` pairs. Errors mention `flag`.
 pub(crate) fn members_in(flag: &str, list: &str) -> Result<BTreeMap<String, Vec<Url>>, String> {
     let mut members = BTreeMap::<String, Vec<Url>>::new();
     for member in list.split(',').map(str::trim).filter(|member| !member.is_empty()) {
@@ -180,7 +182,7 @@ pub(crate) fn members_in(flag: &str, list: &str) -> Result<BTreeMap<String, Vec<
         members.entry(name.trim().into()).or_default().push(Url::parse(flag, url)?);
     }
     if members.iter().any(|(name, urls)| name.len().max(joined(urls).len()) > LABEL_BYTES_MAX) {
-        return Err(format!("--{flag}: a name, and the URLs of a member, may have {LABEL_BYTES_MAX} bytes"));
+        return Err(format!("--{flag}: a member's name, and its URLs, may each have at most {LABEL_BYTES_MAX} bytes"));
     }
     if members.len() > 1 && members.values().any(|urls| urls[0].socket.is_some()) {
         return Err(format!("--{flag}: only a single member may have a Unix socket as its peer URL. Peers need TCP"));

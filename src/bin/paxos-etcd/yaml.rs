@@ -12,16 +12,16 @@ const VALUES_MAX: usize = 1_000_000;
 #[derive(Clone, Debug)]
 pub(crate) enum Yaml {
     Null,
-    /// Whether it is a number, a truth value or a string depends on its key.
+    /// A scalar as text. Its key determines whether it is a number, a boolean or a string.
     Scalar(String),
     List(Vec<Yaml>),
-    /// As in etcd, keys have no case, and the last of two equal keys counts.
+    /// As in etcd, keys are case-insensitive, and the last of two equal keys wins.
     Map(BTreeMap<String, Yaml>),
 }
 
-/// The first document in `text`.
+/// Parses the first document in `text`.
 pub(crate) fn parse(text: &str) -> Result<Yaml, String> {
-    // The parser panics at some tokens if the input ends there.
+    // Append a line break, because the parser panics if the input ends at certain tokens.
     let text = format!("{text}\n");
     let mut parser = Parser::new();
     parser.set_input(text.as_bytes());
@@ -32,7 +32,7 @@ pub(crate) fn parse(text: &str) -> Result<Yaml, String> {
 
 struct Resolver<'a> {
     document: &'a Document,
-    /// How many values it has resolved.
+    /// The number of values resolved so far.
     values: usize,
 }
 

@@ -1,4 +1,5 @@
-//! `node certs`: makes an authority and certificates, for those who have none.
+//! `node certs`: creates a certificate authority (CA) and TLS certificates, for operators who have
+//! no CA of their own.
 
 use crate::daemon::output::print_line;
 use crate::daemon::serve::Seat;
@@ -24,7 +25,7 @@ pub struct Certs {
     #[arg(long = "user", value_name = "NAME")]
     users: Vec<String>,
     /// Issues a certificate for a node at this host that is not in the configuration file.
-    #[arg(long = "node", value_name = "NUMBER=HOST", value_parser = node, value_delimiter = ',')]
+    #[arg(long = "node", value_name = "NUMBER=HOST", value_parser = parse_node_and_host, value_delimiter = ',')]
     nodes: Vec<(u64, String)>,
     /// How long the certificates are valid.
     #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = duration::<u32>(DAYS, 1..=3650))]
@@ -45,20 +46,21 @@ pub struct Certs {
     revoke: Vec<PathBuf>,
 }
 
-fn node(text: &str) -> Result<(u64, String), String> {
+fn parse_node_and_host(text: &str) -> Result<(u64, String), String> {
     let parts = text.split_once('=').and_then(|(number, address)| Some((number.trim().parse().ok()?, host(address))));
     let is_host = |host: &str| !host.is_empty() && !host.contains(|it: char| it.is_whitespace() || "/@?#".contains(it));
-    parts.filter(|(_, host)| is_host(host)).ok_or_else(|| "it must be NUMBER=HOST, and no URL".into())
+    parts.filter(|(_, host)| is_host(host)).ok_or_else(|| "it must be NUMBER=HOST, not a URL".into())
 }
 
-/// The host in `host:port`, or in `host` alone.
+/// Returns the host of `address`, which is `host:port` or only a host.
 fn host(address: &str) -> String {
     let is_bare = address.parse::<IpAddr>().is_ok();
     split(address).filter(|_| !is_bare).map_or(address, |(host, _)| host).to_owned()
 }
 
-/// Adds the `command` that makes a node's certificate, if the node cannot use its files for TLS.
-pub fn with_remedy(why: String, (config, seat): (&Options, Seat), command: &str) -> String {
+/// Extends the error `why` with the `command` that creates the node's certificate, if the node
+/// cannot use its TLS files.
+pub fn with_remedy(why: String, config: &Options, seat: Seat, command: &str) -> String {
     let own = config.nodes.get(seat.index());
     if own.is_none_or(|own| crate::tls::check_files(config, seat.number(), &own.rpc).is_ok()) {
         return why;
@@ -77,17 +79,17 @@ impl Certs {
             return Err(format!("{}: there is no CA. Name its directory with --into", self.into.display()));
         }
         let mut authority = Authority::open(&self.into, &config.cluster)?;
-        let trusted = self.into.join("ca.pem").display().to_string();
+        let ca_file = self.into.join("ca.pem").display().to_string();
         if is_new {
-            print_line(format_args!("{trusted} (a new CA)"));
+            print_line(format_args!("{ca_file} (a new CA)"));
         }
         if self.new_authority {
             authority = authority.renew()?;
-            print_line(format_args!("{trusted} (a new CA, and the earlier ones)"));
+            print_line(format_args!("{ca_file} (a new CA, and the earlier ones)"));
         }
         if self.forget_old_authority {
             authority.forget_others()?;
-            print_line(format_args!("{trusted} (only the newest CA)"));
+            print_line(format_args!("{ca_file} (only the newest CA)"));
         }
         if !self.revoke.is_empty() {
             for file in &self.revoke {
@@ -107,7 +109,8 @@ impl Certs {
         if self.renew {
             for holder in authority.holders()? {
                 match holder {
-                    // What the file says counts, if it names the node.
+                    // The hosts in the configuration file take precedence over those in the old
+                    // certificate.
                     Wanted::Node(number, hosts) => drop(nodes.entry(number).or_insert(hosts)),
                     Wanted::User(name) => drop(users.insert(name)),
                 }
@@ -131,7 +134,8 @@ impl Certs {
             print_line(format_args!(
                 "Copy to each host its own node files, ca.pem and revoked.pem. Add this to {file}:"
             ));
-            // A pipe cannot be read again: a named one would wait for another writer.
+            // Read the file again only if it is a regular file: a named pipe would block until
+            // another writer opens it.
             if self.config.is_file()
                 && text_file::read(&self.config).is_ok_and(|text| text.trim_start().starts_with('['))
             {

@@ -1,7 +1,7 @@
-//! `node init`: makes the store of a node for a new cluster.
+//! `node init`: creates a node's store for a new cluster.
 //!
-//! An empty directory may be a first start or a lost disk. With this command the operator says
-//! which it is; see [`crate::model::identity`].
+//! An empty data directory can mean either a first start or a lost disk. By running this command,
+//! the operator declares that it is a first start; see [`crate::model::identity`].
 
 use crate::daemon::output::print_line;
 use crate::daemon::serve::Allowed;
@@ -10,8 +10,8 @@ use paxos_runtime::storage::{STORE_FILE, data_directory, identity_in};
 use paxos_runtime::transport::pins::unfence_in;
 use std::path::Path;
 
-/// Makes the store of node `index` of the configuration in `file`. `force` overrules the evidence
-/// of another cluster.
+/// Creates the store of node `index` of the configuration in `file`. `force` also unfences a node
+/// that has detected another cluster with the same name.
 pub fn init(file: &Path, index: usize, force: bool, allowed: Allowed) -> Result<(), String> {
     if file.is_dir() {
         return Err(super::token::no_file(file));
@@ -28,18 +28,19 @@ pub fn init(file: &Path, index: usize, force: bool, allowed: Allowed) -> Result<
     Ok(())
 }
 
-/// Overrules the evidence of another cluster at the node whose data directory is `from`. A node
-/// that has joined, or a member of `paxos-etcd`, is in no configuration file.
+/// Unfences the node in the data directory `from`, after it has detected another cluster with the
+/// same name. This takes a directory because nodes that joined later, and members of `paxos-etcd`,
+/// are not listed in any configuration file.
 pub fn unfence(from: &Path) -> Result<(), String> {
     let data = data_directory(from);
-    let in_data = |why: String| format!("{}: {why}", data.display());
+    let with_path = |why: String| format!("{}: {why}", data.display());
     if !data.join(STORE_FILE).exists() {
-        return Err(in_data("this directory holds no store, so nothing in it is fenced".into()));
+        return Err(with_path("this directory holds no store, so nothing in it is fenced".into()));
     }
-    let identity = identity_in(&data).map_err(|error| in_data(error.to_string()))?;
+    let identity = identity_in(&data).map_err(|error| with_path(error.to_string()))?;
     let node = identity.node;
     let cluster = identity.cluster;
-    if unfence_in(&data).map_err(in_data)? {
+    if unfence_in(&data).map_err(with_path)? {
         print_line(format_args!("node {node} of cluster {cluster:?} is ready to start"));
     } else {
         print_line(format_args!("node {node} is not fenced; nothing was changed"));

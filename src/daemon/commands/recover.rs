@@ -1,7 +1,8 @@
-//! `node recover`: a new cluster from the data of one node, after a majority was lost for good.
+//! `node recover`: creates a new cluster from one node's data, after a majority is permanently
+//! lost. That node is called the survivor.
 //!
-//! The old data stays as it is. The new cluster has a name of its own, so that no node of the old
-//! one can take part in it, and it fences those that call it.
+//! The old data is not modified. The new cluster gets a different name, so that no node of the old
+//! cluster can take part in it. Old nodes that connect to the new cluster are fenced.
 
 mod commands;
 
@@ -21,35 +22,36 @@ use stateright::actor::Id;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// What the command line says.
+/// The arguments of `node recover`.
 pub struct Recovery {
     /// The configuration file, or the data directory of a node that has none.
     pub from: PathBuf,
     pub index: Option<usize>,
     /// The data directory of the new cluster's first node.
     pub into: PathBuf,
-    /// The file with the options of the node in a data directory.
+    /// The file with the node's options, if `from` is a data directory.
     pub config: Option<PathBuf>,
-    /// Whether what may be lost is accepted.
+    /// Whether the operator accepts that acknowledged writes may be lost.
     pub accept_lost_writes: bool,
     /// The addresses of further voters.
     pub add: Vec<String>,
 }
 
-/// Where the new cluster's first node goes.
+/// The location of the new cluster's first node.
 struct Target {
-    /// Whether it is a member of `paxos-etcd`. Only its flags know its certificates, so `node join`
-    /// would start it without them.
+    /// Whether the survivor is a member of `paxos-etcd`. Its certificates are named only in its
+    /// flags, so `node join` would start it without them.
     is_of_etcd: bool,
-    /// The directory that its command names.
+    /// The directory to pass in the node's start command.
     into: PathBuf,
-    /// Its data directory, which for `paxos-etcd` is below `into`.
+    /// The node's data directory. For `paxos-etcd`, this is a subdirectory of `into`.
     new_data: PathBuf,
 }
 
 impl Recovery {
-    /// The configuration, the data directory of the node, and where its options are.
-    fn find(&self) -> Result<(Options, PathBuf, StartedWith), String> {
+    /// Returns the survivor's configuration, its data directory, and the options with which it was
+    /// last started.
+    fn locate_survivor(&self) -> Result<(Options, PathBuf, StartedWith), String> {
         match self.index {
             None if self.from.is_dir() => {
                 let data = data_directory(&self.from);
@@ -61,7 +63,7 @@ impl Recovery {
                 Ok((config, data, started))
             }
             None => Err(format!(
-                "{} is no directory; after a configuration file comes the index of a node",
+                "{} is not a directory. With a configuration file, also give the node number",
                 self.from.display()
             )),
             Some(index) => {
@@ -74,7 +76,7 @@ impl Recovery {
         }
     }
 
-    /// The target for the node whose data directory is `data`.
+    /// Determines where the new store goes, for the survivor whose data directory is `data`.
     fn target(&self, data: &Path) -> Result<Target, String> {
         if !absolute(data).ends_with(ETCD_SUBDIRECTORY) && !data.join(BOOTSTRAP_FILE).exists() {
             return Ok(Target { is_of_etcd: false, into: self.into.clone(), new_data: self.into.clone() });
@@ -87,9 +89,10 @@ impl Recovery {
         Ok(Target { is_of_etcd: true, new_data: into.join(ETCD_SUBDIRECTORY), into })
     }
 
-    /// Shows what the node has, and makes the new cluster from it if that is accepted.
+    /// Prints a summary of the survivor's data, and creates the new cluster from it if the operator
+    /// has accepted the loss of writes.
     pub fn run(&self, jump: RevisionJump) -> Result<(), String> {
-        let (config, data, started) = self.find()?;
+        let (config, data, started) = self.locate_survivor()?;
         let target = self.target(&data)?;
         if target.new_data.canonicalize().is_ok_and(|into| data.canonicalize().is_ok_and(|from| from == into)) {
             return Err("nothing was changed: --into names the survivor's own directory. Give it an unused one".into());
@@ -103,17 +106,18 @@ impl Recovery {
         let request = Request::Recover { accepts_loss: self.accept_lost_writes };
         let found = inspect(request, Paths { store: data, new: target.new_data.clone(), etcd: None }, &settings)?;
         let Some(old) = &found.old else { return found.plan().map(drop) };
-        describe(old, &found)?;
-        let Known { own, before, lost } = addresses(old, &found.paths.store, &config);
+        print_survivor_summary(old, &found)?;
+        let KnownAddresses { own, previous, lost } = addresses(old, &found.paths.store, &config);
         let added = recovered_members::addresses(&self.add, &own, &lost)?;
         if plan(request, &found.facts) == Err(Refusal::LossNotAccepted) {
-            self.print_next(if added.is_empty() && !target.is_of_etcd { &lost } else { &added }, jump);
+            self.print_next_command(if added.is_empty() && !target.is_of_etcd { &lost } else { &added }, jump);
         }
         let plan = found.plan()?;
 
         let mut new = (plan.result == Outcome::Recovered).then(|| settings.recovered(old, &added));
-        let made = new.as_ref().map(|it| (&it.name, &it.state.snapshot.settings));
-        let Some((name, Some(members))) = made.or(found.built.as_ref().map(|it| (&it.identity.cluster, &it.settings)))
+        let recovered_now = new.as_ref().map(|it| (&it.name, &it.state.snapshot.settings));
+        let Some((name, Some(members))) =
+            recovered_now.or(found.built.as_ref().map(|it| (&it.identity.cluster, &it.settings)))
         else {
             return Err("the new cluster has no settings".into());
         };
@@ -131,7 +135,8 @@ impl Recovery {
         }
         let commands = Commands { name, cluster_id, node, own, others, config, started, target };
         if let Some(new) = &mut new {
-            (new.origin.addresses, new.origin.command) = (before, commands.of_survivor());
+            new.origin.addresses = previous;
+            new.origin.command = commands.of_survivor();
             new.started = commands.started.clone();
         }
         let applied = apply(&plan, found, Inputs { new, ..Inputs::default() }).now_or_never();
@@ -139,8 +144,8 @@ impl Recovery {
         commands.print(!added.is_empty())
     }
 
-    /// Prints this command with the options that make a cluster with the `added` nodes.
-    fn print_next(&self, added: &[Addresses], jump: RevisionJump) {
+    /// Prints the `node recover` command that actually creates the cluster, with the `added` nodes.
+    fn print_next_command(&self, added: &[Addresses], jump: RevisionJump) {
         let path = |path: &Path| path.display().to_string();
         let mut next = format!("{} {}", recovered_members::command("recover"), word(&path(&self.from)));
         next.extend(self.index.map(|index| format!(" {index}")));
@@ -150,14 +155,14 @@ impl Recovery {
         next.extend((jump.floor > 0).then(|| option("revision-floor", &jump.floor.to_string())));
         next += " --accept-lost-writes";
         next.extend(added.iter().map(|addresses| option("add", &addresses.join(","))));
-        let of_added = ". Each --add has the addresses of a new node; change them as needed";
-        print_line(format_args!("This makes the new cluster{}:", if added.is_empty() { "" } else { of_added }));
+        let add_hint = ". Each --add has the addresses of a new node; change them as needed";
+        print_line(format_args!("This makes the new cluster{}:", if added.is_empty() { "" } else { add_hint }));
         print_line(format_args!("{next}"));
     }
 }
 
-/// Prints what the survivor has, and what a recovery from it loses.
-fn describe(old: &OldStore, found: &Found) -> Result<(), String> {
+/// Prints how much of the log the survivor has, and which writes a recovery from it loses.
+fn print_survivor_summary(old: &OldStore, found: &Found) -> Result<(), String> {
     let node = old.identity.node;
     let cluster = &old.identity.cluster;
     let stored = &old.stored;
@@ -185,34 +190,34 @@ fn describe(old: &OldStore, found: &Found) -> Result<(), String> {
     Ok(())
 }
 
-/// The addresses that the survivor knows.
-struct Known {
-    /// Where it is to run.
+/// The addresses that the survivor's log and configuration contain.
+struct KnownAddresses {
+    /// The addresses at which the survivor will run.
     own: Addresses,
-    /// The addresses for peers at which it has last run.
-    before: Vec<String>,
-    /// Those of the other voters.
+    /// The peer addresses at which the survivor last ran.
+    previous: Vec<String>,
+    /// The addresses of the old cluster's other voters.
     lost: Vec<Addresses>,
 }
 
-fn addresses(old: &OldStore, data: &Path, config: &Options) -> Known {
+fn addresses(old: &OldStore, data: &Path, config: &Options) -> KnownAddresses {
     let id = Id::from(old.identity.node as usize);
     let in_log = |node: Id| {
         let known = old.voted.settings.as_ref()?.registration(node).filter(|known| !known.rpc.is_empty())?;
         Some([known.rpc.clone(), known.http.clone()])
     };
     let in_file = |node: Id| config.nodes.get(usize::from(node)).map(|it| [(*it.rpc).into(), (*it.store).into()]);
-    // The file says where the node is to run, which may be another host. Only the log has a
-    // port that the system chose.
+    // Prefer the file, which says where the node will run, possibly on another host. But if the
+    // file has port 0, only the log has the port that the system chose.
     let is_fixed = |addresses: &Addresses| addresses.iter().all(|at| split(at).is_some_and(|(_, port)| port != 0));
     let own = in_file(id).filter(is_fixed).or(in_log(id)).or(in_file(id));
     let own = own.unwrap_or_else(|| ["HOST:PORT"; 2].map(Arc::from));
     let voters = old.voted.configurations(&old.replica.configurations).latest().1.voters();
     let lost: Vec<Addresses> = voters.filter(|it| *it != id).filter_map(|it| in_log(it).or(in_file(it))).collect();
-    let mut before = Vec::from_iter(last_address_in(data, old.identity.node));
-    before.extend(in_log(id).map(|[rpc, _]| rpc.to_string()));
-    if before.is_empty() {
-        before.push(own[0].to_string());
+    let mut previous = Vec::from_iter(last_address_in(data, old.identity.node));
+    previous.extend(in_log(id).map(|[rpc, _]| rpc.to_string()));
+    if previous.is_empty() {
+        previous.push(own[0].to_string());
     }
-    Known { own, before, lost }
+    KnownAddresses { own, previous, lost }
 }

@@ -1,4 +1,4 @@
-//! The members that `node recover --add` gives the new cluster: their addresses, their
+//! Handles the members that `node recover --add` adds to the new cluster: their addresses, their
 //! certificates, and the commands that start them.
 
 use crate::daemon::output::print_line;
@@ -10,22 +10,23 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// How long a new certificate is valid, as with `node certs`.
-const DAYS: u32 = 365;
-/// The most nodes that one recovery adds.
+const VALIDITY_DAYS: u32 = 365;
+/// The maximum number of nodes that one recovery adds.
 const ADDED_MAX: usize = 8;
 
 /// A node's addresses for peers and for clients.
 pub type Addresses = [Arc<str>; 2];
 
-/// The addresses in the values of `--add`. The recovered node has `own`, and the other members of
-/// the old cluster had those that are `lost`.
+/// Parses and validates the values of `--add`. `own` holds the survivor's addresses, and `lost`
+/// those of the old cluster's other members.
 pub fn addresses(add: &[String], own: &Addresses, lost: &[Addresses]) -> Result<Vec<Addresses>, String> {
     let mut all = vec![own.clone()];
     for text in add {
         let (rpc, http) =
             text.split_once(',').map_or((text.trim(), None), |(rpc, http)| (rpc.trim(), Some(http.trim())));
-        let before = lost.iter().find(|[old, _]| **old == *rpc).map(|[_, http]| http.clone());
-        let http = http.map(Arc::from).or(before).unwrap_or_else(|| usual_http(rpc, Some([&own[0], &own[1]])).into());
+        let previous_http = lost.iter().find(|[old, _]| **old == *rpc).map(|[_, http]| http.clone());
+        let http =
+            http.map(Arc::from).or(previous_http).unwrap_or_else(|| usual_http(rpc, Some([&own[0], &own[1]])).into());
         let new: Addresses = [rpc.into(), http];
         for address in &new {
             check_advertised(address).map_err(|why| format!("--add: {why}"))?;
@@ -33,9 +34,8 @@ pub fn addresses(add: &[String], own: &Addresses, lost: &[Addresses]) -> Result<
                 return Err(format!("--add: {address:?} has more than {TEXT_MAX} bytes"));
             }
         }
-        if let Some(taken) =
-            new.iter().find(|address| all.iter().flatten().any(|other| other == *address) || new[0] == new[1])
-        {
+        let is_taken = |address: &Arc<str>| all.iter().flatten().any(|other| other == address);
+        if let Some(taken) = new.iter().find(|address| is_taken(address) || new[0] == new[1]) {
             return Err(format!(
                 "--add: {taken} is used twice. Give each node its own addresses, as in --add RPC,HTTP"
             ));
@@ -43,7 +43,7 @@ pub fn addresses(add: &[String], own: &Addresses, lost: &[Addresses]) -> Result<
         all.push(new);
     }
     if add.len() > ADDED_MAX {
-        return Err(format!("--add may be given {ADDED_MAX} times. Add further nodes with `kv member add`"));
+        return Err(format!("--add may be given at most {ADDED_MAX} times. Add further nodes with `kv member add`"));
     }
     Ok(all.split_off(1))
 }
@@ -52,8 +52,9 @@ pub fn host(address: &str) -> &str {
     split(address).map_or(address, |(host, _)| host)
 }
 
-/// Makes certificates for the `added` nodes of `cluster`, if the key of the CA is beside its
-/// certificate. Otherwise prints the command that does it. `file` has the options `config`.
+/// Creates certificates for the `added` nodes of `cluster`, if the CA's key is in the same
+/// directory as its certificate. Otherwise prints the command that creates them. `file` is the path
+/// from which `config` was read.
 pub fn certify(added: &[(u64, Addresses)], cluster: &str, config: &Options, file: &str) -> Result<(), String> {
     let Some(tls) = config.tls.as_ref().filter(|_| !added.is_empty()) else { return Ok(()) };
     let directory = tls.certificate.parent().unwrap_or(Path::new("."));
@@ -64,7 +65,7 @@ pub fn certify(added: &[(u64, Addresses)], cluster: &str, config: &Options, file
         for (node, addresses) in added {
             authority.certify(
                 &Wanted::Node(*node, addresses.iter().map(|it| host(it).into()).collect()),
-                DAYS,
+                VALIDITY_DAYS,
                 false,
             )?;
         }
@@ -86,7 +87,7 @@ pub fn certify(added: &[(u64, Addresses)], cluster: &str, config: &Options, file
     Ok(())
 }
 
-/// A command of this program, under the name by which it is installed.
+/// Returns the command line `node TASK`, using the name under which this binary is installed.
 pub fn command(task: &str) -> String {
     as_installed(&format!("`node {task}")).trim_start_matches('`').to_owned()
 }

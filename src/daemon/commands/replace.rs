@@ -15,39 +15,43 @@ use crate::transport::pins::has_joined_in;
 use paxos_runtime::options::{Listen, NodeConfig, Options};
 use std::path::Path;
 
-/// The configuration of node `index`, whose data directory is `data`. `options` is the file that
-/// its `node join` command names, if that has moved.
-fn of_joined(data: &Path, index: usize, options: Option<&Path>) -> Result<Options, String> {
+/// Builds the configuration of node `index`, which joined the cluster and has the data directory
+/// `data`. `options` is the new path of the `--config` file of its `node join` command, if that
+/// file has moved.
+fn config_of_joined_node(data: &Path, index: usize, options: Option<&Path>) -> Result<Options, String> {
     let path = data.display();
     let identity = identity_in(data).map_err(|error| format!("{path}: {error}"))?;
     if identity.node != index as u64 {
         return Err(format!("{path} has the data of node {}, not of node {index}", identity.node));
     }
     if !has_joined_in(data)? {
-        return Err(format!("node {index} is a node of a configuration file: name that file in place of {path}"));
+        return Err(format!("node {index} is listed in a configuration file: name that file instead of {path}"));
     }
-    // The command listens nowhere, and takes the addresses of all nodes from the log.
+    // These addresses are placeholders: the command does not listen, and reads the addresses of all
+    // nodes from the log.
     let [rpc, store] = ["127.0.0.1:1", "127.0.0.1:2"].map(str::to_owned);
     let own = NodeConfig { data: data.into(), rpc, store, transport: None };
     let options = StartedWith::read(data, options)?.options()?;
     options.of_joining(identity.cluster, own, Listen::default()).map_err(|error| error.to_string())
 }
 
-/// Makes node `index` expect a new store of `peer`. `from` is the configuration file, or the data
-/// directory of a node that has joined; such a node has its `options` in a file of their own. With
-/// `accept_lost_writes`, the node accepts that store even if acknowledged writes may be lost,
-/// unless the cluster has revisions.
+/// Makes node `index` expect a new store from `peer`.
+///
+/// `from` is the configuration file, or the data directory of a node that joined later. Such a node
+/// has its `options` in a separate file. With `accept_lost_writes`, the node accepts the new store
+/// even if acknowledged writes may be lost, unless the cluster's feature level has revisions.
 pub fn replace(
-    (from, options): (&Path, Option<&Path>),
+    from: &Path,
+    options: Option<&Path>,
     index: usize,
     peer: usize,
     accept_lost_writes: bool,
 ) -> Result<(), String> {
     let has_joined = from.is_dir();
     let (config, seat) = if has_joined {
-        (of_joined(from, index, options)?, Seat::Joins(index as u64, 0))
+        (config_of_joined_node(from, index, options)?, Seat::Joins { number: index as u64, cluster_id: 0 })
     } else if options.is_some() {
-        return Err(format!("--config goes with a data directory, and {} is none", from.display()));
+        return Err(format!("--config requires a data directory, but {} is not one", from.display()));
     } else {
         (crate::daemon::config_file::read(from).map_err(|error| error.to_string())?, Seat::InFile(index))
     };
@@ -56,15 +60,15 @@ pub fn replace(
     })?;
     let data = &own.data;
     let field = config.field(seat.index(), "data");
-    let in_file = match has_joined {
+    let peer_in_file = match has_joined {
         true => Err(format!("node {index} knows no member {peer}")),
         false => config.node(peer).map(drop).map_err(|error| error.to_string()),
     };
     if peer == index {
-        return Err(format!("node {peer} is told about its peers, not about itself"));
+        return Err(format!("node {peer} cannot replace itself: run this command at one of its peers"));
     }
     if !data.is_dir() {
-        in_file?;
+        peer_in_file?;
         return Err(format!("{field}: there is no directory {}", data.display()));
     }
     // A running node would not notice that it should expect a new store. Opening the node's own
@@ -74,9 +78,9 @@ pub fn replace(
     let node = StoppedNode::new(&config, (index, has_joined), stored.as_ref());
     let may_lose_writes = node.may_accept_lost_writes();
     let accept_lost_writes = accept_lost_writes && may_lose_writes;
-    // A peer that joined is in the log only.
-    if in_file.is_err() && !node.is_member(peer as u64) {
-        return in_file;
+    // A peer that joined later is listed only in the log, not in the configuration file.
+    if peer_in_file.is_err() && !node.is_member(peer as u64) {
+        return peer_in_file;
     }
     if !accept_lost_writes && !pins.is_whole(stored.as_ref().map_or(0, |stored| stored.decided)) {
         return Err(format!(
@@ -87,7 +91,8 @@ pub fn replace(
     if let Some(known) = pins.known(peer as u64)
         && !accept_lost_writes
     {
-        // The command may be run at each peer in turn, and the log may bring the new store first.
+        // The operator may run the command at each node in turn, and this node may already have
+        // learned of the new store from the log.
         if pins.is_successor(peer as u64) && node.status_on(peer, known)?.is_some() {
             print_line(format_args!("node {index} has already admitted the new store that node {peer} runs on"));
             return Ok(());
@@ -100,22 +105,22 @@ pub fn replace(
             None => node.check(peer, known),
         };
         checked.map_err(|why| {
-            let way = match may_lose_writes {
-                true => "If nothing else is possible, --accept-lost-writes replaces it at this price".into(),
+            let remedy = match may_lose_writes {
+                true => "If nothing else is possible, --accept-lost-writes replaces it despite that risk".into(),
                 false => format!(
                     "If a majority is lost for good, run `node recover {}{} --into DIRECTORY`. At this feature level \
-                     --accept-lost-writes does not count here: the cluster would give out revisions and fencing tokens again",
+                     --accept-lost-writes has no effect here: the cluster would reuse revisions and fencing tokens",
                     word(&from.display().to_string()),
                     if has_joined { String::new() } else { format!(" {index}") }
                 ),
             };
-            format!("node {peer} is not replaced, because answered writes could be lost: {why}. {way}")
+            format!("node {peer} is not replaced, because answered writes could be lost: {why}. {remedy}")
         })?;
     }
     let is_safe = node.is_pair(peer);
     let known = if accept_lost_writes || is_safe { pins.forget(peer as u64) } else { pins.expect_new(peer as u64) };
     match known {
-        Ok(true) => print_line(format_args!("node {index} will take the next store that node {peer} comes with")),
+        Ok(true) => print_line(format_args!("node {index} will accept the next store with which node {peer} connects")),
         Ok(false) => print_line(format_args!("node {index} knew no store of node {peer}")),
         Err(error) => return Err(format!("cannot write {}: {error}", data.display())),
     }

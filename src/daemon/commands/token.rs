@@ -1,4 +1,4 @@
-//! `node token`: makes the first token of a cluster, or one in place of a lost one.
+//! `node token`: creates a cluster's first administrator token, or replaces a lost token.
 
 use crate::daemon::output::print_line;
 use crate::first_token;
@@ -6,14 +6,15 @@ use crate::private_files::create_directory;
 use paxos_runtime::storage::{STORE_FILE, data_directory, identity_in, is_in_use};
 use std::path::{Path, PathBuf};
 
-/// What to say of a path that comes with the number of a node, and is a directory.
+/// Returns the error message for a directory that was given together with a node number.
 pub fn no_file(path: &Path) -> String {
-    format!("{} is a data directory: name no node", path.display())
+    format!("{} is a data directory: omit the node number", path.display())
 }
 
-/// What to say of a path that comes without the number of a node, and is no directory.
+/// Returns the error message for a path that is not a directory, but was given without a node
+/// number.
 pub fn no_directory(path: &Path) -> String {
-    format!("{} is no data directory. With a configuration file, name the node, too", path.display())
+    format!("{} is not a data directory. With a configuration file, also give the node number", path.display())
 }
 
 /// Makes a token for `user` at one node. With an `index`, `from` is a configuration file and
@@ -32,14 +33,14 @@ pub fn token(from: &Path, index: Option<usize>, user: &str, prepare: bool) -> Re
     };
     crate::daemon::directory::origin::refuse_retired(&data)?;
     let token = if prepare { first_token::prepare(&data, user) } else { first_token::make(&data, user) }?;
-    // The token alone, so that a script can take it.
+    // Print only the token to the standard output, so that a script can capture it.
     print_line(format_args!("{token}"));
-    let then = if prepare {
+    let effect = if prepare {
         "This does not begin to enforce permissions: `kv user enforce` does"
     } else {
-        "From then on, everybody needs one"
+        "From then on, every client needs a token or a certificate"
     };
-    tracing::info!("{user:?} may administer the cluster with this token a few seconds after the node runs. {then}");
+    tracing::info!("{user:?} may administer the cluster with this token a few seconds after the node runs. {effect}");
     if data.join(STORE_FILE).exists() && !is_in_use(&data) {
         tracing::warn!(
             "the node is stopped. The token takes effect at its next start, even if {user:?} has been removed or has got \

@@ -1,4 +1,4 @@
-//! Carries out the steps of a plan.
+//! Executes the steps of a plan from [`paxos_model::storage::planner`] on the file system.
 
 use super::etcd_files::{EtcdData, EtcdDirectory};
 use super::inspect::{BEFORE_RECOVERY, FORCED, Found, Paths};
@@ -24,37 +24,41 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The folder that gets the files of an earlier attempt.
-const ABANDONED: &str = "abandoned-recovery";
+/// The directory to which the files of an earlier recovery attempt are moved.
+const ABANDONED_DIRECTORY: &str = "abandoned-recovery";
 
-/// Fails if the node could not start. It has the node's sockets, unless its caller has them.
+/// A check that fails if the node could not start. It yields the node's sockets, unless the caller
+/// has already bound them.
 pub type StartCheck<'a> = LocalBoxFuture<'a, Result<Option<NodeSockets>, String>>;
 
-/// What the steps check and write. A plan uses only the parts that its request has.
+/// The data that the steps check and write. Each kind of request uses only some of the fields.
 #[derive(Default)]
 pub struct Inputs<'a> {
     pub start: Option<StartCheck<'a>>,
     pub new: Option<NewCluster>,
     /// The content of `bootstrap.json`.
     pub bootstrap: Vec<u8>,
-    /// The space that the keys of the seed may take in a store.
+    /// The disk space that the keys of the seed (the etcd snapshot to restore) may need, in bytes.
     pub seed_bytes: u64,
-    /// The configuration of a lone founder, and the peer addresses of those that it leaves out.
+    /// For an initial member that restores alone: its configuration, and the peer addresses of the
+    /// members that it leaves out.
     pub founders: Option<(&'a Options, Vec<String>)>,
 }
 
-struct Operation<'a> {
+/// The state of a plan while it is being executed.
+struct PlanExecution<'a> {
     found: Found,
     inputs: Inputs<'a>,
-    /// Held to the end, so that a second start with the same flags fails its check.
+    /// Kept bound until the operation ends, so that a second process with the same flags fails its
+    /// start check.
     sockets: Option<NodeSockets>,
     /// The new store, while it is being built.
     building: Option<DiskStore<Mvcc>>,
 }
 
-/// Carries out `plan`, which was made from what was `found`.
+/// Executes `plan`. `found` is the result of the inspection on which the plan is based.
 pub async fn apply(plan: &Plan, found: Found, inputs: Inputs<'_>) -> Result<(), String> {
-    let mut operation = Operation { found, inputs, sockets: None, building: None };
+    let mut operation = PlanExecution { found, inputs, sockets: None, building: None };
     for step in plan.steps.iter().copied() {
         if let Step::Check(need) = step {
             operation.check(need).await?;
@@ -62,25 +66,29 @@ pub async fn apply(plan: &Plan, found: Found, inputs: Inputs<'_>) -> Result<(), 
             let place = if step == Step::Retire { &operation.found.paths.store } else { operation.folder() };
             let why = format!("{} cannot be written: {error}", place.display());
             if !plan.may_fail(step) {
-                let is_undecided = matches!(step, Step::BeginNew | Step::FillNew | Step::LinkSeed);
-                operation.free_space();
-                return Err(if is_undecided { format!("{why}. The old data is unchanged") } else { why });
+                let is_before_activation = matches!(step, Step::BeginNew | Step::FillNew | Step::LinkSeed);
+                operation.remove_unfinished_store();
+                return Err(if is_before_activation { format!("{why}. The old data is unchanged") } else { why });
             }
-            let effect =
-                if step == Step::Retire { "It is not retired: start no node on it" } else { "Unused files stay" };
+            let effect = if step == Step::Retire {
+                "It is not retired: start no node on it"
+            } else {
+                "Some unused files remain"
+            };
             tracing::warn!("{why}. {effect}");
         }
     }
     Ok(())
 }
 
-/// `path`, or the directory in which it would be created.
-fn existing(path: &Path) -> &Path {
+/// Returns `path` if it exists, or else its nearest ancestor that does.
+fn nearest_existing(path: &Path) -> &Path {
     path.ancestors().find(|it| it.exists()).unwrap_or(Path::new("."))
 }
 
-/// The files of the store in `data`, in the order in which they can leave: no node starts without
-/// the first, and the last shows that the rest is left from a recovery.
+/// Lists the files of the store in `data`, in a safe order for removal. The database comes first,
+/// since no node starts without it. The origin file comes last, since it marks the remaining files
+/// as leftovers of a recovery.
 fn files_of_attempt(data: &Path) -> io::Result<Vec<PathBuf>> {
     let mut paths = fs::read_dir(data)?.map(|file| Ok(file?.path())).collect::<io::Result<Vec<_>>>()?;
     paths.retain(|path| path.is_file());
@@ -88,8 +96,8 @@ fn files_of_attempt(data: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-impl Operation<'_> {
-    /// The folder in which the operation writes.
+impl PlanExecution<'_> {
+    /// Returns the directory in which the operation writes.
     fn folder(&self) -> &Path {
         self.found.paths.etcd.as_ref().map_or(&self.found.paths.new, |etcd| &etcd.member)
     }
@@ -105,7 +113,7 @@ impl Operation<'_> {
                 let Paths { new, etcd, .. } = &self.found.paths;
                 let of_etcd = etcd.iter().filter(|_| self.found.etcd.is_some());
                 let mut paths = Vec::from_iter(of_etcd.flat_map(|it| [it.member.join("snap"), it.wal.clone()]));
-                paths.extend([existing(self.folder()).into(), new.join(STORE_FILE)]);
+                paths.extend([nearest_existing(self.folder()).into(), new.join(STORE_FILE)]);
                 for path in paths.iter().filter(|path| path.exists()) {
                     accessat(CWD, path, Access::WRITE_OK, AtFlags::empty()).map_err(|error| {
                         format!("nothing was changed: {} cannot be written: {error}", path.display())
@@ -114,22 +122,24 @@ impl Operation<'_> {
             }
             Need::Space => {
                 let (bytes, freed) = match &self.inputs.new {
-                    // This is a lower bound. The store tells its real size before the deciding
-                    // step.
+                    // This is a lower bound. The real size is checked once the store is filled,
+                    // before the step that activates it.
                     Some(new) => (new.state.snapshot.machine.present_bytes(), self.discarded_bytes()),
                     None => (self.inputs.seed_bytes, self.etcd().1.freed_bytes(self.etcd().0)),
                 };
                 let needed = required_free_bytes(bytes);
-                let free = free_bytes(existing(self.folder())).saturating_add(freed);
+                let free = free_bytes(nearest_existing(self.folder())).saturating_add(freed);
                 if needed >= free {
-                    let most = self.inputs.new.as_ref().map(|_| required_free_bytes(3 * bytes).div_ceil(1 << 20));
-                    let most = most.map(|mib| format!(". It may need up to {mib} MiB")).unwrap_or_default();
+                    let upper_bound_mib =
+                        self.inputs.new.as_ref().map(|_| required_free_bytes(3 * bytes).div_ceil(1 << 20));
+                    let upper_bound_note =
+                        upper_bound_mib.map(|mib| format!(". It may need up to {mib} MiB")).unwrap_or_default();
                     let needed = needed.div_ceil(1 << 20);
                     let folder = self.folder().display();
                     let free = free >> 20;
                     return Err(format!(
                         "nothing was changed: the new store needs more than {needed} MiB, and the file system of {folder} has \
-                         {free} MiB of free space{most}"
+                         {free} MiB of free space{upper_bound_note}"
                     ));
                 }
             }
@@ -148,13 +158,15 @@ impl Operation<'_> {
         Ok(())
     }
 
-    /// The size of an unfinished store that `--force-new-cluster` deletes before it begins again.
+    /// Returns the size of the unfinished store that `--force-new-cluster` deletes before it starts
+    /// over.
     fn discarded_bytes(&self) -> u64 {
         let Paths { new, etcd, .. } = &self.found.paths;
         let is_discarded = etcd.is_some() && !new.join(BOOTSTRAP_FILE).exists();
         new.join(STORE_FILE).metadata().ok().filter(|_| is_discarded).map_or(0, |file| file.len())
     }
 
+    /// Executes one step that changes files.
     fn change(&mut self, step: Step) -> Result<(), Box<dyn Error>> {
         let Paths { store, new, etcd } = &self.found.paths;
         match step {
@@ -185,7 +197,8 @@ impl Operation<'_> {
                 );
             }
             Step::ActivateNew => {
-                // A failed start may have left this file, and the rename needs an empty folder.
+                // A failed start may have left this file behind, and the rename needs an empty
+                // target directory.
                 files::remove(&store.join(BOOTSTRAP_FILE))?;
                 files::rename(new, store)?;
                 files::remove(&store.join(ORIGIN_FILE))?;
@@ -215,11 +228,11 @@ impl Operation<'_> {
 
     fn set_new_aside(&self) -> io::Result<()> {
         let new = &self.found.paths.new;
-        let aside = files::unused_name(self.folder(), ABANDONED);
+        let aside = files::unused_name(self.folder(), ABANDONED_DIRECTORY);
         if self.found.paths.etcd.is_some() {
             files::rename(new, &aside)?;
         } else {
-            // The directory itself may be a mount point.
+            // Move the files one by one, since the directory itself may be a mount point.
             Origin::read(new).map_or_else(|| Origin::default().record(new), |_| Ok(()))?;
             files::create_folder(&aside)?;
             for file in files_of_attempt(new)? {
@@ -242,13 +255,15 @@ impl Operation<'_> {
         Ok(PredecessorFile::write(data, &new.predecessors)?)
     }
 
-    /// Deletes the store that this operation has failed to build. The old one may need the space.
-    fn free_space(&mut self) {
+    /// Deletes the store that this operation failed to build, since the old store may need the
+    /// space.
+    fn remove_unfinished_store(&mut self) {
         let Paths { new, etcd, .. } = &self.found.paths;
         let removed = match self.building.take() {
             None => Ok(()),
             Some(_) if etcd.is_some() => files::remove(new),
-            // The operator has put the token there, and expects it to count at the next attempt.
+            // Keep the token file: the operator created it, and expects it to apply at the next
+            // attempt.
             Some(_) => files_of_attempt(new).and_then(|all| {
                 all.iter().filter(|file| !file.ends_with(NEW_TOKEN_FILE)).try_for_each(|file| files::remove(file))
             }),

@@ -1,10 +1,11 @@
-//! Takes over a directory of etcd: one that `etcdutl snapshot restore` has made, or that of a
-//! cluster's only member. Its files name the founders, whatever the flags say, and these restore
-//! its `db` through the log.
+//! Takes over an etcd data directory: either one that `etcdutl snapshot restore` created, or that
+//! of a single-member cluster. etcd's files determine the initial members, regardless of the flags.
+//! Those members restore etcd's `db` through the log; that `db` is called the seed.
 //!
-//! One atomic step hands the directory over: a placeholder replaces `member/snap/db`. Before it,
-//! etcd's files have only got second names, so etcd can run on, and a later start begins again.
-//! After it, etcd fails, and a later start goes on from `member/restore`.
+//! The takeover is one atomic step: a placeholder replaces `member/snap/db`. Before that step,
+//! etcd's files have only been hard-linked, so etcd can still run, and a later start begins the
+//! takeover again. After that step, etcd fails to start, and a later start resumes from
+//! `member/restore`.
 
 use crate::daemon::{files, placeholders};
 use crate::etcd_snapshot::{RestoredCluster, wal_files};
@@ -17,43 +18,46 @@ use std::io::{self, BufReader, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// The folder in `member` with the `db` and the founders, until the cluster has the data.
-const RESTORE: &str = "restore";
-const FOUNDERS: &str = "restore/cluster.json";
-/// The folder in `member` that keeps etcd's files. It is a data directory for etcd.
-const ASIDE: &str = "before-swap";
-const UNFINISHED_ASIDE: &str = "before-swap.new";
+/// The subdirectory of `member` that holds the seed and the list of initial members, until the
+/// cluster has restored the data.
+const RESTORE_DIRECTORY: &str = "restore";
+const INITIAL_MEMBERS_FILE: &str = "restore/cluster.json";
+/// The subdirectory of `member` that preserves etcd's original files. etcd can use it as a data
+/// directory.
+const PRESERVED_DIRECTORY: &str = "before-swap";
+const UNFINISHED_PRESERVED_DIRECTORY: &str = "before-swap.new";
 
+/// Where an etcd `db` comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Origin {
+enum DbOrigin {
     Restore,
     OnlyMember,
     /// An earlier start has taken the directory over.
     EarlierStart,
 }
 
-/// etcd's data directory. All our state is below `member`, since that is the folder which runbooks
-/// move, copy and erase. `docs/reference/files.md` lists the files.
+/// The paths of an etcd data directory. All our state is below `member`, since runbooks move, copy
+/// and erase that subdirectory. `docs/reference/files.md` lists the files.
 #[derive(Clone)]
 pub struct EtcdDirectory {
     pub path: PathBuf,
-    /// Its folder `member`.
+    /// The subdirectory `member`.
     pub member: PathBuf,
     /// The folder of etcd's WAL.
     pub wal: PathBuf,
 }
 
-/// A `db` that has all the writes of its cluster.
+/// An etcd `db` file that contains all the writes of its cluster.
 pub struct EtcdData {
     pub cluster: RestoredCluster,
     pub db: PathBuf,
-    origin: Origin,
-    /// Keeps etcd from starting meanwhile.
+    origin: DbOrigin,
+    /// A lock on `db` that keeps etcd from starting during the takeover.
     _lock: File,
 }
 
-/// The files in `folder` in which etcd has data.
-fn data_in(folder: &Path) -> io::Result<Vec<PathBuf>> {
+/// Lists the files in `folder` that contain etcd data, without our placeholders.
+fn data_files_in(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let mut paths = match fs::read_dir(folder) {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Vec::new(),
         files => files?.map(|file| Ok(file?.path())).collect::<io::Result<_>>()?,
@@ -66,10 +70,11 @@ fn data_in(folder: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// All of etcd's files in the folder of its WAL, which may be a volume with other files.
+/// Lists etcd's files in its WAL directory. The directory may be a volume that has other files,
+/// too.
 fn files_of_wal(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let preallocated = ["0.tmp", "1.tmp"].map(|name| folder.join(name));
-    Ok(data_in(folder)?.into_iter().chain(preallocated).filter(|path| path.is_file()).collect())
+    Ok(data_files_in(folder)?.into_iter().chain(preallocated).filter(|path| path.is_file()).collect())
 }
 
 fn restored_cluster(wal: &Path) -> Option<RestoredCluster> {
@@ -77,37 +82,39 @@ fn restored_cluster(wal: &Path) -> Option<RestoredCluster> {
     RestoredCluster::of_wal(BufReader::new(File::open(segment).ok()?))
 }
 
-/// Takes the lock that etcd holds on its `db`.
+/// Locks etcd's `db`. Fails if etcd is running, since etcd holds the same lock.
 fn lock(db: &Path, wal: &Path) -> Result<File, String> {
     let file = File::open(db).map_err(|error| format!("{} cannot be read: {error}", db.display()))?;
-    // A defragmentation releases the `db` for a moment, but not the WAL.
+    // Check the WAL's lock, too: during a defragmentation, etcd briefly releases the `db`, but not
+    // the WAL.
     let segment = wal_files(wal).last().and_then(|last| File::open(last).ok());
-    let of_wal = segment.map(|segment| fcntl_lock(&segment, FlockOperation::NonBlockingLockShared));
+    let wal_lock = segment.map(|segment| fcntl_lock(&segment, FlockOperation::NonBlockingLockShared));
     match file.try_lock_shared() {
-        Ok(()) if !matches!(of_wal, Some(Err(Errno::AGAIN | Errno::ACCESS))) => Ok(file),
+        Ok(()) if !matches!(wal_lock, Some(Err(Errno::AGAIN | Errno::ACCESS))) => Ok(file),
         Ok(()) | Err(TryLockError::WouldBlock) => Err("etcd is still running on it. Stop etcd first".into()),
         Err(TryLockError::Error(error)) => Err(format!("{} cannot be locked: {error}", db.display())),
     }
 }
 
 impl EtcdDirectory {
-    /// Where the founders' snapshot is after the takeover.
+    /// Returns the location of the seed after the takeover.
     pub fn seed(&self) -> Seed {
-        let restore = self.member.join(RESTORE);
-        // 0.3.0 keeps the WAL until the restore has ended.
+        let restore = self.member.join(RESTORE_DIRECTORY);
+        // Release 0.3.0 keeps etcd's WAL until the restore has ended.
         let is_legacy = restore.exists() && self.member.join("snap").is_file();
         let wal = wal_files(&self.wal).into_iter().filter(|_| is_legacy);
         Seed { file: restore.join("db"), leftovers: wal.chain([restore]).collect() }
     }
 
-    /// The seed that an earlier start has left.
+    /// Opens the seed that an earlier start has left in `member/restore`.
     pub fn read_seed(&self) -> Result<EtcdData, String> {
-        let noted = fs::read(self.member.join(FOUNDERS)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        let cluster = noted.or_else(|| restored_cluster(&self.wal));
-        let cluster = cluster.ok_or_else(|| self.refusal(&format!("member/{FOUNDERS} cannot be read")))?;
+        let recorded =
+            fs::read(self.member.join(INITIAL_MEMBERS_FILE)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let cluster = recorded.or_else(|| restored_cluster(&self.wal));
+        let cluster = cluster.ok_or_else(|| self.refusal(&format!("member/{INITIAL_MEMBERS_FILE} cannot be read")))?;
         let db = self.seed().file;
         let _lock = lock(&db, &self.wal).map_err(|why| self.refusal(&why))?;
-        Ok(EtcdData { cluster, db, origin: Origin::EarlierStart, _lock })
+        Ok(EtcdData { cluster, db, origin: DbOrigin::EarlierStart, _lock })
     }
 
     pub(super) fn refusal(&self, why: &str) -> String {
@@ -119,11 +126,12 @@ impl EtcdDirectory {
         )
     }
 
-    /// What is in the place of etcd's files. Fails if they may lack writes. Beside a store they are
-    /// not read.
+    /// Determines whether the directory has etcd's files, our placeholders, or neither. Fails if
+    /// etcd's files may lack some writes of their cluster. With `has_store`, the files are only
+    /// detected, not read.
     pub(super) fn inspect(&self, has_store: bool) -> Result<(EtcdFiles, Option<EtcdData>), String> {
         let EtcdDirectory { path, member, wal } = self;
-        let has_data = |folder: &Path| match data_in(folder) {
+        let has_data = |folder: &Path| match data_files_in(folder) {
             Ok(files) => Ok(!files.is_empty()),
             Err(error) => Err(format!("{} cannot be read: {error}", folder.display())),
         };
@@ -138,12 +146,13 @@ impl EtcdDirectory {
         let is_blocked = snap.is_file() || placeholders::is_placeholder(&db);
         let without_data = if is_blocked { EtcdFiles::Blocked } else { EtcdFiles::Absent };
         if has_store {
-            // etcd cannot have run on a WAL beside a placeholder.
+            // If a placeholder blocks etcd, then etcd cannot have run on the WAL.
             let has_files = !is_blocked && (has_data(&snap)? || has_data(wal)?);
             return Ok((if has_files { EtcdFiles::Data } else { without_data }, None));
         }
         if (is_blocked || !db.exists()) && self.seed().file.exists() {
-            // 0.3.0 decides by renaming `snap`, beside a WAL on which etcd has never run.
+            // Release 0.3.0 takes over by renaming `snap`, and leaves behind a WAL on which etcd
+            // has never run.
             return Ok((if restored_cluster(wal).is_some() { EtcdFiles::Blocked } else { without_data }, None));
         }
         if !has_data(&snap)? && !has_data(wal)? && !has_data(&member.join("wal"))? {
@@ -151,20 +160,21 @@ impl EtcdDirectory {
         }
         let _lock = lock(&db, wal).map_err(refuse)?;
         let (cluster, origin) = match restored_cluster(wal) {
-            Some(cluster) => (cluster, Origin::Restore),
-            None => (RestoredCluster::of_only_member(&db, wal).map_err(refuse)?, Origin::OnlyMember),
+            Some(cluster) => (cluster, DbOrigin::Restore),
+            None => (RestoredCluster::of_only_member(&db, wal).map_err(refuse)?, DbOrigin::OnlyMember),
         };
         Ok((EtcdFiles::Data, Some(EtcdData { cluster, db, origin, _lock })))
     }
 }
 
 impl EtcdData {
-    /// Whether the files are as `etcdutl snapshot restore` has left them.
+    /// Returns whether the files are unchanged since `etcdutl snapshot restore` wrote them.
     pub fn is_restored(&self) -> bool {
-        self.origin == Origin::Restore
+        self.origin == DbOrigin::Restore
     }
 
-    /// The space that the takeover frees for the store. The WAL of a restore is not kept.
+    /// Returns how many bytes the takeover frees for the store by deleting the WAL of a restored
+    /// directory.
     pub(super) fn freed_bytes(&self, directory: &EtcdDirectory) -> u64 {
         let freed = wal_files(&directory.wal).into_iter().filter(|_| self.is_restored());
         let device = directory.member.metadata().ok().map(|it| it.dev());
@@ -172,14 +182,17 @@ impl EtcdData {
         freed.map(|file| file.blocks() * 512).sum()
     }
 
+    /// Hard-links the `db` into `member/restore`. For a single-member cluster, also links all of
+    /// etcd's files into a directory that preserves them.
     pub(super) fn link_seed(&self, EtcdDirectory { path, member, wal }: &EtcdDirectory) -> io::Result<()> {
-        let [snap, restore, aside] = ["snap", RESTORE, UNFINISHED_ASIDE].map(|name| member.join(name));
+        let [snap, restore, aside] =
+            ["snap", RESTORE_DIRECTORY, UNFINISHED_PRESERVED_DIRECTORY].map(|name| member.join(name));
         files::remove(&aside)?;
         files::remove(&restore)?;
         files::create_folder(&restore)?;
         files::link(&self.db, &restore.join("db"))?;
-        files::write(&member.join(FOUNDERS), &serde_json::to_vec(&self.cluster)?)?;
-        if self.origin == Origin::OnlyMember {
+        files::write(&member.join(INITIAL_MEMBERS_FILE), &serde_json::to_vec(&self.cluster)?)?;
+        if self.origin == DbOrigin::OnlyMember {
             files::link(&snap, &aside.join("member/snap"))?;
             files::create_folder(&aside.join("member/wal"))?;
             for file in files_of_wal(wal)? {
@@ -192,16 +205,18 @@ impl EtcdData {
         Ok(())
     }
 
+    /// Deletes etcd's data files from their original places, after the takeover.
     pub(super) fn clear(&self, EtcdDirectory { member, wal, .. }: &EtcdDirectory) -> io::Result<()> {
-        // After 0.3.0, only the WAL has the founders.
-        files::write(&member.join(FOUNDERS), &serde_json::to_vec(&self.cluster)?)?;
-        let aside = member.join(UNFINISHED_ASIDE);
+        // If release 0.3.0 began the takeover, only the WAL lists the initial members. Save the
+        // list before the WAL is deleted.
+        files::write(&member.join(INITIAL_MEMBERS_FILE), &serde_json::to_vec(&self.cluster)?)?;
+        let aside = member.join(UNFINISHED_PRESERVED_DIRECTORY);
         if aside.exists() {
-            let kept = files::unused_name(member, ASIDE);
+            let kept = files::unused_name(member, PRESERVED_DIRECTORY);
             files::rename(&aside, &kept)?;
             tracing::info!(path = %kept.display(), "etcd's files are kept aside, as they were before the swap");
         }
-        data_in(&member.join("snap"))?.iter().chain(&files_of_wal(wal)?).try_for_each(|file| files::remove(file))
+        data_files_in(&member.join("snap"))?.iter().chain(&files_of_wal(wal)?).try_for_each(|file| files::remove(file))
     }
 }
 
@@ -216,7 +231,7 @@ mod tests {
         let db = wal.join("0.wal");
         fs::write(&db, [1; 8192]).unwrap();
         let _lock = File::open(&db).unwrap();
-        let data = EtcdData { cluster: RestoredCluster::default(), db, origin: Origin::Restore, _lock };
+        let data = EtcdData { cluster: RestoredCluster::default(), db, origin: DbOrigin::Restore, _lock };
         let freed = |member: &Path| {
             data.freed_bytes(&EtcdDirectory { path: member.into(), member: member.into(), wal: wal.into() })
         };

@@ -1,4 +1,5 @@
-//! Reads the facts for the planner. Nothing is written.
+//! Inspects the data directories, and collects the facts that the planner needs. Nothing is
+//! written.
 
 use super::etcd_files::{EtcdData, EtcdDirectory};
 use super::origin::{ORIGIN_FILE, Origin};
@@ -21,18 +22,19 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// This file in `member` exists if the last start had `--force-new-cluster`.
+/// The name of a marker file in `member`. It exists if the last start had `--force-new-cluster`.
 pub(super) const FORCED: &str = "forced";
-/// The names of the folders in `member` with the stores that this flag has replaced begin so.
+/// The name prefix of the directories in `member` that hold stores replaced by
+/// `--force-new-cluster`.
 pub(super) const BEFORE_RECOVERY: &str = "before-recovery";
 
-/// The directories of an operation.
+/// The directories on which an operation works.
 pub struct Paths {
     /// The data directory of the old store.
     pub store: PathBuf,
-    /// That of the new one.
+    /// The data directory of the new store.
     pub new: PathBuf,
-    /// For a start of `paxos-etcd`, the directory that has both.
+    /// For a start of `paxos-etcd`, the etcd data directory that contains both stores.
     pub etcd: Option<EtcdDirectory>,
 }
 
@@ -42,7 +44,8 @@ impl From<EtcdDirectory> for Paths {
     }
 }
 
-/// The facts, and what was read or locked to find them.
+/// The result of an inspection: the planner's facts, and the stores that were read or locked to
+/// find them.
 pub struct Found {
     pub paths: Paths,
     pub old: Option<OldStore>,
@@ -52,13 +55,14 @@ pub struct Found {
     pub(super) request: Request,
 }
 
-/// A whole new store.
+/// A new store that an earlier run has built completely.
 pub(crate) struct Built {
     pub(crate) identity: Identity,
     pub(crate) settings: Option<Arc<ClusterSettings>>,
 }
 
-/// A start that has failed before it made a store in `data` has decided nothing.
+/// Returns whether `data` holds a store. Files that a failed start wrote before it created the
+/// store do not count.
 pub fn has_store(data: &Path) -> bool {
     let precedes_store = |file: fs::DirEntry| file.file_name() == BOOTSTRAP_FILE || is_unfinished(&file.file_name());
     match fs::read_dir(data) {
@@ -67,7 +71,7 @@ pub fn has_store(data: &Path) -> bool {
     }
 }
 
-/// Fails if a file on which the plan for `request` depends cannot be read.
+/// Collects the facts for `request`. Fails if a file on which the plan depends cannot be read.
 pub fn inspect(request: Request, paths: Paths, settings: &Settings) -> Result<Found, String> {
     let store = &paths.store;
     let mut facts = Facts {
@@ -78,7 +82,7 @@ pub fn inspect(request: Request, paths: Paths, settings: &Settings) -> Result<Fo
         ..Facts::default()
     };
     let built;
-    (facts.new, built) = new_store(&paths, facts.has_store, settings)?;
+    (facts.new, built) = inspect_new_store(&paths, facts.has_store, settings)?;
     let mut etcd = None;
     if let Some(directory) = &paths.etcd {
         (facts.etcd, etcd) = directory.inspect(facts.has_store)?;
@@ -86,11 +90,12 @@ pub fn inspect(request: Request, paths: Paths, settings: &Settings) -> Result<Fo
         facts.had_flag = directory.member.join(FORCED).exists();
     }
     if !facts.has_store && paths.new.exists() {
-        facts.set_aside = store.parent().map(set_aside).unwrap_or_default();
+        facts.set_aside = store.parent().map(stores_set_aside).unwrap_or_default();
     }
     let read = || settings.read(store);
     let old = match request {
-        // The survivor's disk may be gone, or the new store may have been moved there.
+        // The survivor's disk may be gone, or the new store may have been moved to the survivor's
+        // path.
         Request::Succeed => {
             let warn = |why: &String| {
                 tracing::warn!(
@@ -109,7 +114,8 @@ pub fn inspect(request: Request, paths: Paths, settings: &Settings) -> Result<Fo
     Ok(Found { paths, old, etcd, built, facts, request })
 }
 
-fn new_store(paths: &Paths, has_store: bool, settings: &Settings) -> Result<(NewStore, Option<Built>), String> {
+/// Determines the state of the new store's directory: absent, unfinished, built or in use.
+fn inspect_new_store(paths: &Paths, has_store: bool, settings: &Settings) -> Result<(NewStore, Option<Built>), String> {
     let new = &paths.new;
     let is_forced = paths.etcd.is_some();
     if !new.exists() || !is_forced && can_create_store(new) {
@@ -125,7 +131,7 @@ fn new_store(paths: &Paths, has_store: bool, settings: &Settings) -> Result<(New
     }
     let has_run = has_run_in(new) != Ok(false);
     let has_source = origin.as_ref().is_some_and(|it| it.source.is_some());
-    // Beside a store, it matters only that there is data.
+    // If the old store exists, too, the planner only needs to know that the new directory has data.
     if is_forced && has_store || is_in_use(new) || has_run && !has_source {
         return used;
     }
@@ -133,7 +139,8 @@ fn new_store(paths: &Paths, has_store: bool, settings: &Settings) -> Result<(New
         return if origin.is_some() && !has_run { unfinished } else { used };
     }
     let (identity, stored) = match peek(new) {
-        // A damaged store must still get its repair.
+        // Do not fail on a damaged store that has run: the node must still start, so that it can
+        // repair the store.
         Err(_) | Ok((_, None)) if has_run => return used,
         read => read?,
     };
@@ -141,7 +148,8 @@ fn new_store(paths: &Paths, has_store: bool, settings: &Settings) -> Result<(New
     let Some(disk) = disk.filter(|_| is_forced || new.join(ORIGIN_FILE).exists()) else { return used };
     let Origin { source, command, jump, .. } = origin.unwrap_or_default();
     let facts = NewStore::Built {
-        // Up to 0.4.0, a new store begins with the decided mark and the votes of the survivor.
+        // Releases up to 0.4.0 record no source. Their new store begins with the survivor's decided
+        // slot and votes, so the source is derived from those.
         from: source.unwrap_or_else(|| Source::of(disk, &stored, retired_for(&paths.store))),
         command: digest(command.as_bytes()),
         has_same_options: jump == Some((settings.jump.is_short, settings.jump.floor)),
@@ -154,8 +162,9 @@ fn peek(data: &Path) -> Result<(Identity, Option<StoredOf<Mvcc>>), String> {
     peek_locked(data, lock_for_reading(data).as_ref()).map_err(|error| error.to_string())
 }
 
-/// A store that cannot be read proves nothing, and is left out.
-fn set_aside(member: &Path) -> Vec<Source> {
+/// Describes the stores in `member` that `--force-new-cluster` has set aside. Skips any store that
+/// cannot be read, since it proves nothing.
+fn stores_set_aside(member: &Path) -> Vec<Source> {
     let folders = fs::read_dir(member).into_iter().flatten().flatten();
     let folders = folders.filter(|it| it.file_name().to_string_lossy().starts_with(BEFORE_RECOVERY));
     let stores = folders.filter_map(|folder| peek(&folder.path()).ok());

@@ -1,4 +1,5 @@
-//! Carries out the operations that replace a store, for both binaries.
+//! Executes the operations that replace a store, such as a recovery or the takeover of etcd's
+//! files. Both `node` and `paxos-etcd` use it.
 //!
 //! `inspect` reads the facts, [`paxos_model::storage::planner`] decides, and `apply` changes
 //! the files. Nothing here decides what is done, or in which order.
@@ -23,14 +24,16 @@ use paxos_model::storage::planner::{Refusal, Request, plan};
 use paxos_runtime::options::Options;
 use paxos_runtime::transport::pins::has_run_in;
 
-/// Whether the store in `data` was recovered, and has not taken its survivor's place yet.
+/// Returns whether the store in `data` was created by a recovery, and has not yet retired the
+/// survivor's old directory.
 pub fn may_succeed(data: &std::path::Path) -> bool {
     data.join(origin::ORIGIN_FILE).exists()
 }
 
-/// Retires the directory from which node `number` was recovered, if that node, which has `index` in
-/// `config`, starts at the survivor's address. A drill at another address retires nothing.
-pub async fn succeed(config: &Options, (index, number): (usize, u64), start: StartCheck<'_>) -> Result<(), String> {
+/// Retires the old directory from which node `number` was recovered, if the node starts at the
+/// survivor's address. `index` is the node's position in `config`. A recovery drill at another
+/// address retires nothing.
+pub async fn succeed(config: &Options, index: usize, number: u64, start: StartCheck<'_>) -> Result<(), String> {
     let node = &config.nodes[index];
     let Some(origin) = Origin::read(&node.data) else { return Ok(()) };
     let takes_address = retires_survivor(&node.rpc, &origin.addresses);
@@ -39,8 +42,8 @@ pub async fn succeed(config: &Options, (index, number): (usize, u64), start: Sta
     }
     let paths = Paths { store: origin.data, new: node.data.clone(), etcd: None };
     let found = inspect(Request::Succeed, paths, &Settings::default())?;
-    // A drill and a recovery at a new address look alike, and the real cluster serves beside a
-    // drill.
+    // Only warn: a recovery at a new address looks the same as a drill, and during a drill the real
+    // cluster keeps serving.
     if !takes_address && plan(Request::Succeed, &found.facts) == Err(Refusal::NewIsOutdated) {
         tracing::warn!(
             "{} has been in use since this store was recovered from it. Unless this is a drill, stop this node, and run \
@@ -53,7 +56,8 @@ pub async fn succeed(config: &Options, (index, number): (usize, u64), start: Sta
     if !takes_address {
         return Ok(());
     }
-    // The store refuses such a command line, and says why.
+    // The command line names another cluster or node than the store. Opening the store will report
+    // that error.
     if found.built.as_ref().is_some_and(|it| (&it.identity.cluster, it.identity.node) != (&config.cluster, number)) {
         return Ok(());
     }

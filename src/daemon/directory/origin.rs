@@ -1,8 +1,9 @@
 //! Keeps the old command line of a recovered node from starting the old cluster again.
 //!
-//! `node recover` notes in the new data directory where its data came from. When the new node first
-//! starts at the old one's address, it leaves a file in the old directory. The old node then ends
-//! at its start, before it takes the ports. A drill at another address leaves no such file.
+//! `node recover` records in the new data directory where the data came from. When the new node
+//! first starts at the old node's address, it writes a marker file into the old directory. The old
+//! node then exits at startup, before it binds its ports. A recovery drill at another address
+//! writes no marker.
 
 use crate::daemon::files::write;
 use paxos_model::mvcc::Revision;
@@ -13,27 +14,30 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// In the new data directory, until the old one is retired.
+/// The file that holds the [`Origin`]. It stays in the new data directory until the old directory
+/// is retired.
 pub(super) const ORIGIN_FILE: &str = "recovered_from.json";
 
 /// The data directory from which a node was recovered.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Origin {
     pub(crate) data: PathBuf,
-    /// Its disk ID: the directory may have been emptied or replaced since.
+    /// The survivor's disk ID. The path is not enough: the directory may have been emptied or
+    /// replaced since.
     pub(crate) store: String,
-    /// The addresses for peers at which its node has last run.
+    /// The peer addresses at which the survivor last ran.
     pub(crate) addresses: Vec<String>,
     /// The command that starts the recovered node.
     pub(crate) command: String,
-    /// How far its log went. Up to 0.4.0, this field and the next are missing.
+    /// How far the survivor's log went. Releases up to 0.4.0 write neither this field nor `jump`.
     pub(crate) source: Option<Source>,
-    /// Whether the new revision is a short one, and its floor.
+    /// The fields `is_short` and `floor` of the recovery's `RevisionJump`.
     pub(crate) jump: Option<(bool, Revision)>,
 }
 
 impl Origin {
-    /// The note in the data directory `data`. A node can run without it.
+    /// Reads the origin file in the data directory `data`. Returns `None` if it is missing or
+    /// unreadable, since a node can run without it.
     pub(super) fn read(data: &Path) -> Option<Origin> {
         let read = || io::Result::Ok(serde_json::from_slice(&fs::read(data.join(ORIGIN_FILE))?)?);
         let warn = |error: &io::Error| {

@@ -1,4 +1,4 @@
-//! The planner's refusals in words, each with its remedy.
+//! Turns the planner's refusals into error messages, each with its remedy.
 
 use super::inspect::Found;
 use super::origin::why_retired;
@@ -8,7 +8,7 @@ use paxos_model::storage::planner::{NewStore, Plan, Refusal, Request, plan};
 use paxos_runtime::storage::STORE_FILE;
 
 impl Found {
-    /// What the planner makes of these facts.
+    /// Runs the planner on the inspected facts. Returns a refusal as an error message.
     pub fn plan(&self) -> Result<Plan, String> {
         plan(self.request, &self.facts).map_err(|refusal| self.explain(refusal))
     }
@@ -18,9 +18,11 @@ impl Found {
         let new = self.paths.new.display();
         match refusal {
             Refusal::InUse => OpenError::InUse(self.paths.store.clone()).to_string(),
-            Refusal::NoData => format!("{store} has no data to make a new cluster of: use a member that has served"),
+            Refusal::NoData => {
+                format!("{store} has no data from which to create a new cluster: use a member that has served")
+            }
             Refusal::LossNotAccepted => {
-                "nothing was done; --accept-lost-writes makes a new cluster at this price".into()
+                "nothing was done; --accept-lost-writes accepts these losses and creates the new cluster".into()
             }
             Refusal::Retired => why_retired(&self.paths.store),
             Refusal::NewIsUsed if self.paths.new.join(STORE_FILE).exists() => format!(

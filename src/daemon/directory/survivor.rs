@@ -1,4 +1,5 @@
-//! The data of a stopped node, and the new cluster that is made of it in memory.
+//! Reads the store of a stopped node (the survivor), and builds a new cluster's state from it in
+//! memory.
 
 use super::origin::Origin;
 use crate::StoredOf;
@@ -16,20 +17,20 @@ use serde_json::{Value, json};
 use std::path::Path;
 use std::sync::Arc;
 
-/// What the command line, or `bootstrap.json`, says about a store.
+/// The settings that apply to a store, from the command line or from `bootstrap.json`.
 #[derive(Default)]
 pub struct Settings {
     pub config: Options,
-    /// The number of nodes with which its cluster began; 0 if the node has joined.
+    /// The number of the cluster's initial members; 0 if this node joined later.
     pub founders: usize,
-    /// Whether it was made for a snapshot of etcd.
+    /// Whether the store was created to restore an etcd snapshot.
     pub uses_seed: bool,
     pub jump: RevisionJump,
 }
 
 pub type OldStore = paxos_runtime::cluster::recovery::OldStore<Mvcc>;
 
-/// All that goes into a new store.
+/// Everything that a recovery writes into the new data directory.
 pub struct NewCluster {
     pub name: String,
     pub node: u64,
@@ -48,7 +49,7 @@ impl Settings {
         Ok(old)
     }
 
-    /// A cluster of the `old` node and the `added` ones.
+    /// Builds a new cluster that consists of the `old` node and the `added` nodes.
     pub fn recovered(&self, old: &OldStore, added: &[[Arc<str>; 2]]) -> NewCluster {
         let Settings { config, jump, .. } = self;
         let Identity { ref cluster, node, store, .. } = old.identity;
@@ -74,19 +75,20 @@ impl Settings {
     }
 }
 
-/// Gives the users a new secret, as a restore does. It signs the names of their sessions, and the
-/// new cluster uses the IDs of those that were lost again.
+/// Replaces the secret in the user table, as a restore does. The secret signs the names of users'
+/// sessions, and the new cluster reuses the IDs of lost sessions, so the old names must become
+/// invalid.
 fn replace_secret(store: &mut Mvcc) {
-    let replaced = |mut users: Value| {
+    let with_new_secret = |mut users: Value| {
         users["secret"] = random_text().into();
         users
     };
     let (ver, record) = store.permissions();
     if store.released().is_none() {
-        let users = serde_json::from_value(replaced(json!(store.users()))).expect("only a text has changed");
+        let users = serde_json::from_value(with_new_secret(json!(store.users()))).expect("only a text has changed");
         store.put(ItemKey::Users, Item::Table(TableItem::Users(users)));
     } else if let Ok(users @ Value::Object(_)) = serde_json::from_str(&record) {
-        let val = replaced(users).to_string().into();
+        let val = with_new_secret(users).to_string().into();
         store.put(ItemKey::Key(USERS_KEY.into()), Item::Released(Versioned { val, ver }));
     }
 }

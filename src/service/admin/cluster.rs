@@ -1,4 +1,4 @@
-//! The cluster's settings, its feature level and its leader.
+//! Reads and changes the cluster's settings, raises its feature level, and moves its leadership.
 
 use crate::service::auth::{Audit, Authorizer};
 use crate::service::level::{Gate, require_settings};
@@ -16,18 +16,18 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// The leader is asked again to hand over after this time and two rounds: the message may be lost.
+/// A handover request may be lost, so it is repeated after this time plus two round trips.
 const ASK_AGAIN: Duration = Duration::from_millis(200);
 
-/// The settings that hold for all nodes, as one node sees them.
+/// The cluster-wide settings, as one node sees them.
 pub(crate) struct ClusterSettings {
     pub(crate) node: u64,
     pub(crate) level: u32,
-    /// Those in the log; at feature level 0, those of the file.
+    /// The settings in the log. At feature level 0, they come from the configuration file.
     pub(crate) in_force: Arc<Settings>,
-    /// Those that the store keeps itself.
+    /// The settings that the key-value store keeps in its own state.
     pub(crate) of_store: BTreeMap<&'static str, u64>,
-    /// Those in the node's configuration file.
+    /// The settings in the node's configuration file.
     pub(crate) file: Arc<Settings>,
 }
 
@@ -52,13 +52,15 @@ impl Cluster {
         Cluster { node, auth, gate, audit, store }
     }
 
+    /// Returns the current settings, after a linearizable read.
     pub(crate) async fn settings(&self, context: &Context<'_>) -> Result<ClusterSettings, Error> {
         self.gate.authorize(context, &Required::Health, Consistency::Local).await?;
         let state = self.auth.authorized_state(context, &Required::Health, Consistency::Linearizable).await?;
-        Ok(self.with_file(state.settings.clone(), &state.machine))
+        Ok(self.collect_settings(state.settings.clone(), &state.machine))
     }
 
-    fn with_file(&self, in_log: Option<Arc<Settings>>, store: &Mvcc) -> ClusterSettings {
+    /// Combines the settings from the log, the key-value store and this node's configuration file.
+    fn collect_settings(&self, in_log: Option<Arc<Settings>>, store: &Mvcc) -> ClusterSettings {
         let in_force = self.gate.settings(in_log);
         let file = self.node.deployment.file.clone();
         ClusterSettings {
@@ -70,7 +72,7 @@ impl Cluster {
         }
     }
 
-    /// Changes settings for all nodes, at the same slot. `wanted` has their names and values.
+    /// Changes settings at all nodes, at the same slot. `wanted` maps names to new values.
     pub(crate) async fn change_settings(
         &self,
         context: &Context<'_>,
@@ -78,46 +80,52 @@ impl Cluster {
     ) -> Result<ClusterSettings, Error> {
         self.gate.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
         let state = self.auth.authorized_state(context, &Required::Admin, Consistency::Linearizable).await?;
-        let audit = || {
-            let each: Vec<String> = wanted.iter().map(|(name, value)| format!("{name}={value}")).collect();
-            self.audit.begin(context.caller, "change settings", each.join(" "))
+        let begin_audit = || {
+            let assignments: Vec<String> = wanted.iter().map(|(name, value)| format!("{name}={value}")).collect();
+            self.audit.begin(context.caller, "change settings", assignments.join(" "))
         };
         if let Some(request) = Store::request_to_set(&state.machine, wanted)? {
-            audit().end(self.store.set(context, request).await)?;
-            let mut settings = self.with_file(state.settings.clone(), &state.machine);
+            begin_audit().end(self.store.set(context, request).await)?;
+            let mut settings = self.collect_settings(state.settings.clone(), &state.machine);
             settings.of_store.iter_mut().for_each(|(name, value)| *value = *wanted.get(*name).unwrap_or(value));
             return Ok(settings);
         }
-        let present = require_settings(state.settings.clone(), "settings can be changed")?;
+        let current = require_settings(state.settings.clone(), "settings can be changed")?;
         let snapshot_every_max = self.node.deployment.versions.snapshot_every_max(self.node.members.all().into_keys());
-        let changes = cluster_settings::parse(wanted, &present, snapshot_every_max).map_err(|why| {
-            // Such an error ends with a list of the other settings.
-            let known = cluster_settings::fields(&present);
-            let lists = wanted.is_empty() || wanted.keys().any(|name| !known.contains_key(name));
-            let more = Vec::from_iter(settings_of(&state.machine).into_keys()).join(", ");
-            Error::invalid(if lists && !more.is_empty() { format!("{why}; the store has {more}") } else { why })
+        let changes = cluster_settings::parse(wanted, &current, snapshot_every_max).map_err(|why| {
+            // If no setting or an unknown one was named, the error ends with a list of the valid
+            // names. Add the key-value store's settings to that list.
+            let known = cluster_settings::fields(&current);
+            let lists_settings = wanted.is_empty() || wanted.keys().any(|name| !known.contains_key(name));
+            let store_settings = Vec::from_iter(settings_of(&state.machine).into_keys()).join(", ");
+            Error::invalid(if lists_settings && !store_settings.is_empty() {
+                format!("{why}; the store has {store_settings}")
+            } else {
+                why
+            })
         })?;
         self.gate.check_session_origin(context).await?;
-        let audited = audit();
+        let audited = begin_audit();
         let done = self.node.act(context.deadline, context.operation(), Act::ChangeSettings(changes)).await;
         audited.end(done.and_then(|done| match done {
-            Done::Set { allowed: true, settings } => Ok(self.with_file(settings, &state.machine)),
+            Done::Set { allowed: true, settings } => Ok(self.collect_settings(settings, &state.machine)),
             Done::Set { allowed: false, .. } => {
-                Err(Error::invalid("another change came first, and now this one is not allowed"))
+                Err(Error::invalid("the settings were changed concurrently, and this change is no longer allowed"))
             }
             other => Err(Error::unexpected(&other)),
         }))
     }
 
-    /// Raises the feature level, one at a time, as far as every member supports. Returns the level.
+    /// Raises the feature level, one level at a time, to the highest that all members support.
+    /// Returns the resulting level.
     pub(crate) async fn upgrade(&self, context: &Context<'_>) -> Result<u32, Error> {
         self.auth.authorize_by_quorum(context, &Required::Admin).await?;
-        let mut log = self.node.common().borrow().clone();
+        let mut common = self.node.common().borrow().clone();
         let mut has_raised = false;
         loop {
-            let level = self.gate.settings(log.settings.clone()).level;
+            let level = self.gate.settings(common.settings.clone()).level;
             let settings = match level::next(
-                &log,
+                &common,
                 &self.node.deployment.versions,
                 &self.node.deployment.file,
                 self.node.about.node,
@@ -133,8 +141,8 @@ impl Cluster {
                 }
                 Next::Ready(settings) => settings,
             };
-            // If a node has become a member meanwhile, the raise is refused and that node is asked,
-            // too.
+            // If a member was added meanwhile, the raise is refused. The next iteration then checks
+            // that member's version, too.
             let audited = self.audit.begin(context.caller, "raise level", format!("to {}", level + 1));
             let settings = match self.raise_level(context, settings).await {
                 Ok(unchanged) if unchanged.level == level => {
@@ -145,25 +153,27 @@ impl Cluster {
             };
             has_raised |= settings.level > level;
             let is_complete = settings.complete_at() <= self.node.status().borrow().applied;
-            log = Common { settings: Some(settings), is_complete };
+            common = Common { settings: Some(settings), is_complete };
         }
     }
 
-    /// Returns the settings after the attempt.
+    /// Proposes `settings`, which have the next feature level. Returns the settings that are in
+    /// effect afterwards, whether or not the level was raised.
     async fn raise_level(&self, context: &Context<'_>, settings: Arc<Settings>) -> Result<Arc<Settings>, Error> {
         match self.node.act_in_temporary_session(context.deadline, Act::RaiseLevel(settings)).await {
-            // Whoever asked at the same time may have raised it first.
+            // A concurrent request may have raised the level first.
             Ok(Done::Set { settings: Some(settings), .. }) => Ok(settings),
             Ok(other) => Err(Error::unexpected(&other)),
             Err(Error::Unknown(Unknown::NoAnswer, _)) => Err(Error::write_unknown(
-                "not every node has said in time that it supports the next level: one may hang. `kv upgrade status` shows which",
+                "timed out waiting for all nodes to confirm that they support the next level; a node may be hung. \
+                 `kv upgrade status` shows which one",
             )),
             Err(error) => Err(error),
         }
     }
 
-    /// Transfers the leadership from this node to node `to`, or to any other. Returns the new
-    /// leader once it leads.
+    /// Transfers the leadership from this node to node `to`, or to any other voter if `to` is
+    /// `None`. Returns the new leader once it has taken over.
     pub(crate) async fn move_leader(&self, context: &Context<'_>, to: Option<u64>) -> Result<u64, Error> {
         self.auth.authorize_by_quorum(context, &Required::Admin).await?;
         let members = self.node.members.all();
@@ -174,7 +184,7 @@ impl Cluster {
         let mut status = self.node.status().clone();
         let leader = leader_of(&status.borrow());
         if let Some(to) = to.filter(|to| leader == Some(*to)) {
-            // It may just be handing over. A quorum confirms that it still leads.
+            // The target may be about to hand over, so let a quorum confirm that it still leads.
             self.node.barrier(context.deadline, Consistency::Linearizable).await?;
             if leader_of(&status.borrow_and_update()) == Some(to) {
                 return Ok(to);
@@ -182,7 +192,8 @@ impl Cluster {
         }
         require_settings(self.node.common().borrow().settings.clone(), "a leader can hand over")?;
         if leader != Some(self.node.about.node) {
-            let who = leader.map_or("nobody leads".into(), |leader| format!("node {leader} leads: ask that one"));
+            let who =
+                leader.map_or("nobody leads".into(), |leader| format!("node {leader} leads: send the request there"));
             return Err(Unavailable::NoLeader.because(format!("this node does not lead; {who}")));
         }
         if members.len() == 1 {
@@ -196,15 +207,17 @@ impl Cluster {
         );
         loop {
             self.node.hand_over(to.map(|to| Id::from(to as usize)));
-            let again = context.deadline.min(Instant::now() + ASK_AGAIN + 2 * self.node.timeouts().round);
-            let changed = timeout_at(again, status.wait_for(|status| successor(status).is_some())).await;
+            let retry_at = context.deadline.min(Instant::now() + ASK_AGAIN + 2 * self.node.timeouts().round);
+            let changed = timeout_at(retry_at, status.wait_for(|status| successor(status).is_some())).await;
             match (changed.ok().and_then(|status| successor(&*status.ok()?)), to) {
-                (Some(now), Some(to)) if now != to => {
-                    return Err(Unavailable::NoLeader.because(format!("node {now} leads now, and not node {to}")));
+                (Some(new_leader), Some(to)) if new_leader != to => {
+                    return Err(
+                        Unavailable::NoLeader.because(format!("node {new_leader} leads now, and not node {to}"))
+                    );
                 }
-                (Some(now), _) => return audited.end(Ok(now)),
-                (None, _) if again == context.deadline => {
-                    // A node that hangs may still take over once it goes on.
+                (Some(new_leader), _) => return audited.end(Ok(new_leader)),
+                (None, _) if retry_at == context.deadline => {
+                    // The outcome is unknown: a hung node may still take over when it resumes.
                     let who = to.map_or("no other node took".into(), |to| format!("node {to} did not take"));
                     return Err(Error::write_unknown(&format!("{who} over in time: it may be down, or must catch up")));
                 }

@@ -6,7 +6,7 @@
 //!
 //! Access control is enforced from then on. Nodes of the first release would not enforce it. To
 //! exclude them, the node first raises the cluster's feature level, the protocol version that all
-//! members must support. A *prepared* token leaves access control as it is, and needs level 2.
+//! members must support. A *prepared* token does not turn access control on, and needs level 2.
 
 use super::users::UserAdmin;
 use paxos_model::mvcc::FirstToken;
@@ -25,20 +25,22 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-/// The name of the file in a node's data directory.
+/// The name of the file, in a node's data directory, that holds the hash of a new token.
 pub const FILE: &str = paxos_runtime::storage::NEW_TOKEN_FILE;
-/// The pause between two reads of the file, and between two attempts.
+/// How often the node looks for the token file, and retries a failed commit.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The content of the file.
+/// The contents of the token file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct NewToken {
     user: String,
     hash: String,
-    /// Tells this token from earlier ones, so that each is brought into the log once.
+    /// A random ID that distinguishes this token from earlier ones, so that each token is committed
+    /// only once.
     number: String,
-    /// Whether the enforcement of permissions stays as it is. The releases refuse this field.
+    /// If true, the token does not turn access control on. Older releases reject this field, so it
+    /// is omitted when false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     prepare: bool,
 }
@@ -49,16 +51,18 @@ pub fn make(data: &Path, user: &str) -> Result<String, String> {
     leave(data, user, false)
 }
 
-/// Like [`make`], but permissions do not come to be enforced. So the administrator can make the
-/// other users, and hand out their tokens, first.
+/// Like [`make`], but does not turn access control on. The administrator can then create the other
+/// users and distribute their tokens before permissions are enforced.
 pub fn prepare(data: &Path, user: &str) -> Result<String, String> {
     leave(data, user, true)
 }
 
+/// Generates a token for `user`, writes its hash to the token file in `data`, and returns the
+/// token.
 fn leave(data: &Path, user: &str, prepare: bool) -> Result<String, String> {
     check_name(user)?;
     if let Some(why) = fence_in(data)? {
-        return Err(format!("{}: no token is made at this node, because it is fenced: {why}", data.display()));
+        return Err(format!("{}: cannot create a token at this node, because it is fenced: {why}", data.display()));
     }
     let token = new_token();
     let number = format!("{:032x}", rand::random::<u128>());
@@ -82,33 +86,34 @@ fn read(file: &Path) -> io::Result<NewToken> {
 pub(crate) async fn run(users: Arc<UserAdmin>) {
     let file = users.node.about.data.join(FILE);
     loop {
-        // The disk may hang.
-        let of_disk = file.clone();
-        if let Some(new) = spawn_blocking(move || found(&of_disk)).await.unwrap_or_default() {
+        // Read on a blocking thread, because the disk may hang.
+        let path = file.clone();
+        if let Some(new) = spawn_blocking(move || found(&path)).await.unwrap_or_default() {
             match commit(&users, &new).await {
                 Ok(true) => delete(file.clone(), new).await,
                 Ok(false) => {}
-                Err(why) => log_throttle::warn("the new token does not count yet", "new token", why),
+                Err(why) => log_throttle::warn("the new token is not valid yet", "new token", why),
             }
         }
         sleep(PAUSE).await;
     }
 }
 
-/// Returns whether the log has the `new` token now. An error says why it has not.
+/// Tries to commit the `new` token to the log. Returns `false` if the feature level had to be
+/// raised first, in which case the caller tries again.
 async fn commit(users: &UserAdmin, new: &NewToken) -> Result<bool, String> {
     if !users.gate.prepare_for_users().await.map_err(|error| error.to_string())? {
         return Ok(false);
     }
     let added = users.gate.add_first_token(new.of_node(users.node.about.node)).await;
-    added.map_err(|error| format!("the log did not take it, and the node tries again: {error}"))?;
+    added.map_err(|error| format!("it could not be committed to the log, and the node will retry: {error}"))?;
     users.audit.begin(None, "change users", format!("make {} an administrator by `node token`", new.user)).done();
     Ok(true)
 }
 
-/// Deletes the `file` of a token that the log has.
+/// Deletes the token `file` after the `new` token was committed.
 async fn delete(file: PathBuf, new: NewToken) {
-    // `node token` may have left another token meanwhile.
+    // Keep the file if `node token` has overwritten it with another token meanwhile.
     let remove = move || if read(&file)?.number == new.number { fs::remove_file(file) } else { Ok(()) };
     match spawn_blocking(remove).await {
         Ok(Ok(())) if new.prepare => tracing::info!(user = new.user, "the new token is in effect"),
@@ -125,7 +130,7 @@ impl NewToken {
     }
 }
 
-/// What the file has, if there is one.
+/// Reads the token file. Returns `None` if it is missing or unreadable, and logs the latter case.
 fn found(file: &Path) -> Option<NewToken> {
     match read(file) {
         Ok(new) => Some(new),

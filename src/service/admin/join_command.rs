@@ -1,4 +1,5 @@
-//! Commands that are printed for a shell, above all the one that starts an added node.
+//! Builds shell commands that are printed for the operator, such as the `node join` command that
+//! starts a newly added node.
 
 #[doc(hidden)]
 pub use paxos_runtime::advice::word;
@@ -8,19 +9,26 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::sync::LazyLock;
 
-/// Begins the names of the binaries in the Debian package, and with the feature `long-names`.
-const LONG: &str = "paxos-";
+/// The prefix of the binaries' names in the Debian package, and with the Cargo feature
+/// `long-names`.
+const LONG_PREFIX: &str = "paxos-";
 
-/// What this binary's name has before `node` or `kv`.
+/// The prefix with which `node` and `kv` are installed: [`LONG_PREFIX`], or the empty string.
 static PREFIX: LazyLock<&str> = LazyLock::new(|| {
-    let program = std::env::args_os().next().map(std::path::PathBuf::from).unwrap_or_default();
-    let short = program.file_name().and_then(|name| name.to_str()?.strip_prefix(LONG));
-    // `paxos-etcd` has that name in every installation, so its neighbours decide.
-    let is_beside = |name| std::env::current_exe().is_ok_and(|own| own.with_file_name(name).exists());
-    if matches!(short, Some("node" | "kv")) || is_beside("paxos-kv") && !is_beside("kv") { LONG } else { "" }
+    let binary = std::env::args_os().next().map(std::path::PathBuf::from).unwrap_or_default();
+    let unprefixed = binary.file_name().and_then(|name| name.to_str()?.strip_prefix(LONG_PREFIX));
+    // `paxos-etcd` has the prefix in every installation, so look at the other binaries in its
+    // directory.
+    let has_sibling = |name| std::env::current_exe().is_ok_and(|path| path.with_file_name(name).exists());
+    if matches!(unprefixed, Some("node" | "kv")) || has_sibling("paxos-kv") && !has_sibling("kv") {
+        LONG_PREFIX
+    } else {
+        ""
+    }
 });
 
-/// `text` with the names under which the binaries are installed, in all commands in backquotes.
+/// Rewrites the backquoted `node` and `kv` commands in `text` to use the installed names of these
+/// binaries.
 #[doc(hidden)]
 pub fn as_installed(text: &str) -> Cow<'_, str> {
     match *PREFIX {
@@ -29,16 +37,17 @@ pub fn as_installed(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// An option with its value, to append to a command.
+/// Formats ` --name value`, quoted for the shell, for appending to a command.
 #[doc(hidden)]
 pub fn option(name: &str, value: &str) -> String {
-    // As a word of its own, such a value would be taken for an option.
-    let between = if value.starts_with('-') { '=' } else { ' ' };
-    format!(" --{name}{between}{}", word(value))
+    // As a separate argument, a value that begins with `-` would be parsed as an option.
+    let separator = if value.starts_with('-') { '=' } else { ' ' };
+    format!(" --{name}{separator}{}", word(value))
 }
 
-/// The shell command that starts node `node` and joins it to `cluster`, given as its name and ID.
-/// Other nodes reach the node at `rpc`, and clients at `http`. `data` is its data directory.
+/// Returns the shell command that starts node `node` and joins it to `cluster`, given as its name
+/// and ID. Other nodes reach the node at `rpc`, and clients at `http`. `data` is its data
+/// directory.
 pub fn join_command(cluster: (&str, u64), node: u64, rpc: &str, http: &str, data: &str) -> String {
     let (name, id) = cluster;
     let [name, rpc, http, data] =
@@ -46,8 +55,8 @@ pub fn join_command(cluster: (&str, u64), node: u64, rpc: &str, http: &str, data
     format!("{}node join{name} --cluster-id {id:x} --node {node}{rpc}{http}{data}", *PREFIX)
 }
 
-/// The command that makes the certificate of node `node`, which is reached at `addresses`. A node
-/// that the configuration `file` lists needs none of them.
+/// Returns the command that creates the certificate of node `node`, which is reachable at
+/// `addresses`. `addresses` may be empty if the configuration `file` lists the node.
 #[doc(hidden)]
 pub fn certs_command(file: Option<&Path>, node: u64, addresses: &[&str]) -> String {
     let host = |address: &&str| word(split(address).map_or(*address, |(host, _)| host));
@@ -57,25 +66,27 @@ pub fn certs_command(file: Option<&Path>, node: u64, addresses: &[&str]) -> Stri
     format!("{}node certs {file}{}", *PREFIX, hosts.concat())
 }
 
-/// Whether an address, or a host, can be reached from its own host alone.
+/// Returns whether `address`, with or without a port, is reachable only from its own host.
 #[doc(hidden)]
 pub fn is_loopback(address: &str) -> bool {
-    let is_one = |host: &str| {
+    let is_loopback_host = |host: &str| {
         let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
         host == "localhost" || ip.is_ok_and(|ip| ip.to_canonical().is_loopback())
     };
-    is_one(address) || split(address).is_some_and(|(host, _)| is_one(host))
+    is_loopback_host(address) || split(address).is_some_and(|(host, _)| is_loopback_host(host))
 }
 
-/// The address for clients of a node with the address `rpc`: its port is as far from the other one
-/// as in the two addresses of the `example`.
+/// Guesses the client address of a node from its peer address `rpc`.
+///
+/// `example` has the peer and client addresses of another node, and the guess uses the same offset
+/// between the two ports. If that gives no usable port, the port is 4000.
 #[doc(hidden)]
 pub fn usual_http(rpc: &str, example: Option<[&str; 2]>) -> String {
     let port_of = |address: &str| split(address).map(|(_, port)| i32::from(port));
-    let distance = example.and_then(|[rpc, http]| Some(port_of(http)? - port_of(rpc)?)).unwrap_or(0);
+    let offset = example.and_then(|[rpc, http]| Some(port_of(http)? - port_of(rpc)?)).unwrap_or(0);
     let (host, port) = split(rpc).unwrap_or((rpc, 0));
-    let usual = u16::try_from(i32::from(port) + distance).ok().filter(|usual| ![0, port].contains(usual));
-    format!("{host}:{}", usual.unwrap_or(4000))
+    let http_port = u16::try_from(i32::from(port) + offset).ok().filter(|http_port| ![0, port].contains(http_port));
+    format!("{host}:{}", http_port.unwrap_or(4000))
 }
 
 #[cfg(test)]
@@ -83,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_stays_one_word() {
+    fn quoted_text_stays_one_shell_word() {
         for (text, expected) in [
             ("db-1.example:3000", "db-1.example:3000"),
             ("[::1]:3000", "'[::1]:3000'"),

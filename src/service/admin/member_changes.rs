@@ -1,7 +1,7 @@
-//! Changes the members.
+//! Adds, removes, promotes, demotes and readdresses members.
 //!
-//! A caller names the membership that should result, not the steps to get there ([`Desired`]). So
-//! it is always safe to repeat a request, at any node.
+//! A caller specifies the desired membership ([`Desired`]), not the steps that lead to it. A
+//! request is therefore always safe to repeat, at any node.
 
 use super::cluster::Cluster;
 use super::join_command::{is_loopback, join_command, usual_http, word};
@@ -29,66 +29,80 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// How long the address of a new node may take to show that somebody listens there.
+/// The connection timeout when probing whether something already listens at a new node's address.
 const PROBE_TIME: Duration = Duration::from_millis(500);
-/// How long the answers of the voters count, while an earlier change completes.
+/// How long the result of a [`QuorumCheck`] stays valid while an earlier change completes.
 const ANSWERS_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// A node to add.
 pub(crate) struct NewMember {
+    /// The address at which peers reach the node.
     pub(crate) rpc: String,
-    /// Its address for clients; `None` derives one from `rpc`.
+    /// The address at which clients reach the node. If `None`, it is derived from `rpc`.
     pub(crate) http: Option<String>,
-    /// `None` stands for a voter.
+    /// The role of the node. `None` means voter.
     pub(crate) role: Option<Role>,
-    /// The member that is removed once this one votes.
+    /// The member to remove once the new node has become a voter.
     pub(crate) replaces: Option<u64>,
 }
 
-/// How a change is made.
+/// Options of a membership change.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct How {
-    /// Changes nothing, and only says what the change would mean.
+    /// If true, only reports the effect that the change would have.
     pub(crate) dry_run: bool,
-    /// Makes the change even if too few voters answer, or an address seems wrong.
+    /// If true, makes the change even if too few voters respond, or an address seems wrong.
     pub(crate) force: bool,
 }
 
-/// What a change means for the cluster. Pairs have the number before it and after it.
+/// A number before and after a membership change.
+pub(crate) struct BeforeAfter {
+    pub(crate) before: usize,
+    pub(crate) after: usize,
+}
+
+/// The effect of a membership change on the cluster.
 pub(crate) struct Changed {
-    pub(crate) voters: (usize, usize),
-    pub(crate) may_fail: (usize, usize),
+    /// The number of voters.
+    pub(crate) voters: BeforeAfter,
+    /// The number of voter failures that the cluster tolerates.
+    pub(crate) may_fail: BeforeAfter,
     pub(crate) not_voting_yet: Vec<u64>,
-    /// The node that the change is about, if it was made.
+    /// The node that was added, changed or removed. `None` in a dry run that stopped early.
     pub(crate) node: Option<u64>,
-    /// The command that starts that node, if it is new.
+    /// The command that starts the node, if it was added and has not run yet.
     pub(crate) command: Option<String>,
-    /// Whether the members run `paxos-etcd`, which needs no such command to join.
+    /// Whether the members run `paxos-etcd`, which joins a cluster without that command.
     pub(crate) is_like_etcd: bool,
 }
 
-/// A change whose caller a quorum has authorized. Nothing is changed yet.
+/// A membership change that is authorized, but has not begun.
 pub(crate) struct Prepared {
-    /// The members at that moment.
+    /// The members at the time of the authorization.
     pub(crate) members: Vec<ListedMember>,
-    /// The URLs by which the operator has named the member, separated by commas.
+    /// The member's peer URLs as the operator gave them, separated by commas.
     pub(crate) peer_urls: Option<String>,
     desired: Desired,
-    how: How,
+    options: How,
+    /// The applied slot at the read barrier that authorized the caller.
     confirmed: Slot,
     common: Common,
-    asked: Option<Asked>,
+    quorum_check: Option<QuorumCheck>,
 }
 
-/// Voters that were asked, whether most of them answered, and when.
-type Asked = (Vec<(Id, Role)>, bool, Instant);
+/// The result of checking whether a majority of the future voters responds.
+struct QuorumCheck {
+    members: Vec<(Id, Role)>,
+    has_quorum: bool,
+    checked_at: Instant,
+}
 
-/// The port of a valid `address`. An error names the `field`.
+/// Validates `address` and returns its port. The error message begins with the name of the `field`.
 fn port_of(field: &str, address: &str) -> Result<u16, Error> {
     check_advertised(address).map_err(|why| Error::invalid(format!("{field}: {why}")))
 }
 
-/// For the audit trail.
+/// Describes a membership change for the audit trail.
 fn in_words(desired: &Desired) -> String {
     let number = |node: &Id| usize::from(*node);
     match desired {
@@ -108,16 +122,22 @@ fn in_words(desired: &Desired) -> String {
 }
 
 impl Cluster {
-    /// Adds a node, unless there is one at its addresses.
-    pub(crate) async fn add_member(&self, context: &Context<'_>, new: NewMember, how: How) -> Result<Changed, Error> {
-        self.carry_out(context, self.prepare_to_add(context, new, how).await?).await
+    /// Adds a node, unless a member already has its addresses.
+    pub(crate) async fn add_member(
+        &self,
+        context: &Context<'_>,
+        new: NewMember,
+        options: How,
+    ) -> Result<Changed, Error> {
+        self.carry_out(context, self.prepare_to_add(context, new, options).await?).await
     }
 
+    /// Validates and authorizes the addition of a node. [`Cluster::carry_out`] then adds it.
     pub(crate) async fn prepare_to_add(
         &self,
         context: &Context<'_>,
         new: NewMember,
-        how: How,
+        options: How,
     ) -> Result<Prepared, Error> {
         self.gate.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
         if !self.node.deployment.serving.listens_for_peers() {
@@ -131,17 +151,17 @@ impl Cluster {
         let http = new.http.clone().unwrap_or_else(|| self.usual_http(&new));
         port_of("http", &http)?;
         if http == new.rpc {
-            return Err(Error::invalid("http: clients need another address than the other nodes"));
+            return Err(Error::invalid("http: the client address must differ from the peer address"));
         }
         let promotion = match (new.replaces, new.role) {
             (Some(_), Some(Role::Learner)) => {
-                return Err(Error::invalid("a node that replaces another one votes, too"));
+                return Err(Error::invalid("a node that replaces another one must be a voter"));
             }
             (Some(old), _) => Promotion::Replaces(id(old)),
             (None, Some(Role::Learner)) => Promotion::Never,
             (None, _) => Promotion::Votes,
         };
-        self.prepare(context, Desired::Add { rpc: new.rpc, http, is_told, promotion }, how).await
+        self.prepare(context, Desired::Add { rpc: new.rpc, http, is_told, promotion }, options).await
     }
 
     /// Guesses the client address of a new node: its peer port plus the difference between this
@@ -149,69 +169,77 @@ impl Cluster {
     /// has that address, the next free port is taken, since etcd's API cannot name a different one.
     fn usual_http(&self, new: &NewMember) -> String {
         let members = self.node.members.all();
-        let usual = usual_http(&new.rpc, members.get(&self.node.about.node).map(|own| [&*own.rpc, &*own.store]));
+        let guess = usual_http(&new.rpc, members.get(&self.node.about.node).map(|own| [&*own.rpc, &*own.store]));
         let others = members.iter().filter(|(node, other)| Some(**node) != new.replaces && *other.rpc != *new.rpc);
         let taken: Vec<&str> = others.flat_map(|(_, other)| [&*other.rpc, &*other.store]).chain([&*new.rpc]).collect();
-        let free = split(&usual).and_then(|(host, first)| {
+        let free = split(&guess).and_then(|(host, first)| {
             (first..=u16::MAX).map(|port| format!("{host}:{port}")).find(|http| !taken.contains(&http.as_str()))
         });
-        free.unwrap_or(usual)
+        free.unwrap_or(guess)
     }
 
-    /// Makes a member a learner, or a voter once it has caught up.
+    /// Demotes a member to a learner, or promotes it to a voter once it has caught up.
     pub(crate) async fn set_role(
         &self,
         context: &Context<'_>,
         node: u64,
         role: Role,
-        how: How,
+        options: How,
     ) -> Result<Changed, Error> {
         let desired = match role {
             Role::Voter => Desired::Votes(id(node)),
             Role::Learner => Desired::Learns(id(node)),
         };
-        self.change_members(context, desired, how).await
+        self.change_members(context, desired, options).await
     }
 
-    /// Changes where peers and clients reach a member. `None` leaves an address as it is.
+    /// Changes a member's peer address (`rpc`) and client address (`http`). `None` keeps an
+    /// address.
     pub(crate) async fn set_addresses(
         &self,
         context: &Context<'_>,
         node: u64,
         (rpc, http): (Option<String>, Option<String>),
-        how: How,
+        options: How,
     ) -> Result<Changed, Error> {
-        self.change_members(context, Desired::At { node: id(node), rpc, http }, how).await
+        self.change_members(context, Desired::At { node: id(node), rpc, http }, options).await
     }
 
-    pub(crate) async fn remove_member(&self, context: &Context<'_>, node: u64, how: How) -> Result<Changed, Error> {
-        self.change_members(context, Desired::Gone(id(node)), how).await
+    pub(crate) async fn remove_member(&self, context: &Context<'_>, node: u64, options: How) -> Result<Changed, Error> {
+        self.change_members(context, Desired::Gone(id(node)), options).await
     }
 
-    async fn change_members(&self, context: &Context<'_>, desired: Desired, how: How) -> Result<Changed, Error> {
-        self.carry_out(context, self.prepare(context, desired, how).await?).await
+    async fn change_members(&self, context: &Context<'_>, desired: Desired, options: How) -> Result<Changed, Error> {
+        self.carry_out(context, self.prepare(context, desired, options).await?).await
     }
 
-    /// Authorizes a change. Meanwhile it asks the voters that would be left, which takes longer.
-    pub(crate) async fn prepare(&self, context: &Context<'_>, desired: Desired, how: How) -> Result<Prepared, Error> {
+    /// Authorizes a membership change. Concurrently checks that a majority of the future voters
+    /// responds, since that check takes longer than the authorization.
+    pub(crate) async fn prepare(
+        &self,
+        context: &Context<'_>,
+        desired: Desired,
+        options: How,
+    ) -> Result<Prepared, Error> {
         self.gate.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
         if let Desired::At { rpc, http, .. } = &desired {
             for (field, address) in [("rpc", rpc), ("http", http)] {
                 address.as_deref().map(|address| port_of(field, address)).transpose()?;
             }
         }
-        let local = self.node.common().borrow().settings.clone();
-        let local = self.gate.membership(local);
-        let voters = match desired.next_step(&local, true) {
-            Step::Act(act) if !how.force => new_voters(&local, &act),
+        let local_settings = self.node.common().borrow().settings.clone();
+        let local_settings = self.gate.membership(local_settings);
+        let voters = match desired.next_step(&local_settings, true) {
+            Step::Act(act) if !options.force => new_voters(&local_settings, &act),
             _ => None,
         };
-        let asking = OptionFuture::from(
-            voters.map(|it| async move { (it.clone(), self.has_quorum(&it).await, Instant::now()) }),
-        );
+        let checking = OptionFuture::from(voters.map(|members| async move {
+            let has_quorum = self.has_quorum(&members).await;
+            QuorumCheck { members, has_quorum, checked_at: Instant::now() }
+        }));
         let authorizing =
             async { Ok::<_, Error>(self.node.confirmed_state(context, Consistency::Linearizable).await?.applied) };
-        let (confirmed, asked) = tokio::try_join!(authorizing, async { Ok(asking.await) })?;
+        let (confirmed, quorum_check) = tokio::try_join!(authorizing, async { Ok(checking.await) })?;
         let state = self.state_for_administrator(context, confirmed).await?;
         if let Desired::Votes(node) = desired
             && let Standing::Learner(_) = standing(&self.gate.membership(state.settings.clone()), node)
@@ -220,24 +248,35 @@ impl Cluster {
             return Err(Error::invalid("the learner has too little memory for the data: give it more first"));
         }
         let common = Common::of(&state);
-        Ok(Prepared { members: self.listed_members(&common), peer_urls: None, desired, how, confirmed, common, asked })
+        Ok(Prepared {
+            members: self.listed_members(&common),
+            peer_urls: None,
+            desired,
+            options,
+            confirmed,
+            common,
+            quorum_check,
+        })
     }
 
+    /// Returns a state in which all slots below `slot` are applied, if the caller is an
+    /// administrator in that state.
     async fn state_for_administrator(&self, context: &Context<'_>, slot: Slot) -> Result<State, Error> {
         let state = self.node.applied_state(context.limit(), slot).await?;
         self.auth.authorize_against(context, &Required::Admin, &state.machine.permissions())?;
         Ok(state)
     }
 
-    /// Takes the steps that lead to the desired membership.
+    /// Executes a prepared change step by step, until the cluster has the desired membership.
     pub(crate) async fn carry_out(&self, context: &Context<'_>, prepared: Prepared) -> Result<Changed, Error> {
-        let Prepared { peer_urls, desired, how, confirmed, mut common, mut asked, .. } = prepared;
-        // An upgrade needs every node, so it is no remedy for a lost disk.
-        let what = "if a node has lost its disk, start it on a new directory, and run the `node replace` \
+        let Prepared { peer_urls, desired, options, confirmed, mut common, mut quorum_check, .. } = prepared;
+        // This text ends the error for a cluster at level 0. An upgrade needs every node, so it
+        // cannot help after a lost disk, and the text names the remedy for that case.
+        let advice = "if a node has lost its disk, start it on a new directory, and run the `node replace` \
                     commands that it prints. If all nodes serve, members can be changed";
-        let before = require_settings(common.settings.clone(), what)?;
-        let mut unfinished = Unfinished::new(self.clone(), desired.clone(), peer_urls, how.force);
-        // It begins with the first step that changes something.
+        let before = require_settings(common.settings.clone(), advice)?;
+        let mut unfinished = Unfinished::new(self.clone(), desired.clone(), peer_urls, options.force);
+        // The audit record is created at the first step that changes something.
         let mut audited: Option<Audited> = None;
         let mut has_waited = false;
         loop {
@@ -245,7 +284,7 @@ impl Cluster {
             let done = match desired.next_step(settings, common.is_complete) {
                 Step::Refused(why) => return Err(unfinished.stopped_by(Error::invalid(why))),
                 Step::Done(node) => Some(node),
-                Step::Wait if how.dry_run => return Ok(self.changed(&desired, &before, None)),
+                Step::Wait if options.dry_run => return Ok(self.change_report(&desired, &before, None)),
                 Step::Wait => {
                     has_waited = true;
                     tokio::select! {
@@ -256,16 +295,16 @@ impl Cluster {
                 Step::Act(act) => {
                     let act = of_replica(act).ok_or_else(|| Error::unexpected(&desired))?;
                     let checked = async {
-                        has_waited |= self.check_step(&desired, (settings, &act), how, asked.take()).await?;
-                        // The caller may have been removed meanwhile.
+                        has_waited |= self.check_step(&desired, (settings, &act), options, quorum_check.take()).await?;
+                        // The caller's permission may have been revoked during the wait.
                         if std::mem::take(&mut has_waited) {
                             self.auth.authorize_by_quorum(context, &Required::Admin).await?;
                         }
                         Ok(())
                     };
                     checked.await.map_err(|error| unfinished.stopped_by(error))?;
-                    if how.dry_run {
-                        return Ok(self.changed(&desired, &before, None));
+                    if options.dry_run {
+                        return Ok(self.change_report(&desired, &before, None));
                     }
                     audited
                         .get_or_insert_with(|| self.audit.begin(context.caller, "change members", in_words(&desired)));
@@ -276,14 +315,15 @@ impl Cluster {
             if let Some(node) = done {
                 audited.into_iter().for_each(Audited::done);
                 unfinished.finish(node).await;
-                return Ok(self.changed(&desired, &before, Some((node, settings))));
+                return Ok(self.change_report(&desired, &before, Some((node, settings))));
             }
             let state = self.state_for_administrator(context, confirmed).await;
             common = Common::of(&*state.map_err(|error| unfinished.stopped_by(error))?);
         }
     }
 
-    /// Waits until the latest change is complete. Returns this node if it was removed as `desired`.
+    /// Waits until the latest membership change is complete. Returns this node's ID if the
+    /// `desired` change has removed this node.
     async fn until_complete(&self, context: &Context<'_>, desired: &Desired) -> Result<Option<Id>, Error> {
         let mut changes = self.node.common().clone();
         let mut status = self.node.status().clone();
@@ -294,9 +334,10 @@ impl Cluster {
             }
         };
         if self.node.while_advancing(context, pin!(complete)).await.is_none() {
-            return Err(Error::write_unknown("a change of the members is not complete; give the command again"));
+            return Err(Error::write_unknown("a membership change is not complete yet; repeat the command"));
         }
-        // Its peers tell a node that its removal is complete, and send it no more entries.
+        // A removed node receives no more entries. Its peers notify it that its removal is
+        // complete.
         match Some(id(self.node.about.node)).filter(|_| self.node.is_removed()) {
             Some(own) if *desired != Desired::Gone(own) => {
                 Err(Error::write_unknown("this node was removed meanwhile; ask another one"))
@@ -305,38 +346,44 @@ impl Cluster {
         }
     }
 
-    /// A removal completes by itself, but that of a leader takes an election, and etcd's tools
-    /// allow little time. Just before their deadline, returns the node if it may be switched off
-    /// already.
+    /// Lets a removal be reported as done shortly before the caller's deadline. Returns the removed
+    /// node if it can already be switched off, because the other connected members form a quorum.
+    ///
+    /// A removal completes without the caller. But removing the leader takes an election, which can
+    /// outlast the short timeouts of etcd's tools.
     async fn as_good_as_gone(
         &self,
         context: &Context<'_>,
         desired: &Desired,
-        (before, now): (&Settings, &Settings),
+        (before, current): (&Settings, &Settings),
     ) -> Option<Id> {
         let (&Desired::Gone(node), Waiter::Sliding(_)) = (desired, context.waiter) else { return None };
-        (before.latest().members.contains_key(&node) && !now.latest().members.contains_key(&node)).then_some(())?;
+        (before.latest().members.contains_key(&node) && !current.latest().members.contains_key(&node)).then_some(())?;
         sleep_until(context.limit().checked_sub(PROBE_TIME + self.node.timeouts().round)?).await;
         let peers = self.node.vitals().read().peers.into_iter().filter(|peer| peer.link.is_some());
         let others = peers.map(|peer| peer.node).chain([self.node.about.node]).map(id).filter(|other| *other != node);
         before.latest().is_quorum(&others.collect()).then_some(node)
     }
 
-    /// Refuses a step to a wrong address, or to voters that do not answer. Returns whether it had
-    /// to ask another host. If the voters stay, the read barrier has shown that they answer.
+    /// Refuses a step that sets a wrong address, or after which too few voters would respond.
+    /// Returns whether it had to contact another host.
+    ///
+    /// A step that keeps the voters needs no quorum check: the read barrier has shown that they
+    /// respond.
     async fn check_step(
         &self,
         desired: &Desired,
         (settings, act): (&Settings, &Act<Command>),
         How { dry_run, force }: How,
-        asked: Option<Asked>,
+        quorum_check: Option<QuorumCheck>,
     ) -> Result<bool, Error> {
-        // A dry run connects to no new address.
+        // A dry run does not connect to the new address.
         let has_probed = !force && !dry_run && self.probe(desired, act).await?;
         let Some(voters) = new_voters(settings, act).filter(|_| !force) else { return Ok(has_probed) };
-        let known = asked.filter(|(asked, _, at)| *asked == voters && at.elapsed() < ANSWERS_AGE_MAX).map(|it| it.1);
-        if known == Some(true) || known.is_none() && self.has_quorum(&voters).await {
-            return Ok(has_probed || known.is_none());
+        let is_valid = |check: &QuorumCheck| check.members == voters && check.checked_at.elapsed() < ANSWERS_AGE_MAX;
+        let earlier_result = quorum_check.filter(is_valid).map(|check| check.has_quorum);
+        if earlier_result == Some(true) || earlier_result.is_none() && self.has_quorum(&voters).await {
+            return Ok(has_probed || earlier_result.is_none());
         }
         Err(Unavailable::TooFewVoters.because(
             "too few of the nodes that would vote answer, so the cluster could not decide anything; \
@@ -344,7 +391,7 @@ impl Cluster {
         ))
     }
 
-    /// Whether most voters among `members` answer now.
+    /// Returns whether a majority of the voters among `members` responds now.
     pub(super) async fn has_quorum(&self, members: &[(Id, Role)]) -> bool {
         match &self.node.deployment.transport {
             Some((book, pins)) => transport::has_quorum(members, book, pins).await,
@@ -359,7 +406,7 @@ impl Cluster {
     async fn probe(&self, desired: &Desired, act: &Act<Command>) -> Result<bool, Error> {
         let refuse = |why: String| {
             Err(Unavailable::WrongAddress
-                .because(format!("{why}; nothing was changed, and `force` (--force) does it all the same")))
+                .because(format!("{why}; nothing was changed, and `force` (--force) skips this check")))
         };
         match (desired, act) {
             (Desired::At { node, rpc: Some(rpc), .. }, _) => {
@@ -369,7 +416,8 @@ impl Cluster {
                 let answered = transport::answers(node as u64, rpc.clone(), book, pins).await;
                 answered.map(|()| true).or_else(|why| refuse(format!("node {node} does not answer at {rpc}: {why}")))
             }
-            // A proxy may listen there, and etcd's tools cannot force the change.
+            // Skipped for `paxos-etcd`: a proxy may listen at the address, and etcd's tools cannot
+            // force the change.
             (Desired::Add { rpc, .. }, Act::ChangeMembers { .. }) if !self.node.deployment.serving.is_like_etcd => {
                 match timeout(PROBE_TIME + self.node.timeouts().round, TcpStream::connect(rpc)).await {
                     Ok(Ok(_)) => {
@@ -382,14 +430,15 @@ impl Cluster {
         }
     }
 
-    /// What the change to `desired` means. `done` has its node and the settings, if it was made.
-    fn changed(&self, desired: &Desired, before: &Settings, done: Option<(Id, &Settings)>) -> Changed {
-        let voters = desired.voters(before);
+    /// Reports the effect of the `desired` change. If the change was made, `done` has the affected
+    /// node and the resulting settings.
+    fn change_report(&self, desired: &Desired, before: &Settings, done: Option<(Id, &Settings)>) -> Changed {
+        let (voters_before, voters_after) = desired.voters(before);
         let may_fail = |voters| Configuration::of_voters(voters).may_fail();
         let added = done.filter(|_| matches!(desired, Desired::Add { .. }));
         Changed {
-            voters,
-            may_fail: (may_fail(voters.0), may_fail(voters.1)),
+            voters: BeforeAfter { before: voters_before, after: voters_after },
+            may_fail: BeforeAfter { before: may_fail(voters_before), after: may_fail(voters_after) },
             not_voting_yet: desired.not_voting_yet(done.map_or(before, |(_, settings)| settings)),
             node: done.map(|(node, _)| usize::from(node) as u64),
             command: added.and_then(|(node, settings)| self.command_to_start(node, settings)),
@@ -397,7 +446,8 @@ impl Cluster {
         }
     }
 
-    /// The command that starts a new node. `None` once it has registered its store, and so runs.
+    /// Returns the command that starts a new node, or `None` if the node has already run and
+    /// registered its disk ID.
     fn command_to_start(&self, node: Id, settings: &Settings) -> Option<String> {
         let registration = settings.registration(node).filter(|registration| registration.store.is_empty())?;
         let number = usize::from(node) as u64;
@@ -405,14 +455,15 @@ impl Cluster {
         let http = &registration.http;
         let cluster = (&*self.node.about.cluster, settings.cluster_id);
         let option = match &self.node.deployment.tls {
-            // A configuration file has the options for TLS.
+            // The TLS options can only be given in a configuration file.
             Some(_) if self.node.deployment.demands_certificates => " --client-cert-auth --config FILE",
             Some(_) => " --config FILE",
             None if is_loopback(rpc) && is_loopback(http) => "",
             None => " --insecure",
         };
         let mut command = join_command(cluster, number, rpc, http, &format!("data/node{number}"));
-        // Without the log, the new node cannot tell which host's certificate stands for a member.
+        // The new node has no log yet, so it needs the peers' host names to match their
+        // certificates to members.
         if self.node.deployment.tls.as_ref().is_some_and(|tls| !tls.has_node_name()) {
             for (peer, member) in self.node.members.of(Some(settings)).into_iter().filter(|(peer, _)| *peer != number) {
                 command.extend(split(&member.rpc).map(|(host, _)| format!(" --peer-host {peer}={}", word(host))));

@@ -1,4 +1,4 @@
-//! Lists the members.
+//! Lists the cluster's members with their roles and addresses.
 
 use super::cluster::Cluster;
 use crate::service::request::{Context, Error};
@@ -12,31 +12,34 @@ use stateright::actor::Id;
 use std::sync::Arc;
 use tokio::time::timeout_at;
 
+/// The members, and whether a change of them is in progress.
 pub(crate) struct Membership {
     pub(crate) members: Vec<ListedMember>,
-    /// Whether the latest change is complete.
+    /// Whether the latest membership change is complete.
     pub(crate) is_complete: bool,
-    /// Whether, beyond that, no learner is still to become a voter.
+    /// Whether the latest change is complete, and no learner is waiting for its promotion.
     pub(crate) is_settled: bool,
 }
 
+/// One entry of the member list.
 pub(crate) struct ListedMember {
     pub(crate) node: u64,
     pub(crate) standing: Standing,
     pub(crate) addresses: Member,
-    /// The identity of its store, once it has registered one.
+    /// The member's disk ID, once it has registered one.
     pub(crate) store: Option<String>,
-    /// Its name, and its URLs for peers and for clients, if clients asked and it has them.
+    /// The member's name, peer URLs and client URLs, where known. Only
+    /// [`Cluster::members_for_clients`] fills them in.
     pub(crate) labels: [Option<Arc<str>>; 3],
 }
 
-/// What a member does at present.
+/// A member's current role in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
     Voter,
-    /// With what becomes of it once it has caught up.
+    /// A learner, and whether it is promoted once it has caught up.
     Learner(Promotion),
-    /// It was removed, and the others may need it until the change is complete.
+    /// A removed member, which the others may still need until the change is complete.
     Leaving,
 }
 
@@ -48,14 +51,15 @@ pub(super) fn standing(settings: &Settings, node: Id) -> Standing {
     match settings.latest().members.get(&node) {
         None => Standing::Leaving,
         Some(Role::Voter) => Standing::Voter,
-        Some(Role::Learner) => {
-            Standing::Learner(settings.registration(node).map_or(Promotion::Never, |of| of.promotion))
-        }
+        Some(Role::Learner) => Standing::Learner(
+            settings.registration(node).map_or(Promotion::Never, |registration| registration.promotion),
+        ),
     }
 }
 
 impl Cluster {
-    /// The members. With `until_settled` the call waits until they are, or until the deadline.
+    /// Lists the members. With `until_settled`, first waits until the membership [is
+    /// settled](Membership::is_settled) or the deadline passes.
     pub(crate) async fn members(&self, context: &Context<'_>, until_settled: bool) -> Result<Membership, Error> {
         self.gate.authorize(context, &Required::Health, Consistency::Local).await?;
         let mut common =
@@ -74,7 +78,7 @@ impl Cluster {
         Ok(Membership { members, is_complete: common.is_complete, is_settled: self.is_settled(&common) })
     }
 
-    /// The members, for clients that look for other nodes to ask. Any user may know them.
+    /// Lists the members for clients that discover endpoints. Any user may call this.
     pub(crate) async fn members_for_clients(
         &self,
         context: &Context<'_>,
@@ -84,9 +88,12 @@ impl Cluster {
         let state = self.auth.authorized_state(context, &Required::User, consistency).await?;
         let mut members = self.listed_members(&Common::of(&state));
         for ListedMember { node, labels, .. } in &mut members {
-            // This node puts its own into the log soon after its start.
-            let own = |kind| self.node.deployment.serving.labels.iter().find(|it| (it.node, it.kind) == (*node, kind));
-            let label = |kind| state.machine.label(*node, kind).or_else(|| Some(&own(kind)?.text)).cloned();
+            // This node commits its own labels shortly after it starts. Until then, use those from
+            // its options.
+            let configured = |kind| {
+                self.node.deployment.serving.labels.iter().find(|label| (label.node, label.kind) == (*node, kind))
+            };
+            let label = |kind| state.machine.label(*node, kind).or_else(|| Some(&configured(kind)?.text)).cloned();
             *labels = [LabelKind::Name, LabelKind::PeerUrls, LabelKind::ClientUrls].map(label);
         }
         Ok(members)
@@ -95,18 +102,20 @@ impl Cluster {
     pub(super) fn listed_members(&self, common: &Common) -> Vec<ListedMember> {
         let settings = self.gate.membership(common.settings.clone());
         let listed = |(node, addresses)| {
-            let store =
-                settings.registration(id(node)).map(|of| of.store.to_string()).filter(|store| !store.is_empty());
+            let store = settings
+                .registration(id(node))
+                .map(|registration| registration.store.to_string())
+                .filter(|store| !store.is_empty());
             ListedMember { node, standing: standing(&settings, id(node)), addresses, store, labels: Default::default() }
         };
         self.node.members.of(Some(&settings)).into_iter().chain(self.node.members.leaving(common)).map(listed).collect()
     }
 
-    /// Whether no change is under way, and no learner is to vote.
+    /// Returns whether no change is in progress, and no learner is waiting for its promotion.
     fn is_settled(&self, common: &Common) -> bool {
         let settings = self.gate.membership(common.settings.clone());
-        let stays =
+        let has_final_role =
             |node: &Id| matches!(standing(&settings, *node), Standing::Voter | Standing::Learner(Promotion::Never));
-        common.is_complete && settings.latest().members.keys().all(stays)
+        common.is_complete && settings.latest().members.keys().all(has_final_role)
     }
 }

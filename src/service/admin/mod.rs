@@ -1,4 +1,4 @@
-//! What an administrator changes: settings, the feature level, the leader, members and users.
+//! Administrative operations on the settings, the feature level, the leader, members and users.
 
 mod cluster;
 pub mod first_token;

@@ -1,4 +1,5 @@
-//! etcd's users, passwords and roles. The rules are those of [`RoleChange`].
+//! Manages etcd-style users, passwords and roles, and logs users in. [`RoleChange`] defines the
+//! rules.
 
 use super::users::UserAdmin;
 use crate::service::auth::token_for;
@@ -11,15 +12,15 @@ use paxos_runtime::machine::users::{hash, random_text};
 use paxos_runtime::node::Consistency;
 use paxos_runtime::options::PasswordLogin;
 
-/// What becomes of a login.
+/// The outcome of a login.
 pub(crate) enum Login {
     Token(String),
     WrongPassword,
-    /// Permissions are not enforced.
+    /// No login is needed, because permissions are not enforced.
     Needless,
 }
 
-/// For the audit trail.
+/// Describes a change for the audit trail. Names and keys are cut to 512 characters.
 fn in_words(change: &RoleChange) -> String {
     match change {
         RoleChange::AddUser(name, _) => format!("add the user {name:.512}"),
@@ -29,8 +30,8 @@ fn in_words(change: &RoleChange) -> String {
         RoleChange::TakeRole(user, role) => format!("take from {user:.512} the role {role:.512}"),
         RoleChange::AddRole(name) => format!("add the role {name:.512}"),
         RoleChange::RemoveRole(name) => format!("remove the role {name:.512}"),
-        RoleChange::Grant(name, it) => {
-            format!("grant the role {name:.512} {:?} of {:.512}", it.access, it.keys.to_string())
+        RoleChange::Grant(name, grant) => {
+            format!("grant the role {name:.512} {:?} of {:.512}", grant.access, grant.keys.to_string())
         }
         RoleChange::Revoke(name, keys) => format!("revoke from the role {name:.512} {:.512}", keys.to_string()),
         RoleChange::Enforce(enforced) => format!("enforce permissions: {enforced}"),
@@ -38,7 +39,7 @@ fn in_words(change: &RoleChange) -> String {
 }
 
 impl UserAdmin {
-    /// Makes a change, and returns the store's revision.
+    /// Applies a change of users or roles, and returns the store's revision.
     pub(crate) async fn change_roles(&self, context: &Context<'_>, change: RoleChange) -> Result<Revision, Error> {
         self.check_administrator(context).await?;
         let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
@@ -47,40 +48,45 @@ impl UserAdmin {
         let root_needs_certificate = change == RoleChange::Enforce(true) && !root_has_password;
         drop(state);
         let audited = self.audit.begin(context.caller, "change users", in_words(&change));
-        let node = &self.node.deployment;
-        // Tools prepare users without TLS, and then restart the member with client certificates.
-        let is_open = node.serving.is_auth_open;
-        let takes_certificates = node.takes_certificates || is_open;
+        let deployment = &self.node.deployment;
+        // Deployment tools create users without TLS, and only then restart the member with client
+        // certificates.
+        let is_open = deployment.serving.is_auth_open;
+        let takes_certificates = deployment.takes_certificates || is_open;
         let request = Request::Roles { change, takes_certificates, is_open, secret: random_text().into() };
         let returned = audited.end(self.gate.submit(context, request, None).await)?;
-        if root_needs_certificate && !node.takes_certificates {
+        if root_needs_certificate && !deployment.takes_certificates {
             tracing::warn!(
-                "authentication is enabled, root has no password, and this member takes no client certificates. \
+                "authentication is enabled, root has no password, and this member does not accept client certificates. \
                  Restart it with a CA for clients, or make an administrator's token with `node token`"
             );
         }
         Ok(returned.revision)
     }
 
-    /// The hash of a `password` that an administrator sets.
+    /// Hashes a new `password`. The caller must be an administrator.
     pub(crate) async fn hash_password(&self, context: &Context<'_>, password: String) -> Result<PasswordHash, Error> {
         self.check_administrator(context).await?;
         self.passwords.hash(context, password).await
     }
 
-    /// What `look` finds among the present users. It must authorize the caller.
-    pub(crate) async fn look<T>(
+    /// Calls `inspect` on the current users, and returns its result with the store's revision.
+    /// `inspect` must check the caller's permission itself.
+    pub(crate) async fn inspect_users<T>(
         &self,
         context: &Context<'_>,
-        look: impl FnOnce(&Users, &Caller) -> Result<T, mvcc::Error>,
+        inspect: impl FnOnce(&Users, &Caller) -> Result<T, mvcc::Error>,
     ) -> Result<(Revision, T), Error> {
         self.gate.authorize(context, &Required::User, Consistency::Linearizable).await?;
         let store = &self.auth.authorized_state(context, &Required::User, Consistency::Linearizable).await?.machine;
-        Ok((store.revision(), look(&self.auth.users_of(&store.permissions()), &context.caller.for_store())?))
+        Ok((store.revision(), inspect(&self.auth.users_of(&store.permissions()), &context.caller.for_store())?))
     }
 
-    /// Gives the user `name` a token for its password. A token of that user counts as a password,
-    /// too, and is its own token. The caller of `context` does not count.
+    /// Checks the password of user `name`, and issues a login token. The credentials in `context`
+    /// are ignored.
+    ///
+    /// One of the user's own tokens is also accepted as the password, and is returned as the login
+    /// token.
     pub(crate) async fn log_in(
         &self,
         context: &Context<'_>,
@@ -99,13 +105,14 @@ impl UserAdmin {
         } else if self.node.deployment.serving.password_login != PasswordLogin::On {
             Login::WrongPassword
         } else {
-            let own = holder.and_then(|holder| holder.password.clone());
-            // Without passwords there is nothing to guess.
-            let is_right =
-                !users.roles().holders.is_empty() && self.passwords.verify(context, (name, own), password).await?;
-            // The wait for bcrypt may have outlasted a sliding deadline.
+            let stored_hash = holder.and_then(|holder| holder.password.clone());
+            // Skip bcrypt if no user can have a password, since there is nothing to guess.
+            let is_correct = !users.roles().holders.is_empty()
+                && self.passwords.verify(context, name, stored_hash, password).await?;
+            // Waiting for bcrypt may have used up a sliding deadline, so allow more time to issue
+            // the token.
             let deadline = context.deadline.max(self.node.deadline_after(OWN_TIMEOUT)).min(context.limit());
-            let token = holder.filter(|_| is_right).map(|it| token_for(&self.node, deadline, &users, it));
+            let token = holder.filter(|_| is_correct).map(|it| token_for(&self.node, deadline, &users, it));
             OptionFuture::from(token).await.flatten().map_or(Login::WrongPassword, Login::Token)
         };
         Ok(AtRevision { revision, repeated: false, value })

@@ -1,8 +1,9 @@
 //! Enables authentication with a password for `root`, for `--initial-root-password-file`.
 //!
-//! The member makes the changes of `etcdctl user add`, `user grant-role` and `auth enable`, as a
-//! caller without credentials. The state machine refuses such a caller once authentication is
-//! enabled. So several members may do this at once, and none can reset a password that is in use.
+//! The member makes the same changes as `etcdctl user add`, `user grant-role` and `auth enable`, as
+//! a caller without credentials. The state machine refuses such a caller once authentication is
+//! enabled. Several members can therefore do this concurrently, and none of them can reset a
+//! password that is in use.
 
 use super::users::UserAdmin;
 use crate::service::auth::hash_new_password;
@@ -20,22 +21,25 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// The pause between two attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// A new cluster refuses the first attempts, until it has a leader and its feature level.
+/// Failed attempts are not logged during this time, because a new cluster refuses them until it has
+/// a leader and its feature level.
 const QUIET_TIME: Duration = Duration::from_secs(10);
-/// How long a client's connection waits for authentication to be enabled, before it is closed.
+/// How long a new client connection waits for authentication to be enabled before it is closed.
 const HOLD_TIME: Duration = Duration::from_secs(5);
 
-/// Hashes the password in `file`, which is its only line. `cost` is bcrypt's, if not the default.
+/// Hashes the password in `file`, which must consist of one line. `cost` overrides the default
+/// bcrypt cost.
 pub fn hash_of_file(file: &Path, cost: Option<u32>) -> Result<PasswordHash, String> {
     let text = text_file::read(file)?;
     let password = text.trim_end_matches(['\r', '\n']);
     if password.is_empty() || password.contains('\n') {
-        return Err("it must have one line, with the password".into());
+        return Err("the file must contain only the password, on one line".into());
     }
     hash_new_password(password, cost).map_err(|error| error.to_string())
 }
 
-/// Keeps clients out of a node that has a root password until authentication is enabled.
+/// Holds back client connections until authentication is enabled, if the node was started with a
+/// root password.
 #[derive(Clone)]
 pub(crate) struct ClientGate {
     is_open: watch::Sender<bool>,
@@ -46,13 +50,14 @@ impl ClientGate {
         ClientGate { is_open: watch::Sender::new(serving.root_password.is_none()) }
     }
 
-    /// Whether a new connection may be served. It waits a while for that.
+    /// Waits up to [`HOLD_TIME`] for the gate to open. Returns whether a new connection may be
+    /// served.
     pub(crate) async fn admits(&self) -> bool {
         let mut is_open = self.is_open.subscribe();
         timeout(HOLD_TIME, is_open.wait_for(|it| *it)).await.is_ok()
     }
 
-    /// Enables authentication if need be, and then lets clients in.
+    /// Enables authentication unless it is already enabled, and then opens the gate.
     pub(crate) async fn open_when_enabled(self, users: Arc<UserAdmin>) {
         let Some(password) = &users.node.deployment.serving.root_password else { return };
         // A member that restarts must serve local reads without a quorum, so this check is local.
@@ -67,7 +72,8 @@ impl ClientGate {
     }
 }
 
-/// Never returns.
+/// Calls [`enable`] repeatedly. Never returns: the caller cancels it once authentication is
+/// enabled.
 async fn keep_enabling(users: &UserAdmin, password: &PasswordHash) {
     let started = Instant::now();
     loop {
@@ -80,7 +86,7 @@ async fn keep_enabling(users: &UserAdmin, password: &PasswordHash) {
     }
 }
 
-/// Makes the changes that are missing. After an error, it is safe to call this again.
+/// Sets root's password and role, and enables authentication. Safe to call again after an error.
 async fn enable(users: &UserAdmin, password: &PasswordHash) -> Result<(), Error> {
     let node = &users.node;
     let caller = Caller::new(Credentials::None);
@@ -91,7 +97,7 @@ async fn enable(users: &UserAdmin, password: &PasswordHash) -> Result<(), Error>
         session: None,
     };
     let state = node.confirmed_state(&context(), Consistency::Linearizable).await?;
-    // The snapshot that the initial members restore may bring its own users.
+    // Wait for the initial snapshot to be restored, because it may contain users.
     let awaits_snapshot = node.deployment.serving.seed.is_some() && !state.machine.is_seeded();
     if awaits_snapshot || state.machine.users().are_enforced() {
         return Ok(());

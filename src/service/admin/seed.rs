@@ -1,9 +1,9 @@
-//! Restores the snapshot that the founders have found in their directories, through the log.
+//! Seeds a new cluster with the snapshot that its initial members found in their data directories.
 //!
-//! Whoever leads does it, and a new leader goes on. The state machine lets that happen only once:
-//! see [`Mvcc::is_seeded`].
+//! The leader writes the snapshot through the log, and a new leader resumes an interrupted restore.
+//! The state machine allows seeding only once: see [`Mvcc::is_seeded`].
 
-#![allow(clippy::disallowed_types, reason = "this is where files are")]
+#![allow(clippy::disallowed_types, reason = "this module reads files")]
 
 use super::cluster::Cluster;
 use crate::service::backup::Backups;
@@ -22,28 +22,32 @@ use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The time for one part.
+/// The timeout for writing one part of the snapshot.
 const PART_TIME: Duration = Duration::from_secs(30);
+/// The maximum size of the records in one part.
 const PART_BYTES: usize = 512 << 10;
-/// Nothing announces a stop or a fence here, so a wait looks again after this time.
+/// How often a wait checks whether the node is stopping or fenced, since neither wakes it.
 const LOOK_TIME: Duration = Duration::from_millis(100);
 const RETRY_TIME: Duration = Duration::from_secs(1);
-/// For so long after the restore has begun, clients wait for its end instead of being refused.
+/// For this long after the restore has begun, clients wait for it to finish. Later, they are
+/// refused.
 const HOLD_TIME: Duration = Duration::from_secs(5);
 
+/// Returns the node's applied state, or `None` if it is not available in time.
 async fn applied(node: &Node) -> Option<State> {
     node.applied_state(node.deadline_after(RETRY_TIME), 0).await.ok()
 }
 
-/// Resolves when the node takes clients. Earlier ones would be refused: see [`Mvcc::check_seeding_begun`].
+/// Waits until the node can accept clients: the restore has finished, or has run for [`HOLD_TIME`].
+/// Earlier requests would be refused: see [`Mvcc::check_seeding_begun`].
 pub(crate) async fn until_begun(node: &Node) {
     let mut status = node.status().clone();
-    let mut begun = None;
+    let mut restoring_since = None;
     while node.deployment.serving.seed.is_some() && node.fenced().is_none() && !*node.stop.borrow() {
         if let Some(state) = applied(node).await
             && (state.machine.is_seeded()
                 || state.machine.is_restoring()
-                    && begun.get_or_insert_with(Instant::now).elapsed() >= node.timeouts().extend(HOLD_TIME))
+                    && restoring_since.get_or_insert_with(Instant::now).elapsed() >= node.timeouts().extend(HOLD_TIME))
         {
             return;
         }
@@ -53,7 +57,8 @@ pub(crate) async fn until_begun(node: &Node) {
     }
 }
 
-/// Ends when the cluster has its data.
+/// Restores the snapshot whenever this node leads, until the cluster is seeded. Then deletes the
+/// files that are no longer needed.
 pub(crate) async fn run(cluster: Arc<Cluster>, backups: Arc<Backups>) {
     let node = &cluster.node;
     let Some(Seed { file, leftovers }) = &node.deployment.serving.seed else { return };
@@ -67,7 +72,10 @@ pub(crate) async fn run(cluster: Arc<Cluster>, backups: Arc<Backups>) {
             log_throttle::warn(
                 "the snapshot is not restored yet",
                 "snapshot",
-                format!("{}: {why}. If a quota is used up, raise it and restart: the restore goes on", file.display()),
+                format!(
+                    "{}: {why}. If a quota is used up, raise it and restart: the restore will resume",
+                    file.display()
+                ),
             );
             sleep(RETRY_TIME).await;
         }
@@ -84,15 +92,19 @@ pub(crate) async fn run(cluster: Arc<Cluster>, backups: Arc<Backups>) {
     }
 }
 
-/// Sends the records that `store` lacks. Deleted keys come last, since their collection raises the
-/// floor above the `ver` of others.
+/// Sends the snapshot's records that `store` lacks to `parts`, in batches.
+///
+/// Deleted keys are sent last: collecting their tombstones raises the version floor, possibly above
+/// the `ver` of records that are not restored yet.
 fn send_records(
     snapshot: &Snapshot,
     store: &Mvcc,
     bytes_max: usize,
     parts: &mpsc::Sender<Restore>,
 ) -> Result<(), String> {
-    let send = |records| parts.blocking_send(Restore::Records(records)).map_err(|_| "a part was refused".to_owned());
+    let send = |records| {
+        parts.blocking_send(Restore::Records(records)).map_err(|_| "a part of the snapshot was refused".to_owned())
+    };
     let mut batch = Vec::new();
     let mut bytes = 0;
     let mut deleted = Vec::new();
@@ -117,6 +129,8 @@ fn send_records(
     send(batch)
 }
 
+/// Writes the snapshot in `file` to the cluster: revision, leases, keys, version floor, settings
+/// and users, in this order.
 async fn restore(cluster: &Cluster, backups: &Backups, file: std::io::Result<File>) -> Result<(), String> {
     let node = &cluster.node;
     let caller = Caller::new(Credentials::Founder);
@@ -131,8 +145,12 @@ async fn restore(cluster: &Cluster, backups: &Backups, file: std::io::Result<Fil
     let beginning = snapshot.beginning.clone();
     let leases = Vec::from_iter(snapshot.leases.clone());
     let write = async |part| match &cluster.store.call(&context(), Request::Restore(part), None).await {
-        _ if node.status().borrow().role != "leader" => Err("another node leads, and goes on".to_owned()),
-        Ok(returned) if matches!(returned.result, Ok(Response::Conflict(_))) => Err("the store has other keys".into()),
+        _ if node.status().borrow().role != "leader" => {
+            Err("another node is now the leader, and continues the restore".to_owned())
+        }
+        Ok(returned) if matches!(returned.result, Ok(Response::Conflict(_))) => {
+            Err("the store already has conflicting keys".into())
+        }
         result => result.as_ref().map(drop).map_err(ToString::to_string),
     };
     backups.begin_restore(&context(), beginning.revision).await.map_err(|error| error.to_string())?;

@@ -1,8 +1,9 @@
 //! Finishes a membership change whose caller has given up.
 //!
-//! Adding a member takes one entry for its number and one for its address, and etcd's tools allow
-//! two seconds for both. So once the first entry is chosen, the rest follows without the caller.
-//! It stops after a bounded time, and as soon as anything else has changed the settings.
+//! Adding a member takes two log entries, one for its number and one for its address, and etcd's
+//! tools allow two seconds for both. Once the first entry is chosen, a background task therefore
+//! completes the change without the caller. The task stops after [`TIME_MAX`], or as soon as
+//! anything else changes the settings.
 
 use super::cluster::Cluster;
 use crate::service::node::{OWN_TIMEOUT, of_replica};
@@ -18,38 +19,41 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// How long a change goes on without its caller, on fast links and disks.
+/// How long a change may continue without its caller. Extended on slow links and disks.
 const TIME_MAX: Duration = Duration::from_secs(30);
-/// The pause after a step that has failed.
+/// The pause before a failed step is retried.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Goes on in a task of its own if it is dropped before [`Unfinished::finish`].
+/// A membership change in progress. If it is dropped before [`Unfinished::finish`], a background
+/// task completes the change.
 pub(super) struct Unfinished(Change);
 
+/// The goal of a membership change, and how far the change has come.
 #[derive(Clone)]
 struct Change {
     cluster: Cluster,
     desired: Desired,
     peer_urls: Option<String>,
     is_forced: bool,
-    /// The settings after its latest step that is known to be done.
+    /// The settings after the latest step that is known to be applied.
     reached: Option<Arc<Settings>>,
     /// A step whose outcome is unknown, and the settings on which it is based.
     proposed: Option<(Arc<Settings>, Act<Command>)>,
 }
 
-/// Whether `act`, and no other change of members or addresses, has led from `before` to `after`.
+/// Returns whether `act` alone explains the difference in members and addresses between `before`
+/// and `after`.
 fn has_led_to(before: &Settings, act: &Act<Command>, after: &Settings) -> bool {
     let members = &after.latest().members;
-    let is_kept = |node: &Id| after.registration(*node) == before.registration(*node);
+    let is_unchanged = |node: &Id| after.registration(*node) == before.registration(*node);
     match act {
         Act::ChangeMembers { members: named, .. } => {
-            members.clone().into_iter().eq(named.iter().copied()) && members.keys().all(is_kept)
+            members.clone().into_iter().eq(named.iter().copied()) && members.keys().all(is_unchanged)
         }
         Act::Register { node, registration, .. } => {
             after.registration(*node) == Some(registration)
                 && after.configurations.latest() == before.configurations.latest()
-                && members.keys().all(|other| other == node || is_kept(other))
+                && members.keys().all(|other| other == node || is_unchanged(other))
         }
         _ => false,
     }
@@ -60,7 +64,8 @@ impl Unfinished {
         Unfinished(Change { cluster, desired, peer_urls, is_forced, reached: None, proposed: None })
     }
 
-    /// Performs a step that is based on `settings`. It does nothing if those have changed.
+    /// Proposes one step that is based on `settings`. The step has no effect if the settings have
+    /// changed since.
     pub(super) async fn perform(
         &mut self,
         context: &Context<'_>,
@@ -68,7 +73,8 @@ impl Unfinished {
         act: Act<Command>,
     ) -> Result<(), Error> {
         self.0.proposed = Some((settings.clone(), act.clone()));
-        // No such step promotes a learner, so the leader holds none back in the node's session.
+        // The leader delays only promotions of learners, and these steps include none. The step can
+        // therefore use the node's own session without blocking it.
         let done = self.0.cluster.node.act_for(context.waiter, context.deadline, None, act).await;
         self.0.proposed.take_if(|_| !matches!(done, Err(Error::Unknown(..))));
         if let Done::Set { allowed: true, settings } = done.map_err(|error| self.stopped_by(error))? {
@@ -77,7 +83,8 @@ impl Unfinished {
         Ok(())
     }
 
-    /// What the caller is told of `error`. A change that is refused does not go on.
+    /// Converts `error` into the error for the caller. If the change was rejected, also prevents
+    /// the background task from continuing it.
     pub(super) fn stopped_by(&mut self, error: Error) -> Error {
         use Unavailable::{TooFewVoters, WrongAddress};
         let has_begun = self.0.reached.is_some();
@@ -86,16 +93,18 @@ impl Unfinished {
             .take_if(|_| matches!(error, Error::Rejected(..) | Error::Unavailable(TooFewVoters | WrongAddress, _)));
         match error {
             Error::Unknown(..) | Error::Unavailable(TooFewVoters | WrongAddress, _) => error,
-            // A refusal would say that nothing was done.
-            _ if has_begun => Error::write_unknown(&format!("the change was begun, but then: {error}")),
+            // Report an unknown outcome, because a refusal would promise that nothing was changed.
+            _ if has_begun => Error::write_unknown(&format!("the change was started, but did not finish: {error}")),
             _ => error,
         }
     }
 
-    /// Does the last step for the member `node`, which is as desired.
+    /// Completes a change that has reached the desired membership, by storing the peer URLs of
+    /// `node`.
     pub(super) async fn finish(mut self, node: Id) {
-        (self.0.reached, self.0.proposed) = (None, None);
-        self.0.label(node).await;
+        self.0.reached = None;
+        self.0.proposed = None;
+        self.0.store_peer_urls(node).await;
     }
 }
 
@@ -104,27 +113,32 @@ impl Drop for Unfinished {
         if (self.0.reached.is_some() || self.0.proposed.is_some())
             && let Ok(runtime) = Handle::try_current()
         {
-            let end = self.0.cluster.node.deadline_after(TIME_MAX);
+            let deadline = self.0.cluster.node.deadline_after(TIME_MAX);
             let change = self.0.clone();
-            runtime.spawn(async move { timeout_at(end, change.go_on(end)).await });
+            runtime.spawn(async move { timeout_at(deadline, change.go_on(deadline)).await });
         }
     }
 }
 
 impl Change {
-    /// Notes the member's URLs. The node loop does that even if this future is dropped.
-    async fn label(&mut self, member: Id) {
-        let own = &self.cluster.node;
+    /// Commits the member's peer URLs as a label. The node loop completes the write even if this
+    /// future is dropped.
+    async fn store_peer_urls(&mut self, member: Id) {
+        let local_node = &self.cluster.node;
         let node = usize::from(member) as u64;
-        let Some(urls) = self.peer_urls.take().filter(|_| own.request_limits().is_some()) else { return };
+        let Some(urls) = self.peer_urls.take().filter(|_| local_node.request_limits().is_some()) else { return };
         let label = Maintenance::Label(vec![Label { node, kind: LabelKind::PeerUrls, text: urls.into() }]);
-        // An error would deny the change, which is made. The list then shows the first URL alone.
-        if let Err(error) = own.act(own.deadline_after(OWN_TIMEOUT), None, Act::Apply(label.into())).await {
-            tracing::warn!(node, %error, "the URLs of a member are not kept");
+        // Only log a failure: an error would tell the caller that the membership change has failed.
+        // The member list then shows only the first URL.
+        if let Err(error) = local_node.act(local_node.deadline_after(OWN_TIMEOUT), None, Act::Apply(label.into())).await
+        {
+            tracing::warn!(node, %error, "cannot store the peer URLs of a member");
         }
     }
 
-    async fn go_on(mut self, end: Instant) -> Option<()> {
+    /// Performs the remaining steps. Returns `None` if it gives up, for example because something
+    /// else has changed the settings.
+    async fn go_on(mut self, deadline: Instant) -> Option<()> {
         let mut changes = self.cluster.node.common().clone();
         loop {
             let Common { settings, is_complete } = changes.borrow_and_update().clone();
@@ -141,7 +155,7 @@ impl Change {
                 Step::Refused(_) => return None,
                 Step::Wait => changes.changed().await.ok()?,
                 Step::Done(node) => {
-                    self.label(node).await;
+                    self.store_peer_urls(node).await;
                     tracing::info!(node = usize::from(node), "finished a membership change whose caller had given up");
                     return Some(());
                 }
@@ -151,7 +165,8 @@ impl Change {
                         self.cluster.has_quorum(&voters).await.then_some(())?;
                     }
                     self.proposed = Some((settings, act.clone()));
-                    if !matches!(self.cluster.node.act(end, None, act).await, Ok(Done::Set { allowed: true, .. })) {
+                    if !matches!(self.cluster.node.act(deadline, None, act).await, Ok(Done::Set { allowed: true, .. }))
+                    {
                         sleep(PAUSE).await;
                     }
                 }

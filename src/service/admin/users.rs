@@ -1,7 +1,6 @@
 //! Lists and changes the users.
 //!
-//! A change is a request to the state machine, and holds for every request that comes after it in
-//! the log.
+//! Each change is a request to the state machine, and applies to every later request in the log.
 
 use crate::service::auth::{Audit, Authorizer, Passwords};
 use crate::service::level::Gate;
@@ -15,32 +14,36 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The pause after a read for the warning has failed.
+/// How long [`UserAdmin::warn_if_open`] waits before it retries a failed read.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// A user that was added or changed.
+/// The result of adding or changing a user.
 pub(crate) struct SetUser {
     /// `None` if the outcome is unknown.
     pub(crate) account: Option<Account>,
-    /// The token, if it is new: only its hash is kept.
+    /// The user's new token, if one was created. The cluster stores only its hash.
     pub(crate) token: Option<String>,
-    /// Always `Done` without a token. A token that may count must reach the caller in any case.
+    /// How far the change has taken effect. Always `Done` if `token` is `None`. A token that may be
+    /// valid must reach the caller even if the outcome is unknown.
     pub(crate) progress: Progress,
 }
 
-/// What becomes of the tokens of a user: see [`TokenChange`].
+/// What to do with a user's tokens: see [`TokenChange`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Token {
-    /// They stay as they are. A new user gets one.
+    /// Keeps the existing tokens. A new user gets a token.
     Keep,
+    /// Replaces all tokens with a new one.
     New,
+    /// Adds a new token, and keeps the old one valid.
     Add,
+    /// Revokes the old token.
     DropOld,
-    /// The user has none, and needs a certificate.
+    /// Leaves the user without a token, so that it must authenticate with a certificate.
     None,
 }
 
-/// For the audit trail, without the hash of a token.
+/// Describes a change for the audit trail, without any token hash.
 fn in_words(change: &UserChange) -> String {
     match change {
         UserChange::Set { name, permissions, token } => {
@@ -76,14 +79,14 @@ impl UserAdmin {
         UserAdmin { passwords: Passwords::new(node.deployment.serving.bcrypt_cost), node, auth, gate, audit }
     }
 
-    /// All users, and whether their permissions are enforced.
+    /// Returns all users, and whether their permissions are enforced.
     pub(crate) async fn users(&self, context: &Context<'_>) -> Result<Arc<Users>, Error> {
         self.gate.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
         self.auth.authorize_by_quorum(context, &Required::Admin).await
     }
 
-    /// The users that this node has applied, if the caller has the `required` permission among
-    /// them. It needs neither a quorum nor the node loop.
+    /// Returns the users in this node's applied state, if they grant the caller the `required`
+    /// permission. Needs neither a quorum nor the node loop.
     pub(crate) async fn local_users(&self, context: &Context<'_>, required: &Required) -> Result<Arc<Users>, Error> {
         self.gate.authorize(context, required, Consistency::Local).await?;
         if !self.auth.is_enabled() {
@@ -94,7 +97,8 @@ impl UserAdmin {
         Ok(self.auth.users_of(&record))
     }
 
-    /// Adds or changes a user. Without `permissions`, the user must exist, and keeps its own.
+    /// Adds or changes a user. If `permissions` is `None`, the user must exist, and keeps its
+    /// permissions.
     pub(crate) async fn set_user(
         &self,
         context: &Context<'_>,
@@ -104,9 +108,9 @@ impl UserAdmin {
     ) -> Result<SetUser, Error> {
         let exists = self.users(context).await?.all().iter().any(|user| *user.name == *name);
         check_name(name).map_err(Error::invalid)?;
-        let new = new_token();
-        let new_hash: Arc<str> = hash(&new).into();
-        let (token, may_count) = match token {
+        let generated_token = new_token();
+        let new_hash: Arc<str> = hash(&generated_token).into();
+        let (token, may_be_valid) = match token {
             Token::Keep => (TokenChange::KeepOr(new_hash.clone()), !exists),
             Token::New => (TokenChange::Replace(new_hash.clone()), true),
             Token::Add => (TokenChange::Add(new_hash.clone()), true),
@@ -115,28 +119,28 @@ impl UserAdmin {
         };
         let change = UserChange::Set { name: name.into(), permissions, token };
         let UsersChanged { account, progress } = self.change_users(context, change).await?;
-        if account.as_ref().map_or(may_count, |account| account.tokens.contains(&new_hash)) {
-            return Ok(SetUser { account, token: Some(new), progress });
+        if account.as_ref().map_or(may_be_valid, |account| account.tokens.contains(&new_hash)) {
+            return Ok(SetUser { account, token: Some(generated_token), progress });
         }
         progress.without_token().map(|()| SetUser { account, token: None, progress: Progress::Done })
     }
 
-    /// Removes a user, whose tokens are void then.
+    /// Removes a user, which invalidates its tokens.
     pub(crate) async fn remove_user(&self, context: &Context<'_>, name: &str) -> Result<(), Error> {
         self.change_users(context, UserChange::Remove(name.into())).await?.progress.without_token()
     }
 
-    /// Removes all users. Then everybody may do everything.
+    /// Removes all users, which turns access control off.
     pub(crate) async fn remove_all_users(&self, context: &Context<'_>) -> Result<(), Error> {
         self.change_users(context, UserChange::RemoveAll).await?.progress.without_token()
     }
 
-    /// Begins or ends the enforcement of permissions. The users stay.
+    /// Turns the enforcement of permissions on or off, and keeps the users.
     pub(crate) async fn enforce_permissions(&self, context: &Context<'_>, enforced: bool) -> Result<(), Error> {
         self.change_users(context, UserChange::Enforce(enforced)).await?.progress.without_token()
     }
 
-    /// Makes a change, and writes it to the audit trail.
+    /// Applies a change of the users, and records it in the audit trail.
     async fn change_users(&self, context: &Context<'_>, change: UserChange) -> Result<UsersChanged, Error> {
         self.check_administrator(context).await?;
         let audited = self.audit.begin(context.caller, "change users", in_words(&change));
@@ -157,7 +161,7 @@ impl UserAdmin {
         self.gate.authorize(context, &Required::Admin, Consistency::Linearizable).await
     }
 
-    /// Warns if permissions are not enforced, at a node that other hosts reach.
+    /// Logs a warning if permissions are not enforced. Meant for nodes that other hosts can reach.
     pub(crate) async fn warn_if_open(self: Arc<Self>) {
         let state = loop {
             let deadline = self.node.deadline_after(OWN_TIMEOUT);
@@ -168,8 +172,8 @@ impl UserAdmin {
         };
         if !self.auth.users_of(&state.machine.permissions()).are_enforced() {
             tracing::warn!(
-                "INSECURE: other hosts reach this node, and whoever does may read and change everything. `node token` makes the first token; \
-             from then on everybody needs one"
+                "INSECURE: other hosts reach this node, and whoever does may read and change everything. \
+                 `node token` makes the first token; from then on everybody needs one"
             );
         }
     }

@@ -1,8 +1,8 @@
-//! The audit trail: who has administered the cluster, and who was denied.
+//! Writes the audit trail: a log of administrative actions and of denied requests.
 //!
-//! Each line is written by the node that took the request. It has no token, hash, key or value.
-//! Text is quoted, so a caller cannot forge a line. Only callers who were admitted can cause a line
-//! at will; denials are rate limited.
+//! The node that received a request writes its audit line. A line never contains a token, hash, key
+//! or value. Text is quoted, so a caller cannot forge a line. Only authorized callers can cause an
+//! unlimited number of lines; denials are rate limited.
 
 use super::authorizer::Authorizer;
 use crate::service::node::Node;
@@ -15,25 +15,36 @@ use std::time::Duration;
 use tracing::field::display;
 
 const TARGET: &str = "paxos::audit";
-/// In this time, a denial is logged once for each user, host and kind of request.
+/// The rate limit's window. Within it, a denial is logged once for each user, host and kind of
+/// request.
 const WINDOW: Duration = Duration::from_secs(10);
-/// The most lines in that time for one user at one host.
+/// The maximum number of denials logged per window for one user at one host.
 const OF_CALLER_MAX: usize = 3;
-/// The most lines for all users together. Unknown callers have a limit of the same size for
-/// themselves, so that they cannot crowd out the denials of users.
+/// The maximum number of denials logged per window for all users together. Unknown callers have a
+/// separate limit of the same size, so that they cannot crowd out the denials of users.
 const DENIALS_MAX: usize = 20;
 
-/// The denials of the present [`WINDOW`].
+/// The denials in the current [`WINDOW`].
 #[derive(Default)]
 struct Denials(Mutex<Window>);
 
 #[derive(Default)]
 struct Window {
-    logged: BTreeSet<(Option<String>, Option<IpAddr>, String)>,
+    logged: BTreeSet<DenialKey>,
+    /// The number of denials that were not logged.
     left_out: u64,
 }
 
-/// Ends the window when it is dropped, so also when the node stops.
+/// Denials with the same key are logged once per window.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct DenialKey {
+    user: Option<String>,
+    host: Option<IpAddr>,
+    request: String,
+}
+
+/// Resets the window on drop, and logs how many denials were suppressed. That includes the drop at
+/// shutdown.
 struct OpenWindow {
     denials: Arc<Denials>,
     this_node: u64,
@@ -49,14 +60,15 @@ impl Drop for OpenWindow {
     }
 }
 
-/// An action under way. It is logged on drop, so a caller who hangs up leaves a line, too.
+/// The audit record of an action in progress. It is logged on drop, so the action is recorded even
+/// if the caller disconnects.
 pub(crate) struct Audited {
     this_node: u64,
     user: Option<String>,
     from: Option<SocketAddr>,
     action: &'static str,
     detail: String,
-    /// `None` if nothing was done.
+    /// `None` if the action was refused, in which case no line is logged.
     outcome: Option<&'static str>,
 }
 
@@ -69,6 +81,7 @@ impl Audited {
         self.outcome = None;
     }
 
+    /// Records the outcome that `result` implies, and returns `result`.
     pub(crate) fn end<T>(self, result: Result<T, Error>) -> Result<T, Error> {
         match &result {
             Ok(_) => self.done(),
@@ -105,7 +118,7 @@ impl Audit {
         self.auth.local_users().and_then(|users| caller.name_among(&users))
     }
 
-    /// Begins an action of an admitted caller. `None` stands for `node token`.
+    /// Starts the audit record of an authorized action. A `caller` of `None` means `node token`.
     pub(crate) fn begin<'a>(
         &self,
         caller: impl Into<Option<&'a Caller>>,
@@ -123,24 +136,28 @@ impl Audit {
         }
     }
 
-    /// Counts and logs a denied request. `request` names its route, without the caller's text.
+    /// Counts and logs a denied request. `request` is the name of its route, and must not contain
+    /// text from the caller.
     pub(crate) fn note_denied(&self, caller: &Caller, request: &str, why: &str) {
         metrics::counter!("paxos_http_denied_total").increment(1);
         let this_node = self.node.about.node;
         let user = self.name_of(caller);
         let mut window = self.denials.0.lock().unwrap_or_else(PoisonError::into_inner);
         let is_first = window.logged.is_empty();
-        let kind = (user.clone(), caller.address.map(|from| from.ip()), request.to_owned());
-        let alike = || window.logged.iter().filter(|(other, ..)| other.is_some() == user.is_some());
-        let own = alike().filter(|(other, host, _)| (other, host) == (&kind.0, &kind.1)).count();
-        if own < OF_CALLER_MAX && alike().count() < DENIALS_MAX && window.logged.insert(kind) {
+        let host = caller.address.map(|from| from.ip());
+        let key = DenialKey { user: user.clone(), host, request: request.to_owned() };
+        // Users and unknown callers are limited separately.
+        let in_same_class = || window.logged.iter().filter(|other| other.user.is_some() == user.is_some());
+        let from_caller = in_same_class().filter(|other| other.user == user && other.host == host).count();
+        if from_caller < OF_CALLER_MAX && in_same_class().count() < DENIALS_MAX && window.logged.insert(key) {
             let user = user.as_deref();
             let from = caller.address.map(display);
             tracing::warn!(target: TARGET, this_node, user, from, action = request, detail = why, outcome = "denied", "audit");
         } else {
             window.left_out += 1;
         }
-        // A runtime that is stopping drops the task at once.
+        // Unlock before spawning: a runtime that is shutting down drops the task immediately, and
+        // `OpenWindow` then takes this lock.
         drop(window);
         if is_first {
             let open = OpenWindow { denials: self.denials.clone(), this_node };

@@ -1,15 +1,15 @@
 //! Authenticates and authorizes callers.
 //!
-//! The rules are those of [`paxos_model::mvcc`]. An operation is *admitted* when it begins, by the
-//! newest users that this node knows. The node may apply more of the log while the operation waits.
-//! So whatever shows state is authorized again against the very state that answers it. Changes of
-//! members, settings and sessions are authorized by a linearizable read before they are proposed:
-//! [`Authorizer::authorize_by_quorum`].
+//! [`paxos_model::mvcc`] defines the rules. An operation is *admitted* when it begins: it is
+//! checked against the newest users that this node knows. The node may apply more of the log while
+//! the operation waits. An operation that returns data is therefore authorized again, against the
+//! state that the data comes from. Changes of members, settings and sessions are authorized by a
+//! linearizable read before they are proposed: see [`Authorizer::authorize_by_quorum`].
 //!
-//! The state machine authorizes each write when it applies it, and admission only keeps strangers
-//! out of the log. This node may lag, so it passes a read barrier before it refuses anybody. Local
-//! reads and the status of a node must work without a quorum, so they do not depend on that
-//! barrier.
+//! The state machine authorizes each write when it applies it, so admission only keeps unauthorized
+//! writes out of the log. This node may lag, so it runs a read barrier before it refuses a caller.
+//! Local reads and the node's status must work without a quorum, so they do not require that
+//! barrier to succeed.
 
 use super::logins::{Logins, is_of_login};
 use super::users_cache::UsersCache;
@@ -22,14 +22,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout_at;
 
-/// How long a request that needs no quorum waits for one before it is refused, since its user may
-/// be newer than this node's state.
+/// How long a local request waits for this node to catch up before the caller is refused. The
+/// caller's user may be newer than this node's state.
 const CATCH_UP_TIME: Duration = Duration::from_millis(250);
 
-/// Decides what a caller may do, by the users of an applied state.
+/// Checks a caller's permissions against the users in an applied state.
 pub(crate) struct Authorizer {
     node: Arc<Node>,
-    /// `None` if this service authorizes nobody.
+    /// `None` if this service does not check permissions.
     cache: Option<UsersCache>,
     logins: Logins,
 }
@@ -40,7 +40,8 @@ impl Authorizer {
         Authorizer { cache: node.deployment.authorizes.then(UsersCache::default), node, logins }
     }
 
-    /// Keeps track of the ages of logins while any user may have a password.
+    /// Runs the periodic read barriers that determine the ages of login tokens. Idles while no user
+    /// can have a password.
     pub(crate) async fn time_logins(self: Arc<Self>) {
         let mut permissions = self.node.permissions().clone();
         loop {
@@ -52,31 +53,33 @@ impl Authorizer {
         }
     }
 
-    /// Who the caller is among `users`. `None` if permissions are not enforced.
+    /// Identifies the caller among `users`. Returns `None` if permissions are not enforced.
     fn identify(&self, context: &Context<'_>, users: &Arc<Users>) -> Result<Option<Arc<Identity>>, Error> {
         self.logins.recognise(&self.node, context.caller, users);
         context.caller.identify(users)
     }
 
-    /// The caller as `state` knows it, which may have a login that was unknown at admission.
+    /// Identifies the caller in `state`, which may recognise a login token that was unknown at
+    /// admission.
     pub(crate) fn caller_in(&self, context: &Context<'_>, state: &State) -> Caller {
         self.logins.recognise(&self.node, context.caller, state.machine.users());
         context.caller.for_store()
     }
 
-    /// Counts a request on a stream as a use of its caller's login.
+    /// Counts a request on a stream as a use of the caller's login token, which can extend the
+    /// token's lifetime.
     pub(crate) fn extend_login(&self, caller: &request::Caller) {
         if let Some(users) = caller.token().filter(|token| is_of_login(token)).and_then(|_| self.local_users()) {
             self.logins.note_use(&self.node, caller, &users);
         }
     }
 
-    /// Whether callers are authorized at all.
+    /// Returns whether this service checks permissions at all.
     pub(crate) fn is_enabled(&self) -> bool {
         self.cache.is_some()
     }
 
-    /// The users of `record`, or newer ones that this node has seen.
+    /// Returns the users in `record`, or newer ones if this node has seen any.
     pub(crate) fn newest_users(&self, record: &PermissionsRecord) -> Arc<Users> {
         self.cache.as_ref().map_or_else(Arc::default, |cache| cache.newest(record))
     }
@@ -91,7 +94,8 @@ impl Authorizer {
         self.identify(context, &self.newest_users(record))?.as_deref().map_or(Ok(()), check)
     }
 
-    /// Like [`Authorizer::check_caller`], but this node catches up before it refuses the caller.
+    /// Like [`Authorizer::check_caller`], but catches up with the log and checks again before it
+    /// refuses the caller.
     pub(crate) async fn check_caller_or_catch_up<E: From<Error>>(
         &self,
         context: &Context<'_>,
@@ -102,7 +106,8 @@ impl Authorizer {
         let is_local = consistency == Consistency::Local;
         match self.check_caller(context, record, &check) {
             Err(_) if !is_local || context.caller.has_credentials() => {}
-            // This node may not know yet that there are users. The store would refuse the token.
+            // The caller has an unrecognised login token, so this node may not have applied the
+            // users yet. Catch up, or the store would refuse the token.
             Ok(()) if context.caller.unrecognised_token().is_some_and(is_of_login) => {}
             checked => return checked,
         }
@@ -117,8 +122,10 @@ impl Authorizer {
         self.check_caller(context, &self.published_permissions(context).await?, check)
     }
 
-    /// Call this before a read for a caller who is not admitted yet. A removed node answers a read
-    /// with the addresses of the members, which a caller without credentials must not learn.
+    /// Refuses a caller without credentials if this node was removed and permissions are enforced.
+    ///
+    /// Call this before a read on behalf of a caller who is not admitted yet. A removed node
+    /// answers a read with the members' addresses, which such a caller must not learn.
     pub(crate) fn refuse_stranger_if_removed(
         &self,
         context: &Context<'_>,
@@ -130,8 +137,8 @@ impl Authorizer {
         Ok(())
     }
 
-    /// The permissions of the state that this node has applied. A node that starts first applies
-    /// the log that it has stored.
+    /// Returns the permissions in this node's applied state. After a start, waits until the node
+    /// has applied its stored log.
     pub(crate) async fn published_permissions(&self, context: &Context<'_>) -> Result<PermissionsRecord, Error> {
         if let Some(record) = self.node.permissions().borrow().clone() {
             return Ok(record);
@@ -139,12 +146,14 @@ impl Authorizer {
         let mut permissions = self.node.permissions().clone();
         let published = timeout_at(context.deadline, permissions.wait_for(Option::is_some)).await;
         let record = published.ok().and_then(|record| record.ok()?.clone());
-        record.ok_or_else(|| Error::read_failed("the node does not say which users there are"))
+        record.ok_or_else(|| Error::read_failed("timed out waiting for the user table"))
     }
 
-    /// Refuses a caller who lacks the `required` permission, or uses the session of another user. A
-    /// quorum confirms the users now, and they are returned. So a node that was suspended, with all
-    /// of its clocks, lets in nobody who was removed meanwhile.
+    /// Reads the users linearizably, and returns them. Refuses a caller who lacks the `required`
+    /// permission, or who uses another user's session.
+    ///
+    /// The check relies on a quorum and not on clocks, so even a node that was suspended never
+    /// admits a user who was removed meanwhile.
     pub(crate) async fn authorize_by_quorum(
         &self,
         context: &Context<'_>,
@@ -160,18 +169,18 @@ impl Authorizer {
         Ok(users)
     }
 
-    /// The users that this node has applied. They may be stale.
+    /// Returns the users in this node's applied state, which may be stale.
     pub(crate) fn local_users(&self) -> Option<Arc<Users>> {
         let record = self.node.permissions().borrow().clone()?;
         Some(self.users_of(&record))
     }
 
-    /// The users in the state that has this `record`.
+    /// Returns exactly the users in `record`, even if newer ones are known.
     pub(crate) fn users_of(&self, record: &PermissionsRecord) -> Arc<Users> {
         self.cache.as_ref().map_or_else(Arc::default, |cache| cache.exactly(record))
     }
 
-    /// Refuses a caller who lacks the `required` permission in the state that has this `record`.
+    /// Refuses the caller unless `record` grants it the `required` permission.
     pub(crate) fn authorize_against(
         &self,
         context: &Context<'_>,
@@ -182,34 +191,37 @@ impl Authorizer {
         self.identify(context, &cache.exactly(record))?.map_or(Ok(()), |identity| identity.check(required))
     }
 
-    /// What `look` finds in what the node has published, if the caller has the `required`
-    /// permission at that moment. It does not wait for the node loop, which may hang.
+    /// Calls `read`, which inspects the node's published state, and returns the result if the
+    /// caller has the `required` permission at that moment. Does not wait for the node loop, which
+    /// may hang.
     pub(crate) async fn authorized_look<T>(
         &self,
         context: &Context<'_>,
         required: &Required,
-        look: impl Fn() -> T,
+        read: impl Fn() -> T,
     ) -> Result<T, Error> {
         if !self.is_enabled() {
-            return Ok(look());
+            return Ok(read());
         }
         loop {
             let record = self.published_permissions(context).await?;
-            let found = look();
+            let result = read();
+            // Retry if the permissions changed during the read.
             if self.published_permissions(context).await?.0 == record.0 {
                 self.authorize_against(context, required, &record)?;
-                return Ok(found);
+                return Ok(result);
             }
         }
     }
 
-    /// Authorizes the reply that a session has kept from an earlier attempt of the operation.
+    /// Checks that the caller may see a `reply` that its session cached from an earlier attempt.
     pub(crate) async fn authorize_kept_reply(&self, context: &Context<'_>, reply: &Returned) -> Result<(), Error> {
         let state = self.node.confirmed_state(context, Consistency::Linearizable).await;
         Ok(state.map_err(Error::or_unknown)?.machine.may_show(&context.caller.for_store(), reply)?)
     }
 
-    /// An applied state in which the caller has the `required` permission.
+    /// Runs a read barrier, and returns the applied state if the caller has the `required`
+    /// permission in it.
     pub(crate) async fn authorized_state(
         &self,
         context: &Context<'_>,

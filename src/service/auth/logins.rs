@@ -1,12 +1,15 @@
-//! The tokens of logins. Every node can check them, and none has to remember one.
+//! Issues and checks login tokens. They are signed, so every node can check them without storing
+//! them.
 //!
-//! A token names a user, the serial number of its password, and its own time. Its signature takes
-//! the cluster's secret and the hash of that password, which no trace has. The state machine checks
-//! the serial number. The age counts once, when a call arrives, so it ends no stream. Each
-//! request on a stream is a use of the token.
+//! A token contains the user's name, the serial number of the user's password, and the time of
+//! issue. The signing key consists of the cluster's secret and the password's hash, which never
+//! appears in a trace. The state machine checks the serial number. A token's age is checked only
+//! when a call arrives, so expiry never ends an open stream. Each request on a stream counts as a
+//! use of the token.
 //!
-//! A token also has a number, which holds the slot by which [`LoginAges`] tells its age. Nodes of
-//! 0.3.0 draw the whole number at random, so their tokens go by the wall clocks alone.
+//! A token also contains a number that encodes the log slot at which it was issued. [`LoginAges`]
+//! derives the token's age from that slot. Version 0.3.0 chooses the whole number at random, so the
+//! age of its tokens depends on the wall clocks alone.
 
 use crate::service::node::{Node, OWN_TIMEOUT};
 use crate::service::request::Caller;
@@ -24,28 +27,34 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::{Instant, sleep};
 
 const PREFIX: &str = "pxl_";
-/// The most tokens whose last use is remembered. Any other expires by its age.
+/// The maximum number of tokens whose last use is tracked. Further tokens expire by their age
+/// alone.
 const USED_MAX: usize = 1 << 17;
-/// The low bits of a token's number, which tell the logins of one slot apart.
+/// The number of random low bits in a token's number, which distinguish logins at the same slot.
 const RANDOM_BITS: u32 = 16;
-/// A number that is further beyond the applied slots is a random one, or that of another cluster.
+/// If a token's slot is further ahead of the applied slot than this, its number is random or comes
+/// from another cluster.
 const SLOTS_AHEAD_MAX: Slot = 1 << 16;
-/// How many barriers a node passes in the lifetime of a token, and the least time between two.
+/// The number of read barriers that a node runs during the lifetime of a token.
 const BARRIERS: u64 = 64;
+/// The minimum time between two of these barriers.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 
+/// Checks login tokens, and tracks their ages and last uses.
 pub(super) struct Logins {
     accepts_tokens: bool,
     lifetime: LoginLifetime,
     started: Instant,
-    used: Mutex<Used>,
+    usage: Mutex<Used>,
 }
 
+/// The data that decides whether a token has expired.
 struct Used {
-    /// By the time and the number in the token.
-    last: BTreeMap<(u64, u64), Instant>,
+    /// The last use of each token, keyed by the token's time of issue and number.
+    last_use: BTreeMap<(u64, u64), Instant>,
     ages: LoginAges,
-    swept: Instant,
+    /// When expired tokens were last removed from `last_use`.
+    swept_at: Instant,
 }
 
 fn now_ms() -> u64 {
@@ -53,51 +62,64 @@ fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_millis() as u64)
 }
 
+/// Builds and signs a token. Returns `None` if `holder` has no password.
 fn signed(users: &Users, holder: &Holder, time: u64, number: u64) -> Option<String> {
     let key = format!("{} {}", users.secret(), holder.password.as_ref()?.reveal().escape_ascii());
     let text = format!("{PREFIX}{}.{}.{time}.{number}", URL_SAFE_NO_PAD.encode(&*holder.name), holder.serial);
     Some(format!("{text}.{}", mark(&key, "login", &text)))
 }
 
-/// A restored cluster has the same secret, and counts its slots anew. Its ID is part of the number,
-/// so that an expired token does not come back to life there.
+/// Returns the cluster ID, which is mixed into a token's number. A restored cluster has the same
+/// secret, but restarts its slot numbers. Without the ID, an expired token would become valid again
+/// in that cluster.
 fn cluster_id(node: &Node) -> u64 {
     node.common().borrow().settings.clone().map_or(0, |settings| settings.cluster_id)
 }
 
+/// Returns the slot that a token's `number` encodes, or `None` if that slot is implausible.
 fn slot_in(node: &Node, number: u64) -> Option<Slot> {
     let slot = (number ^ cluster_id(node)) >> RANDOM_BITS;
     (slot <= node.status().borrow().applied + SLOTS_AHEAD_MAX).then_some(slot)
 }
 
-/// Writes an entry that changes no key, and returns a number with the slot after it.
+/// Commits an entry that changes no key, and returns a token number that encodes the following
+/// slot.
 async fn new_number(node: &Node, deadline: Instant) -> Option<u64> {
     node.act(deadline, None, Act::Apply(Maintenance::Sweep.into())).await.ok()?;
     let slot = node.applied_state(deadline, 0).await.ok()?.applied;
     Some((slot << RANDOM_BITS | rand::random::<u64>() >> (u64::BITS - RANDOM_BITS)) ^ cluster_id(node))
 }
 
-/// A new token for `holder`, unless it has no password.
+/// Issues a login token for `holder`. Returns `None` if the user has no password.
 pub(crate) async fn token_for(node: &Node, deadline: Instant, users: &Users, holder: &Holder) -> Option<String> {
-    // An administrator must get into a cluster whose disks take no entry.
+    // Fall back to a random number: an administrator must be able to log in even if the disks are
+    // too full to commit an entry.
     let number = new_number(node, deadline - (deadline - Instant::now()) / 2).await;
     signed(users, holder, now_ms(), number.unwrap_or_else(rand::random))
 }
 
-/// Whether `token` has the form that a login gives.
+/// Returns whether `token` has the prefix of a login token.
 pub(super) fn is_of_login(token: &str) -> bool {
     token.starts_with(PREFIX)
 }
 
-/// The holder of `token`, its time and its number, if it was signed for a present password.
-fn read<'a>(token: &str, users: &'a Users) -> Option<(&'a Holder, u64, u64)> {
+/// The contents of a login token whose signature is valid.
+struct VerifiedToken<'a> {
+    holder: &'a Holder,
+    /// The time of issue, in milliseconds since 1970.
+    time: u64,
+    number: u64,
+}
+
+/// Parses `token`. Returns `None` unless it was signed for the user's current password.
+fn verify_token<'a>(token: &str, users: &'a Users) -> Option<VerifiedToken<'a>> {
     let mut parts = token.strip_prefix(PREFIX)?.split('.');
     let name = String::from_utf8(URL_SAFE_NO_PAD.decode(parts.next()?).ok()?).ok()?;
     let holder = users.roles().holder(&name)?;
     let time = parts.nth(1)?.parse().ok()?;
     let number = parts.next()?.parse().ok()?;
-    // Hashes are compared, so that the time says nothing about the signature.
-    (hash(&signed(users, holder, time, number)?) == hash(token)).then_some((holder, time, number))
+    // Compare hashes, so that the duration of the comparison reveals nothing about the signature.
+    (hash(&signed(users, holder, time, number)?) == hash(token)).then_some(VerifiedToken { holder, time, number })
 }
 
 impl Logins {
@@ -106,18 +128,18 @@ impl Logins {
             accepts_tokens: serving.password_login != PasswordLogin::Off,
             lifetime: serving.logins,
             started: Instant::now(),
-            used: Mutex::new(Used { last: BTreeMap::new(), ages: LoginAges::default(), swept: Instant::now() }),
+            usage: Mutex::new(Used { last_use: BTreeMap::new(), ages: LoginAges::default(), swept_at: Instant::now() }),
         }
     }
 
-    /// Passes a barrier for [`LoginAges`], and waits until the next one is due.
+    /// Runs and times one read barrier for [`LoginAges`], then sleeps until the next one is due.
     pub(super) async fn time_barrier(&self, node: &Node) {
         let began = self.uptime_ms();
         let Ok(applied) = node.barrier(node.deadline_after(OWN_TIMEOUT), Consistency::Linearizable).await else {
             return sleep(PAUSE_MIN).await;
         };
         let barrier = TimedBarrier { began, passed: self.uptime_ms(), applied };
-        self.used.lock().unwrap_or_else(PoisonError::into_inner).ages.note(barrier, self.lifetime);
+        self.usage.lock().unwrap_or_else(PoisonError::into_inner).ages.note(barrier, self.lifetime);
         let (LoginLifetime::Unused(ms) | LoginLifetime::Fixed(ms)) = self.lifetime;
         sleep(PAUSE_MIN.max(Duration::from_millis(ms / BARRIERS))).await;
     }
@@ -126,36 +148,38 @@ impl Logins {
         self.started.elapsed().as_millis() as u64
     }
 
-    /// Tells `caller` who it is, if its token is that of a login among `users` and has not expired.
+    /// Sets the identity of `caller`, if it is not identified yet and has a valid, unexpired login
+    /// token.
     pub(super) fn recognise(&self, node: &Node, caller: &Caller, users: &Users) {
         if caller.unrecognised_token().is_some() {
             self.note_use(node, caller, users);
         }
     }
 
-    /// The same for a caller that may be known already. An expired token stays expired.
+    /// Like [`Logins::recognise`], but also records the use of a token that is already recognised.
+    /// Using an expired token does not revive it.
     pub(super) fn note_use(&self, node: &Node, caller: &Caller, users: &Users) {
         let token = caller.token().filter(|_| self.accepts_tokens);
-        let Some((holder, time, number)) = token.and_then(|token| read(token, users)) else {
+        let Some(VerifiedToken { holder, time, number }) = token.and_then(|token| verify_token(token, users)) else {
             return;
         };
         let slot = slot_in(node, number);
         let key = (time, number);
-        let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut usage = self.usage.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        let since = |last: &Instant| Some((now - *last).as_millis() as u64);
+        let idle_ms = |last: &Instant| Some((now - *last).as_millis() as u64);
         let by_wall_clocks = now_ms().saturating_sub(time);
-        let age = slot.map_or(by_wall_clocks, |slot| used.ages.age(self.uptime_ms(), slot, by_wall_clocks));
-        if !self.lifetime.admits(age, used.last.get(&key).and_then(since)) {
+        let age = slot.map_or(by_wall_clocks, |slot| usage.ages.age(self.uptime_ms(), slot, by_wall_clocks));
+        if !self.lifetime.admits(age, usage.last_use.get(&key).and_then(idle_ms)) {
             return;
         }
         caller.recognise(mvcc::Caller::Login(holder.name.clone(), holder.serial));
-        if (now - used.swept).as_secs() >= 10 {
-            used.last.retain(|_, last| self.lifetime.admits(u64::MAX, since(last)));
-            used.swept = now;
+        if (now - usage.swept_at).as_secs() >= 10 {
+            usage.last_use.retain(|_, last| self.lifetime.admits(u64::MAX, idle_ms(last)));
+            usage.swept_at = now;
         }
-        if used.last.len() < USED_MAX || used.last.contains_key(&key) {
-            used.last.insert(key, now);
+        if usage.last_use.len() < USED_MAX || usage.last_use.contains_key(&key) {
+            usage.last_use.insert(key, now);
         }
     }
 }

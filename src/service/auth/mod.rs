@@ -1,4 +1,4 @@
-//! Decides what a caller may do, and records who has administered the cluster or was denied.
+//! Authenticates and authorizes callers, and writes the audit trail.
 
 mod audit;
 mod authorizer;

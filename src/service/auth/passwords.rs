@@ -1,7 +1,7 @@
-//! Hashes passwords with bcrypt, as etcd does, and slows down whoever guesses them.
+//! Hashes passwords with bcrypt, as etcd does, and rate limits wrong guesses.
 //!
-//! A hash takes a processor for some 50 ms. So hashes wait in one queue, in which each host has as
-//! many places as there are processors.
+//! One hash takes about 50 ms of CPU time. Hashes therefore wait in a shared queue, and each client
+//! host may have at most one hash per processor queued or running.
 
 use crate::service::request::{Context, Error, Unavailable};
 use paxos_model::mvcc::PasswordHash;
@@ -14,23 +14,26 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// etcd's default.
+/// The default bcrypt cost, which is the same as etcd's.
 const COST: u32 = 10;
 /// bcrypt ignores the rest of a longer password.
 const PASSWORD_BYTES_MAX: usize = 72;
-/// A host may try so many wrong passwords for one user at once, and then one in [`GUESS_TIME`].
+/// A host may try this many wrong passwords for one user without delay, and then one per
+/// [`GUESS_TIME`].
 const FREE_GUESSES: u32 = 5;
 const GUESS_TIME: Duration = Duration::from_secs(1);
 
 type Host = Option<IpAddr>;
+/// The two permits that a hash needs: one of the client host's, and one of the node's.
 type Turn = (OwnedSemaphorePermit, OwnedSemaphorePermit);
 
+/// Hashes and verifies passwords on blocking threads.
 pub(crate) struct Passwords {
     cost: u32,
     processors: usize,
     turns: Arc<Semaphore>,
     turns_of_hosts: Mutex<BTreeMap<Host, Weak<Semaphore>>>,
-    /// When the wrong guesses of a host are forgiven, by the hash of the user's name.
+    /// For each host and hashed user name, the time at which its wrong guesses no longer count.
     forgiven: Arc<Mutex<BTreeMap<(Host, String), Instant>>>,
 }
 
@@ -42,20 +45,22 @@ fn busy() -> Error {
     Unavailable::Busy.because("too many passwords are being tried; the request was not carried out")
 }
 
-async fn in_turn<T: Send + 'static>(turn: Turn, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
-    let hashing = spawn_blocking(move || (work(), turn).0);
+/// Runs `work` on a blocking thread, and holds the permits until it has finished.
+async fn in_turn<T: Send + 'static>(permits: Turn, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
+    let hashing = spawn_blocking(move || (work(), permits).0);
     hashing.await.map_err(|_| Unavailable::Stopping.because("the node is shutting down; try another endpoint"))
 }
 
-/// Hashes on the calling thread. Only new passwords are limited, since stored ones may be longer.
+/// Hashes a new password on the calling thread. The length limit applies only to new passwords,
+/// since existing ones may be longer.
 pub(crate) fn hash_new_password(password: &str, cost: Option<u32>) -> Result<PasswordHash, Error> {
     if password.len() > PASSWORD_BYTES_MAX {
         return Err(Error::invalid(format!("bcrypt: password length exceeds {PASSWORD_BYTES_MAX} bytes")));
     }
     let hashed = bcrypt::hash_with_result(password, cost.unwrap_or(COST));
-    let hashed = hashed.map_err(|_| Error::Internal("bcrypt has failed".into()))?;
+    let hashed = hashed.map_err(|_| Error::Internal("bcrypt could not hash the password".into()))?;
     let text = hashed.format_for_version(bcrypt::Version::TwoA);
-    PasswordHash::new(text.as_bytes()).ok_or_else(|| Error::Internal("a hash of bcrypt is too long".into()))
+    PasswordHash::new(text.as_bytes()).ok_or_else(|| Error::Internal("the bcrypt hash is too long".into()))
 }
 
 impl Passwords {
@@ -71,61 +76,65 @@ impl Passwords {
         }
     }
 
-    async fn turn(&self, context: &Context<'_>) -> Result<Turn, Error> {
+    /// Waits for the permits that one hash needs.
+    async fn acquire_permits(&self, context: &Context<'_>) -> Result<Turn, Error> {
         let host = context.caller.address.map(|address| address.ip());
-        let own = {
-            let mut all = lock(&self.turns_of_hosts);
-            all.retain(|_, own| own.strong_count() > 0);
-            let own = all.get(&host).and_then(Weak::upgrade).unwrap_or_else(|| Semaphore::new(self.processors).into());
-            all.insert(host, Arc::downgrade(&own));
-            own
+        let host_permits = {
+            let mut by_host = lock(&self.turns_of_hosts);
+            by_host.retain(|_, host_permits| host_permits.strong_count() > 0);
+            let host_permits =
+                by_host.get(&host).and_then(Weak::upgrade).unwrap_or_else(|| Semaphore::new(self.processors).into());
+            by_host.insert(host, Arc::downgrade(&host_permits));
+            host_permits
         };
-        let both = async { own.acquire_owned().await.ok().zip(self.turns.clone().acquire_owned().await.ok()) };
+        let both = async { host_permits.acquire_owned().await.ok().zip(self.turns.clone().acquire_owned().await.ok()) };
         timeout_at(context.limit(), both).await.ok().flatten().ok_or_else(busy)
     }
 
-    /// The hash of a new password.
+    /// Hashes a new password.
     pub(crate) async fn hash(&self, context: &Context<'_>, password: String) -> Result<PasswordHash, Error> {
         let cost = Some(self.cost);
-        in_turn(self.turn(context).await?, move || hash_new_password(&password, cost)).await?
+        in_turn(self.acquire_permits(context).await?, move || hash_new_password(&password, cost)).await?
     }
 
-    /// Whether `password` is the one of the user `name`, which has this `own` hash.
+    /// Returns whether `password` matches the `stored_hash` of the user `name`. Waits first if the
+    /// caller's host has guessed wrong too often.
     pub(crate) async fn verify(
         &self,
         context: &Context<'_>,
-        (name, own): (&str, Option<PasswordHash>),
+        name: &str,
+        stored_hash: Option<PasswordHash>,
         password: String,
     ) -> Result<bool, Error> {
         let guesser = (context.caller.address.map(|address| address.ip()), hash(name));
-        let turn = loop {
-            let turn = self.turn(context).await?;
+        let permits = loop {
+            let permits = self.acquire_permits(context).await?;
             let due = lock(&self.forgiven).get(&guesser).and_then(|at| at.checked_sub(FREE_GUESSES * GUESS_TIME));
             match due.filter(|due| *due > Instant::now()) {
                 Some(due) if due >= context.deadline => return Err(busy()),
                 Some(due) => {
-                    drop(turn);
+                    drop(permits);
                     sleep_until(due).await;
                 }
-                None => break turn,
+                None => break permits,
             }
         };
         let cost = self.cost;
         let forgiven = self.forgiven.clone();
-        in_turn(turn, move || {
-            let is_right = match own.as_ref().and_then(|hash| hash.reveal().as_text()) {
+        in_turn(permits, move || {
+            let is_correct = match stored_hash.as_ref().and_then(|hash| hash.reveal().as_text()) {
                 Some(hash) => bcrypt::verify(password, hash).unwrap_or(false),
-                // The time must not tell which users there are.
+                // Hash anyway, so that the response time does not reveal which users exist.
                 None => (std::hint::black_box(bcrypt::hash(password, cost)), false).1,
             };
-            // It counts here, since its caller may have hung up.
-            if !is_right {
+            // Count the wrong guess on this thread, because the caller may have disconnected.
+            if !is_correct {
                 let mut all = lock(&forgiven);
                 let now = Instant::now();
                 all.retain(|_, at| *at > now);
                 *all.entry(guesser).or_insert(now) += GUESS_TIME;
             }
-            is_right
+            is_correct
         })
         .await
     }

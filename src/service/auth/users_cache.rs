@@ -1,4 +1,4 @@
-//! The newest users that this node has seen, kept so that each request need not parse them.
+//! Caches the newest user table that this node has seen, so that requests need not parse it again.
 
 use paxos_model::mvcc::Users;
 use paxos_runtime::machine::PermissionsRecord;
@@ -14,27 +14,28 @@ struct Parsed {
 }
 
 impl UsersCache {
-    /// Parses `record` if it is newer than the cached users, and locks the cache.
-    fn with(&self, (version, text): &PermissionsRecord) -> MutexGuard<'_, Parsed> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if known.version < *version {
-            (known.version, known.users) = (*version, Arc::new(Users::parse(*version, text)));
+    /// Locks the cache, and updates it if `record` is newer than the cached users.
+    fn lock_and_update(&self, (version, text): &PermissionsRecord) -> MutexGuard<'_, Parsed> {
+        let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if cached.version < *version {
+            let users = Arc::new(Users::parse(*version, text));
+            *cached = Parsed { version: *version, users };
         }
-        known
+        cached
     }
 
-    /// The users of `record`, or newer ones.
+    /// Returns the users in `record`, or newer ones if the cache has any.
     pub(super) fn newest(&self, record: &PermissionsRecord) -> Arc<Users> {
-        self.with(record).users.clone()
+        self.lock_and_update(record).users.clone()
     }
 
-    /// The users of `record`, even if newer ones are known.
+    /// Returns the users in `record`, even if the cache has newer ones.
     pub(super) fn exactly(&self, record: &PermissionsRecord) -> Arc<Users> {
-        let known = self.with(record);
-        if known.version == record.0 {
-            return known.users.clone();
+        let cached = self.lock_and_update(record);
+        if cached.version == record.0 {
+            return cached.users.clone();
         }
-        drop(known);
+        drop(cached);
         Arc::new(Users::parse(record.0, &record.1))
     }
 }

@@ -1,4 +1,5 @@
-//! Takes a backup of the cluster's state as it is at one moment.
+//! Takes point-in-time backups of the cluster's state, in this store's formats or as etcd
+//! snapshots.
 
 use super::etcd_snapshot::Export;
 use super::format::{PART_BYTES, Parts, check_format_1};
@@ -29,7 +30,7 @@ use tokio::time::timeout_at;
 /// until the client has read the backup.
 const BACKUPS_MAX: usize = 2;
 
-/// What a backup holds.
+/// The format of a backup, which determines what it contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BackupFormat {
     /// Format 1: the keys with their values and versions.
@@ -38,16 +39,17 @@ pub(crate) enum BackupFormat {
     Whole,
 }
 
-/// Which state a backup may be taken from, if not from a whole and current one.
+/// Options that relax which state a backup may be taken from. By default, it must be current and
+/// complete.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct BackupSource {
-    /// What this node has applied, even if no quorum answers.
+    /// Uses this node's applied state, even if no quorum responds.
     pub(crate) is_local: bool,
-    /// Also the part that an unfinished restore has written.
+    /// Allows a state that an unfinished restore has only partly written.
     pub(crate) may_be_unfinished: bool,
 }
 
-/// The parts of a backup file that are still to be read.
+/// A backup that is being streamed. Yields the chunks of its file.
 pub(crate) struct Backup {
     parts: Parts,
     stop: watch::Receiver<bool>,
@@ -65,6 +67,7 @@ impl Iterator for Backup {
     }
 }
 
+/// Sends everything that is written to it into a channel.
 struct Sending(mpsc::Sender<Vec<u8>>);
 
 impl Write for Sending {
@@ -102,29 +105,31 @@ impl Backups {
         Backups { node, auth, gate, audit, store, permits, local }
     }
 
-    /// Whether another backup would be refused.
+    /// Returns whether the maximum number of backups is in progress.
     pub(crate) fn are_at_limit(&self) -> bool {
         self.permits.available_permits() == 0
     }
 
-    fn permit(&self) -> Result<OwnedSemaphorePermit, Error> {
-        let busy =
-            |_| Unavailable::Busy.because(format!("{BACKUPS_MAX} backups are being read, as many as there may be"));
+    fn acquire_permit(&self) -> Result<OwnedSemaphorePermit, Error> {
+        let busy = |_| Unavailable::Busy.because(format!("{BACKUPS_MAX} backups are being read, which is the maximum"));
         self.permits.clone().try_acquire_owned().map_err(busy)
     }
 
-    /// A snapshot in etcd's format, without its SHA-256: its length, and its parts. They end early
-    /// if the node stops. It has the hashes of passwords, so it takes whoever may set them.
+    /// Streams a snapshot in etcd's format, without the trailing SHA-256. Returns its length in
+    /// bytes and a channel of chunks, which ends early if the node stops. The snapshot contains
+    /// password hashes, so the caller must be allowed to set passwords.
     ///
-    /// Without a quorum it has this node's own state, from which runbooks rebuild a lost cluster.
+    /// Without a quorum, the snapshot has this node's local state. Runbooks rely on that to rebuild
+    /// a lost cluster.
     pub(crate) async fn etcd_snapshot(&self, context: &Context<'_>) -> Result<(u64, mpsc::Receiver<Vec<u8>>), Error> {
         let consistency = self.node.best_consistency(context).await;
         self.gate.authorize(context, &Required::Admin, consistency).await?;
-        let permit = self.permit()?;
-        // A node that has had no quorum since its start may lack writes that it has served.
-        // Its local barrier fails.
+        let permit = self.acquire_permit()?;
+        // If the node has had no quorum since it started, it may lack writes that it served
+        // earlier. In that case even the local barrier fails.
         let state = self.auth.authorized_state(context, &Required::Admin, consistency).await?;
-        // An empty member has not learned the cluster's feature level, so no upgrade would help.
+        // An empty member does not know the cluster's feature level. Without this check, it would
+        // wrongly advise an upgrade.
         if consistency == Consistency::Local && has_no_data(&state) {
             let why = "this member has no data and no quorum: take the snapshot from another member";
             return Err(Rejection::LevelTooLow.because(why));
@@ -141,26 +146,28 @@ impl Backups {
             );
         }
         let audited = self.audit.begin(context.caller, "take backup", format!("the state at slot {}", state.applied));
-        let (tell, length) = oneshot::channel();
+        let (length_sender, length) = oneshot::channel();
         let (sender, parts) = mpsc::channel(2);
         let store = state.machine.clone();
         let settings = settings(&state);
         spawn_blocking(move || {
             let _permit = permit;
-            let export = Export::of(store, settings)?;
-            let _ = tell.send(export.bytes());
-            // It fails only if nobody takes the parts any more.
+            let export = Export::new(store, settings)?;
+            let _ = length_sender.send(export.bytes());
+            // Writing fails only if the receiver was dropped.
             let mut output = BufWriter::with_capacity(PART_BYTES, Sending(sender));
             export.write(&mut output).and_then(|_| output.flush())
         });
-        let length = length.await.map_err(|_| Error::Internal("the snapshot cannot be made".into()));
+        let length = length.await.map_err(|_| Error::Internal("the snapshot could not be created".into()));
         audited.end(length).map(|length| (length, parts))
     }
 
-    /// A backup with every write that was decided before the call, unless its `source` is local.
-    /// The deadline applies only to this call; the caller may take any time to read the backup.
+    /// Starts a backup. It contains every write that was decided before the call, unless its
+    /// `source` is local. The deadline applies only to this call; the caller may take any time to
+    /// read the backup.
     ///
-    /// If format 1 cannot hold a key, that is an invalid argument.
+    /// Fails with an invalid argument error if the `format` is 1 and cannot represent one of the
+    /// keys.
     pub(crate) async fn backup(
         &self,
         context: &Context<'_>,
@@ -172,8 +179,9 @@ impl Backups {
         let waited = if source.is_local { self.local.until_allowed(context.deadline).await } else { Ok(()) };
         self.gate.authorize(context, &required, consistency).await?;
         waited?;
-        let permit = self.permit()?;
-        // Even a local barrier needs a quorum after a start.
+        let permit = self.acquire_permit()?;
+        // A local backup skips the barrier, because even a local barrier needs a quorum after a
+        // restart.
         let slot = if source.is_local { 0 } else { self.node.barrier(context.deadline, consistency).await? };
         let state = self.node.applied_state(context.deadline, slot).await?;
         self.auth.authorize_against(context, &required, &state.machine.permissions())?;
@@ -187,9 +195,10 @@ impl Backups {
         let caller = context.caller.for_store();
         let stop = self.node.stop.clone();
         let slot = state.applied;
-        // Before its first byte, format 1 looks at every key, and format 2 at every lease.
+        // Use a blocking thread: before the first byte, format 1 scans every key, and format 2
+        // every lease.
         let begun = spawn_blocking(move || {
-            Ok(Backup { parts: parts(format, &cluster, &state, Some(&caller))?, stop, _permit: permit })
+            Ok(Backup { parts: backup_parts(format, &cluster, &state, Some(&caller))?, stop, _permit: permit })
         });
         match timeout_at(context.deadline, begun).await {
             Ok(Ok(backup)) => {
@@ -202,13 +211,15 @@ impl Backups {
     }
 }
 
-/// Whether the node knows nothing of its cluster. Imported data is there before the first slot.
+/// Returns whether the node is empty. `applied == 0` alone does not prove that, because imported
+/// data exists before the first slot.
 fn has_no_data(state: &Executor<Mvcc>) -> bool {
     state.applied == 0 && fits_format_1(&state.machine)
 }
 
-/// A backup of the data directory `data`, in the newest format that its store has. Also returns the
-/// number of entries in it that the node has voted for, and does not know to be decided.
+/// Creates a backup from the data directory `data`, in the newest format that its store supports.
+/// Also returns how many of the included entries the node has voted for without knowing that they
+/// are decided.
 #[doc(hidden)]
 pub fn of_directory(data: &Path) -> Result<(Parts, usize), String> {
     let (identity, stored) = peek_of::<Mvcc>(data).map_err(|error| error.to_string())?;
@@ -219,11 +230,11 @@ pub fn of_directory(data: &Path) -> Result<(Parts, usize), String> {
     let state = replica.state_after_votes((identity.node as usize).into(), stored);
     state.machine.check_restored().map_err(|error| error.to_string())?;
     let format = if fits_format_1(&state.machine) { BackupFormat::Keys } else { BackupFormat::Whole };
-    Ok((parts(format, &identity.cluster, &state, None).map_err(|error| error.to_string())?, votes))
+    Ok((backup_parts(format, &identity.cluster, &state, None).map_err(|error| error.to_string())?, votes))
 }
 
-/// Without a `caller`, the backup is for somebody who can read the node's files.
-fn parts(
+/// Starts a backup of `state`. A `caller` of `None` means someone who can read the node's files.
+fn backup_parts(
     format: BackupFormat,
     cluster: &str,
     state: &Executor<Mvcc>,
@@ -244,7 +255,7 @@ fn parts(
     }
 }
 
-/// The settings that `PUT /config` can change.
+/// Returns the settings that `PUT /config` can change.
 fn settings(state: &Executor<Mvcc>) -> BTreeMap<String, u64> {
     let in_log = state.settings.iter().flat_map(|settings| cluster_settings::fields(settings));
     let of_store = settings_of(&state.machine).into_iter().map(|(name, value)| (name.to_owned(), value));

@@ -1,5 +1,5 @@
-//! The formats of a backup: one JSON object a line. This is format 1, which has only the keys;
-//! [`format2`] builds on it.
+//! Reads and writes backup files, which have one JSON object per line. This module defines format
+//! 1, which contains only the keys; [`format2`] extends it.
 //!
 //! The first line is a header (see `Head`). One line for each key follows; a deleted key has the
 //! empty value. The last line has the number of entries and a checksum, which show whether the file
@@ -27,9 +27,10 @@ pub mod format2;
 
 /// The format that [`Parts::new`] writes and [`Entries`] reads.
 pub const FORMAT: u64 = 1;
-/// The longest line, in bytes. Escapes or base64 at most triple the largest record.
+/// The maximum length of a line, in bytes. Escapes or base64 at most triple the size of the largest
+/// record.
 const LINE_MAX: usize = 4 * RequestLimits::CEILING.bytes;
-/// A backup is made in parts of about this many bytes.
+/// A backup is produced in chunks of about this many bytes.
 pub(super) const PART_BYTES: usize = 64 << 10;
 
 /// The first line of a backup.
@@ -42,7 +43,7 @@ pub struct Head {
     pub cluster: String,
     /// The backup holds everything that was decided below this slot, and nothing else.
     pub slot: Slot,
-    /// The version that an absent key shows.
+    /// The version floor: the version that is reported for a key that does not exist.
     pub floor: u64,
 }
 
@@ -58,19 +59,19 @@ fn checksum(hasher: Hasher) -> String {
     format!("{:08x}", hasher.finalize())
 }
 
-/// The entry of a key in format 1, or why it has none.
+/// Converts `record` to an entry of format 1, or returns why that format cannot represent it.
 fn entry_of(record: &Record) -> Result<Entry, &'static str> {
-    let (key, val) = record.key.as_text().zip(record.value.as_text()).ok_or("is not text, or its value is not")?;
+    let (key, val) = record.key.as_text().zip(record.value.as_text()).ok_or("or its value is not text")?;
     if key.len() > KEY_MAX || val.len() > VALUE_MAX {
-        return Err("is too long, or its value is");
+        return Err("or its value is too long");
     }
     if record.exists() && val.is_empty() {
-        return Err("has the empty value");
+        return Err("has an empty value");
     }
     Ok(Entry { key: key.into(), val: val.into(), ver: record.ver })
 }
 
-/// Fails with a key of `store` that format 1 cannot hold, if there is one. This visits every key.
+/// Fails if format 1 cannot represent a key of `store`, and names that key. Scans every key.
 pub(super) fn check_format_1(store: &Mvcc) -> Result<(), String> {
     for record in store.records(&KeyRange::all()) {
         entry_of(&record).map_err(|why| format!("the key {:.80} {why}", format!("{:?}", record.key)))?;
@@ -83,21 +84,21 @@ pub(super) fn check_format_1(store: &Mvcc) -> Result<(), String> {
 pub struct Parts {
     store: Mvcc,
     format: u64,
-    /// The lines before the keys, until they are written.
+    /// The lines that precede the keys. Empty once they have been yielded.
     beginning: Vec<u8>,
-    /// The keys that are still to be written. `None` once the last line is.
+    /// The keys that remain to be written. `None` after the last line.
     rest: Option<KeyRange>,
     entries: u64,
     hasher: Hasher,
 }
 
 impl Parts {
-    /// A backup of `machine`, to which all slots below `slot` are applied.
+    /// Starts a backup of `machine`, to which all slots below `slot` are applied.
     pub fn new(cluster: &str, slot: Slot, machine: Kv) -> Parts {
         Parts::begin(FORMAT, cluster, slot, machine.into())
     }
 
-    /// The same for an [`Mvcc`], which must have passed [`check_format_1`].
+    /// Like [`Parts::new`], for an [`Mvcc`] that has passed [`check_format_1`].
     pub(super) fn of_format_1(cluster: &str, slot: Slot, store: Mvcc) -> Parts {
         Parts::begin(FORMAT, cluster, slot, store)
     }
@@ -105,13 +106,13 @@ impl Parts {
     fn begin(format: u64, cluster: &str, slot: Slot, store: Mvcc) -> Parts {
         let mut beginning = Vec::new();
         push_line(&mut beginning, &Head { format, cluster: cluster.into(), slot, floor: store.floor() });
-        // This range lacks the empty key, which holds the users below feature level 2.
+        // `KeyRange::all()` excludes the empty key, which holds the users below feature level 2.
         Parts { store, format, beginning, rest: Some(KeyRange::all()), entries: 0, hasher: Hasher::new() }
     }
 }
 
 fn push_line<T: Serialize>(part: &mut Vec<u8>, line: &T) {
-    serde_json::to_writer(&mut *part, line).expect("every line has a form in JSON");
+    serde_json::to_writer(&mut *part, line).expect("every line can be serialised as JSON");
     part.push(b'\n');
 }
 
@@ -132,7 +133,7 @@ impl Iterator for Parts {
             } else if let Ok(entry) = entry_of(&record) {
                 push_line(&mut part, &entry);
             } else {
-                // It is a deleted key, or the backup would not have begun.
+                // Only a deleted key gets here: `check_format_1` has checked all others.
                 continue;
             }
             self.entries += 1;
@@ -154,17 +155,18 @@ pub struct Entries<R> {
     lines: Lines<R>,
 }
 
-/// Reads the lines between the first and the last one, and compares them with the last.
+/// Reads the lines between the first and the last one, and verifies the count and the checksum in
+/// the last.
 struct Lines<R> {
     input: R,
     hasher: Hasher,
-    /// The number of keys so far.
+    /// The number of keys read so far.
     entries: u64,
     ended: bool,
 }
 
-/// Reads the next line that is not blank, without white space around it. Also returns whether it
-/// ends with a line break: the last line need not, and one that is too long does not.
+/// Reads the next non-blank line, and trims it. Also returns whether it ended with a line break,
+/// which an overlong line lacks, and the last line may lack.
 fn read_line(input: &mut impl BufRead) -> Result<Option<(Vec<u8>, bool)>, String> {
     let mut line = Vec::new();
     while line.trim_ascii().is_empty() {
@@ -178,17 +180,20 @@ fn read_line(input: &mut impl BufRead) -> Result<Option<(Vec<u8>, bool)>, String
 }
 
 impl<R: BufRead> Lines<R> {
-    /// Reads the first line of a backup, whose format may be at most `newest`.
+    /// Reads the first line of a backup. Refuses formats above `newest`.
     fn new(mut input: R, newest: u64) -> Result<(Head, Self), String> {
         let Some((first, true)) = read_line(&mut input)? else {
-            return Err("is no backup: it has no first line".into());
+            return Err("is not a backup: it has no first line".into());
         };
-        let head: Head = serde_json::from_slice(&first).map_err(|error| format!("is no backup: {error}"))?;
+        let head: Head = serde_json::from_slice(&first).map_err(|error| format!("is not a backup: {error}"))?;
         if !(FORMAT..=newest).contains(&head.format) {
-            return Err(format!("has the format {}, and this binary reads none above {newest}", head.format));
+            return Err(format!(
+                "has the format {}, and this binary supports only formats up to {newest}",
+                head.format
+            ));
         }
         if head.floor > FLOOR_MAX {
-            return Err(format!("is damaged: it has the floor {}, and no store has one above {FLOOR_MAX}", head.floor));
+            return Err(format!("is damaged: it has the floor {}, but the maximum is {FLOOR_MAX}", head.floor));
         }
         let mut hasher = Hasher::new();
         hasher.update(&first);
@@ -196,7 +201,7 @@ impl<R: BufRead> Lines<R> {
         Ok((head, Lines { input, hasher, entries: 0, ended: false }))
     }
 
-    /// The next line. `None` follows the last line, and an error.
+    /// Parses the next line. Returns `None` at the end of the backup, and after an error.
     fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, String> {
         self.next_by(|bytes| serde_json::from_slice(bytes))
     }
@@ -230,10 +235,10 @@ impl<R: BufRead> Lines<R> {
                 end.entries, end.checksum, counted.entries, counted.checksum
             ));
         }
-        read_line(&mut self.input)?.map_or(Ok(()), |_| Err("is damaged: something follows its end".into()))
+        read_line(&mut self.input)?.map_or(Ok(()), |_| Err("is damaged: data follows its last line".into()))
     }
 
-    /// Counts the key that was just read, if a store can hold it.
+    /// Counts the key that was just read, or fails if it is invalid.
     fn count(&mut self, is_valid: bool) -> Result<(), String> {
         if !is_valid {
             self.ended = true;
@@ -243,7 +248,7 @@ impl<R: BufRead> Lines<R> {
         Ok(())
     }
 
-    /// The next line of format 1.
+    /// Reads the next entry of a backup in format 1.
     fn next_entry(&mut self) -> Result<Option<Entry>, String> {
         let Some(entry) = self.next::<Entry>()? else { return Ok(None) };
         let fits = (1..=KEY_MAX).contains(&entry.key.len()) && entry.val.len() <= VALUE_MAX;
@@ -272,7 +277,8 @@ mod tests {
     use paxos_model::kv::{Command, Put};
     use paxos_model::machine::StateMachine;
 
-    /// A state machine with a floor and many keys, of which one is large and one deleted.
+    /// Returns a state machine with a floor and many keys, of which one is large and one is
+    /// deleted.
     fn machine() -> Kv {
         let mut machine = Kv::default();
         machine.apply(&Command::RaiseFloor { to: 5 });
@@ -323,7 +329,7 @@ mod tests {
         machine.apply(&Command::Write { puts: vec![put("a", 3), put("b", 9)], atomic: false });
         let bytes: Vec<u8> = Parts::new("c", 9, machine).flatten().collect();
         assert_eq!(read(&bytes).unwrap().1.len(), 2);
-        // The last byte is a line break, without which the backup is whole.
+        // The last byte is a line break, which is optional.
         for length in 0..bytes.len() - 1 {
             assert!(read(&bytes[..length]).is_err(), "of {length} bytes");
         }

@@ -1,4 +1,5 @@
-//! Supplies the facts by which [`paxos_model::mvcc::local_backup`] decides who gets a local backup.
+//! Decides when this node may serve a backup of its local state. This module gathers the facts, and
+//! [`paxos_model::mvcc::local_backup`] has the rules.
 
 use crate::service::level::Gate;
 use crate::service::node::Node;
@@ -10,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// The time between two looks at the facts. Nothing announces a change of most of them.
+/// How often the facts are checked again. Most of them change without a notification.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) struct LocalBackups {
@@ -24,19 +25,20 @@ impl LocalBackups {
         LocalBackups { node, gate, started: Instant::now() }
     }
 
-    /// Waits until this node may give a local backup. A short `deadline` fails, and does not
-    /// shorten the search for a leader.
+    /// Waits until this node may serve a local backup. A short `deadline` makes the call fail; it
+    /// does not shorten the time that the node must wait for a leader.
     pub(super) async fn until_allowed(&self, deadline: Instant) -> Result<(), Error> {
         self.until_allowed_by(&|| self.started.elapsed(), deadline).await
     }
 
-    /// The same with a clock that tells the node's `uptime`.
+    /// Like [`LocalBackups::until_allowed`], with an injected clock that returns the node's
+    /// `uptime`.
     pub(crate) async fn until_allowed_by(
         &self,
         uptime: &(dyn Fn() -> Duration + Sync),
         deadline: Instant,
     ) -> Result<(), Error> {
-        // A barrier may need a round trip, so it runs on while the other facts are looked at.
+        // A barrier may need a round trip, so it keeps running while the other facts are polled.
         let mut caught_up = Box::pin(async {
             while self.node.barrier(deadline, Consistency::Local).await.is_err() {
                 sleep_until(Instant::now() + LOOK_INTERVAL).await;
@@ -61,7 +63,7 @@ impl LocalBackups {
 
     fn facts(&self, is_excluded: bool, has_caught_up: bool, uptime: Duration) -> Facts {
         let node = &self.node;
-        let led_until = match node.status().borrow().leader {
+        let leader_known_until = match node.status().borrow().leader {
             Some(_) => uptime,
             None => node.vitals().leader_known_at.load().map_or(Duration::ZERO, |at| Instant::from(at) - self.started),
         };
@@ -69,6 +71,6 @@ impl LocalBackups {
         let connected = connected.map(|number| Id::from(number as usize)).collect();
         let settings = node.common().borrow().settings.clone();
         let reaches_quorum = self.gate.membership(settings).latest().is_quorum(&connected);
-        Facts { is_excluded, has_caught_up, leaderless: uptime.saturating_sub(led_until), reaches_quorum }
+        Facts { is_excluded, has_caught_up, leaderless: uptime.saturating_sub(leader_known_until), reaches_quorum }
     }
 }

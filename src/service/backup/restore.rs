@@ -1,5 +1,5 @@
-//! Restores a backup in atomic parts, each of which may be repeated. The rules are those of
-//! [`Restore`].
+//! Restores a backup as a sequence of atomic requests, each of which is safe to repeat. [`Restore`]
+//! defines the rules.
 
 use super::backups::Backups;
 use super::format::format2::Beginning;
@@ -19,19 +19,20 @@ use std::sync::Arc;
 /// The most bytes of entries in one batch of a restore. This is enough for one entry with the
 /// longest key and the longest value.
 const RESTORE_BYTES_MAX: usize = VALUE_MAX + KEY_MAX + 512;
-/// What an entry counts for in a batch, beside its key and its value.
+/// The overhead of an entry in a batch, in addition to its key and its value, in bytes.
 const ENTRY_BYTES: usize = 24;
-/// What the audit trail calls each part.
+/// The name of a restore request in the audit trail.
 const ACTION: &str = "restore";
 
-/// What became of a batch of keys.
+/// The result of restoring one batch of keys.
 pub(crate) enum Restored {
-    /// So many keys were written, and so many were there already.
+    /// The batch was restored: `written` keys were written, and `present` keys existed already.
     Done { written: usize, present: usize },
-    /// The cluster has this other record for one of the keys. Nothing was written.
+    /// The cluster has this conflicting record for one of the keys. Nothing was written.
     Conflict(Record),
 }
 
+/// Ends the audit record of a batch. A conflict counts as a refusal.
 fn end_batch(audited: Audited, result: Result<Restored, Error>) -> Result<Restored, Error> {
     if let Ok(Restored::Conflict(_)) = result {
         audited.refused();
@@ -41,7 +42,7 @@ fn end_batch(audited: Audited, result: Result<Restored, Error>) -> Result<Restor
 }
 
 impl Backups {
-    /// Whether a restore into the empty cluster has begun, and has not ended.
+    /// Returns whether a restore into the empty cluster has begun and has not finished.
     pub(crate) async fn is_restoring(&self, context: &Context<'_>) -> Result<bool, Error> {
         let state =
             self.auth.authorized_state(context, &Required::Read(KeyRange::all()), Consistency::Linearizable).await?;
@@ -49,8 +50,8 @@ impl Backups {
         Ok(state.machine.is_restoring())
     }
 
-    /// Raises the revision beyond all that the old cluster can have had, of which `revision` is the
-    /// last one known. Returns the new revision.
+    /// Begins a restore by raising the revision above any that the old cluster can have reached.
+    /// `revision` is the old cluster's last known revision. Returns the new revision.
     pub(crate) async fn begin_restore(&self, context: &Context<'_>, revision: Revision) -> Result<Revision, Error> {
         let jump = self.node.deployment.serving.revision_jump;
         let (revision, clock) = jump.operands(revision, revision_jump::clock_us());
@@ -59,20 +60,21 @@ impl Backups {
         Ok(raised)
     }
 
-    /// Grants those of `leases` that the cluster lacks.
+    /// Grants the `leases` that the cluster lacks.
     pub(crate) async fn restore_leases(&self, context: &Context<'_>, leases: Vec<(LeaseId, i64)>) -> Result<(), Error> {
         self.restore_part(context, &format!("{} leases", leases.len()), Restore::Leases(leases)).await.map(drop)
     }
 
-    /// Writes those `records` that the cluster lacks, with their revisions, or none of them.
+    /// Atomically writes the `records` that the cluster lacks, with their revisions. On a conflict,
+    /// writes none of them.
     ///
-    /// The store would let a record replace a key with a lower version. No part of a restore leaves
-    /// such a key, so a client has written it, and it is a conflict. A write that is decided
-    /// between this read and the batch is not seen.
+    /// The state machine would let a record overwrite a key that has a lower version. A restore
+    /// never creates such a key, so a client must have written it, and this function reports a
+    /// conflict. The check misses a write that is decided between its read and the batch.
     pub(crate) async fn restore_records(&self, context: &Context<'_>, records: Vec<Record>) -> Result<Restored, Error> {
         let state =
             self.auth.authorized_state(context, &Required::Write(KeyRange::all()), Consistency::Linearizable).await?;
-        // A conflict shows a value, and a role may write without reading.
+        // Also require read permission: a conflict reveals a value, and a role may be write-only.
         self.auth.authorize_against(context, &Required::Read(KeyRange::all()), &state.machine.permissions())?;
         require_revisions_in(&state.machine)?;
         let count = records.len();
@@ -84,7 +86,8 @@ impl Backups {
         self.restore_keys(context, Restore::Records(records), count).await
     }
 
-    /// Writes those `entries` that the cluster lacks, with their versions, or none of them.
+    /// Atomically writes the `entries` that the cluster lacks, with their versions. On a conflict,
+    /// writes none of them.
     pub(crate) async fn restore_entries(&self, context: &Context<'_>, entries: &[Entry]) -> Result<Restored, Error> {
         let required = required_to_restore(entries.iter().map(|entry| entry.key.clone()).collect());
         self.gate.admit_to(context, Consistency::Linearizable, || required.clone()).await?;
@@ -101,7 +104,8 @@ impl Backups {
         self.restore_keys(context, Restore::Entries(entries.to_vec()), entries.len()).await
     }
 
-    /// Raises the floor, the version that absent keys show, and returns it. It follows the keys.
+    /// Raises the version floor, which is the version of keys that do not exist, and returns it.
+    /// Call this after the keys are restored.
     pub(crate) async fn restore_floor(&self, context: &Context<'_>, floor: u64) -> Result<u64, Error> {
         self.auth.authorize_by_quorum(context, &Required::Write(KeyRange::all())).await?;
         if floor > FLOOR_MAX {
@@ -114,15 +118,15 @@ impl Backups {
         }
     }
 
-    /// Adds the users that the cluster lacks. Returns the names of those that it has in another
-    /// form, and keeps so.
+    /// Finishes a restore by adding the users that the cluster lacks. Returns the names of the
+    /// users that already exist with different data, which are left unchanged.
     pub(crate) async fn end_restore(
         &self,
         context: &Context<'_>,
         (accounts, roles): (Vec<Account>, Roles),
         enforced: bool,
     ) -> Result<Vec<Arc<str>>, Error> {
-        // They are read first, since the caller may have no permission afterwards.
+        // Read the users first, since the restored users may deny the caller access.
         let users = self.auth.authorize_by_quorum(context, &Required::Write(KeyRange::all())).await?;
         if roles != Roles::default() {
             let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
@@ -130,17 +134,17 @@ impl Backups {
         }
         let differs = |new: &&Account| users.all().iter().any(|old| old.name == new.name && old.account != **new);
         let kept = accounts.iter().filter(differs).map(|account| account.name.clone()).collect();
-        let named = |it: &Account| {
+        let describe = |it: &Account| {
             let is_admin = Required::Admin.is_granted_by(&it.permissions) || roles.allow(&it.name, &Required::Admin);
             format!("{}{}", it.name, if is_admin { " (admin)" } else { "" })
         };
-        let names: Vec<String> = accounts.iter().map(named).collect();
+        let names: Vec<String> = accounts.iter().map(describe).collect();
         let what = format!("end, with the users [{}], enforced: {enforced}", names.join(", "));
         self.restore_part(context, &what, Beginning::end(accounts, roles, enforced)).await?;
         Ok(kept)
     }
 
-    /// Restores a part that has no result, and returns the revision after it.
+    /// Submits a restore request that returns no data. Returns the store's revision after it.
     async fn restore_part(&self, context: &Context<'_>, what: &str, part: Restore) -> Result<Revision, Error> {
         let audited = self.audit.begin(context.caller, ACTION, what);
         let returned = audited.end(self.store.call(context, Request::Restore(part), None).await)?;
@@ -150,7 +154,7 @@ impl Backups {
         }
     }
 
-    /// Restores a part that has `count` keys.
+    /// Submits and audits a restore request with `count` keys.
     async fn restore_keys(&self, context: &Context<'_>, part: Restore, count: usize) -> Result<Restored, Error> {
         let audited = self.audit.begin(context.caller, ACTION, format!("{count} keys"));
         end_batch(audited, self.write_batch(context, part, count).await)
@@ -168,15 +172,15 @@ impl Backups {
     }
 }
 
-/// The first key or tombstone of `store` that one of `records` would replace.
+/// Returns the first key or tombstone in `store` that one of `records` would overwrite.
 fn first_overwritten(store: &Mvcc, records: &[Record]) -> Option<Record> {
     records.iter().map(|record| (store.get(&record.key), record.ver)).find_map(|(present, ver)| {
         (present.ver < ver && (present.exists() || present.ver > store.floor())).then_some(present)
     })
 }
 
-/// What it takes to restore the entries of these keys. A batch that names none, or more than it
-/// may, counts as one of all keys: so does the floor.
+/// Returns the permissions that are required to restore `keys`. An empty or oversized batch
+/// requires write access to all keys, as does restoring the version floor.
 pub(crate) fn required_to_restore(keys: Vec<Arc<str>>) -> Vec<Required> {
     if !(1..=RESTORE_BATCH_MAX).contains(&keys.len()) {
         return vec![Required::Write(KeyRange::all())];
@@ -184,11 +188,11 @@ pub(crate) fn required_to_restore(keys: Vec<Arc<str>>) -> Vec<Required> {
     keys.into_iter().map(|key| Required::Write(KeyRange::one(key.into()))).collect()
 }
 
-/// Refuses an entry that no store can hold.
+/// Fails if the key, the value or the version of `entry` is out of range.
 fn check_entry(entry: &Entry) -> Result<(), Error> {
     let Entry { key, val, ver } = entry;
     if !(1..=KEY_MAX).contains(&key.len()) || val.len() > VALUE_MAX || !(1..=VERSION_MAX).contains(ver) {
-        let message = format!("the entry of the key {key:?} is none that a store can have");
+        let message = format!("the entry of the key {key:?} is invalid: its key, value or version is out of range");
         return Err(Error::invalid(message));
     }
     Ok(())

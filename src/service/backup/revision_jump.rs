@@ -1,4 +1,5 @@
-//! Gives a [`RevisionJump`] the time, and tells the operator what its result means.
+//! Supplies the wall clock to a [`RevisionJump`], which raises the revision after a restore or
+//! recovery, and logs warnings about the resulting revision.
 
 use paxos_model::mvcc::{Mvcc, Revision, RevisionJump};
 use paxos_model::replica::Replica;
@@ -6,13 +7,14 @@ use paxos_model::replica::durable::Durable;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The time in microseconds since 1970.
-#[allow(clippy::disallowed_methods, reason = "only the time tells two restores of the same data apart")]
+/// Returns the time in microseconds since 1970.
+#[allow(clippy::disallowed_methods, reason = "only the time distinguishes two restores of the same data")]
 pub(super) fn clock_us() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_micros().try_into().unwrap_or(i64::MAX))
 }
 
-/// The first state of a new cluster with the `added` members: see [`Mvcc::recover`].
+/// Returns the initial state of a recovered cluster with the `added` members: see
+/// [`Mvcc::recover`].
 pub(crate) fn recover(
     node: (&Replica<Mvcc>, usize),
     stored: Arc<Durable<Mvcc>>,
@@ -22,7 +24,8 @@ pub(crate) fn recover(
     Mvcc::recover(node, stored, (rand::random::<u64>().max(1), added), jump, clock_us())
 }
 
-/// Logs a jump to `revision`. The node cannot know whether clients have seen a higher one.
+/// Logs warnings about a jump to `revision`, because the node cannot know whether clients have seen
+/// a higher one.
 pub(crate) fn log(jump: RevisionJump, revision: Revision) {
     if !jump.is_short {
         return;

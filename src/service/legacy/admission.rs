@@ -1,8 +1,8 @@
-//! Admits callers below level 2, where the state machine authorizes nothing.
+//! Admits callers below feature level 2, where the state machine checks no permissions.
 //!
-//! A write of one key is authorized by its admission alone. So a quorum must have confirmed the
-//! users within [`VALID`](super::auth_cache::VALID), and a change of the users waits that long
-//! before it is answered. A change is then in force at every node by the time it is acknowledged.
+//! Admission is the only permission check for a write of one key. A quorum must therefore have
+//! confirmed the users within the last [`VALID`](super::auth_cache::VALID), and a change of the
+//! users waits that long before it is acknowledged. By then, every node enforces the change.
 //!
 //! Local reads and the status of a node must work without a quorum, so they need no confirmation.
 
@@ -14,7 +14,8 @@ use paxos_runtime::machine::users::{USERS_KEY, record_of};
 use paxos_runtime::node::Consistency;
 
 impl Legacy {
-    /// The permissions by which to admit a caller. `record` has those that this node has applied.
+    /// Returns the permissions to check a caller against, after a quorum has confirmed them if
+    /// necessary. `record` has the permissions that this node has applied.
     pub(crate) async fn confirm_users(
         &self,
         context: &Context<'_>,
@@ -27,7 +28,7 @@ impl Legacy {
         self.auth.refuse_stranger_if_removed(context, record)?;
         let began = Moment::now();
         let (users, _) = self.read(context.deadline, &USERS_KEY.into(), Consistency::Linearizable).await?;
-        // The authorizer must know these users before another request relies on the confirmation.
+        // Update the authorizer's cache first, before another request relies on the confirmation.
         self.auth.newest_users(&record_of(users));
         self.auth_cache.confirm(began);
         Ok(self.auth.published_permissions(context).await?)

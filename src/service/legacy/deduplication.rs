@@ -1,6 +1,6 @@
 //! Remembers the writes that have an `Idempotency-Key`, so that a retry at any node is not applied
-//! a second time. The raise to level 2 freezes the tables, and they are read until their sessions
-//! expire.
+//! a second time. Once the cluster is raised to level 2, the tables are read-only, and are
+//! consulted until their sessions expire.
 //!
 //! A *deduplication table* is an ordinary client session that all nodes share. Its operations are
 //! called *rows*: row N is the operation with sequence number N, and holds one write and the hash
@@ -46,9 +46,9 @@ use tokio::sync::Mutex;
 
 /// The number of tables.
 pub(super) const TABLES: usize = 16;
-/// A key is remembered until its table has this many further rows.
+/// An idempotency key is remembered until this many further rows are written to its table.
 const REMEMBERED: u64 = 4096;
-/// The session keeps the results of about this many rows. It could keep 1023.
+/// The session caches the results of about this many rows. Its hard limit is 1023.
 const ROWS_MAX: u64 = 900;
 /// The session keeps fewer rows if their values take more than this many bytes.
 const VALUES_BYTES_MAX: usize = 4 << 20;
@@ -56,41 +56,42 @@ const VALUES_BYTES_MAX: usize = 4 << 20;
 /// rows. Copying stops once this size is reached, so that the copies and the longest value fit
 /// into one log entry.
 const REPEATED_BYTES_MAX: usize = 64 << 10;
-/// The first words of each row.
+/// The prefix of the first marker of each row.
 const MARK: &str = "paxos idempotency 1";
 /// The number of the first row. Operation 1 is the first marker alone, and operation 2 the ticket.
 const FIRST_ROW: u64 = 3;
 
-/// What is remembered of a write that was carried out.
+/// The record of an applied write that had an idempotency key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Record {
     /// The hash of the idempotency key.
-    pub(super) name: u128,
-    /// A checksum of the request, so that another request with the same key is noticed.
-    pub(super) request: u32,
+    pub(super) key_hash: u128,
+    /// A checksum of the request, which detects a different request that reuses the key.
+    pub(super) request_checksum: u32,
     /// The version that was written.
     pub(super) ver: u64,
     /// The number of the row that holds the write.
     row: u64,
 }
 
-/// The first marker of a row.
+/// The contents of a row's first marker, which identifies the table and the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Title {
     table: usize,
     ticket: SessionId,
-    /// Every record that is still remembered is in a row from this number on.
+    /// Every record that is still remembered is stored in this row or a later one.
     below: u64,
-    name: u128,
-    request: u32,
+    key_hash: u128,
+    request_checksum: u32,
 }
 
-/// A row as it is found in the result of its operation.
+/// A row, parsed from the cached result of its operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Row {
-    title: Title,
-    repeated: Vec<Record>,
-    /// What became of the write.
+    header: Title,
+    /// The records that this row has copied from older rows.
+    copied: Vec<Record>,
+    /// The result of the client's write.
     pub(super) written: Written,
 }
 
@@ -104,21 +105,29 @@ pub(super) struct Table {
     next: u64,
     /// [`Title::below`] of the latest row.
     below: u64,
-    /// For each row from `below` on, the names that it has and the bytes of its value.
-    rows: BTreeMap<u64, (Vec<u128>, usize)>,
+    /// The size and the idempotency keys of each row from `below` on.
+    rows: BTreeMap<u64, RowSummary>,
     records: BTreeMap<u128, Record>,
+}
+
+/// What a table remembers of one row.
+#[derive(Debug)]
+struct RowSummary {
+    /// The hashed idempotency keys whose records the row holds.
+    key_hashes: Vec<u128>,
+    value_bytes: usize,
 }
 
 /// This node's cached view of each table, up to the last row that it has read. A write request
 /// holds the lock of its table until it has written its row.
 pub(super) type Tables = [Mutex<Option<Table>>; TABLES];
 
-/// The next word of a text as a number, from hexadecimal digits.
+/// Parses the next word as a hexadecimal number.
 fn hex(words: &mut dyn Iterator<Item = &str>) -> Option<u128> {
     u128::from_str_radix(words.next()?, 16).ok()
 }
 
-/// The next word of a text as a number, from decimal digits.
+/// Parses the next word as a decimal number.
 fn decimal<T: FromStr>(words: &mut dyn Iterator<Item = &str>) -> Option<T> {
     words.next()?.parse().ok()
 }
@@ -127,8 +136,8 @@ impl Record {
     fn parse(text: &str) -> Option<Record> {
         let words = &mut text.split('.');
         let record = Record {
-            name: hex(words)?,
-            request: hex(words)?.try_into().ok()?,
+            key_hash: hex(words)?,
+            request_checksum: hex(words)?.try_into().ok()?,
             ver: hex(words)?.try_into().ok()?,
             row: hex(words)?.try_into().ok()?,
         };
@@ -136,10 +145,10 @@ impl Record {
     }
 
     fn text(&self) -> String {
-        format!("{:x}.{:x}.{:x}.{:x}", self.name, self.request, self.ver, self.row)
+        format!("{:x}.{:x}.{:x}.{:x}", self.key_hash, self.request_checksum, self.ver, self.row)
     }
 
-    /// Whether the record still counts when row `number` is written.
+    /// Returns whether the record must still be remembered when row `number` is written.
     fn is_remembered(&self, number: u64) -> bool {
         self.row.saturating_add(REMEMBERED) > number
     }
@@ -152,50 +161,50 @@ impl Title {
             table: decimal(words)?,
             ticket: SessionId { slot: decimal(words)?, position: decimal(words)? },
             below: decimal(words)?,
-            name: hex(words)?,
-            request: hex(words)?.try_into().ok()?,
+            key_hash: hex(words)?,
+            request_checksum: hex(words)?.try_into().ok()?,
         })
     }
 
     fn text(&self) -> String {
-        let Title { table, ticket: SessionId { slot, position }, below, name, request } = self;
-        format!("{MARK} {table} {slot} {position} {below} {name:x} {request:x}")
+        let Title { table, ticket: SessionId { slot, position }, below, key_hash, request_checksum } = self;
+        format!("{MARK} {table} {slot} {position} {below} {key_hash:x} {request_checksum:x}")
     }
 }
 
 impl Row {
-    /// The row whose command had this result.
+    /// Parses a row from the result of its command.
     pub(super) fn parse(reply: &Reply) -> Option<Row> {
         let Reply::Written(results) = reply else { return None };
         let (written, markers) = results.split_last()?;
         let mut texts = markers.iter().map(|(Written::Applied(entry) | Written::Conflict(entry))| &*entry.key);
-        let title = Title::parse(texts.next()?)?;
-        let repeated = texts.flat_map(|text| text.split(' ')).map(Record::parse).collect::<Option<_>>()?;
-        Some(Row { title, repeated, written: written.clone() })
+        let header = Title::parse(texts.next()?)?;
+        let copied = texts.flat_map(|text| text.split(' ')).map(Record::parse).collect::<Option<_>>()?;
+        Some(Row { header, copied, written: written.clone() })
     }
 
-    /// Whether the row holds this request with this idempotency key.
-    pub(super) fn is_of(&self, name: u128, request: u32) -> bool {
-        (self.title.name, self.title.request) == (name, request)
+    /// Returns whether the row holds the request with this hashed idempotency key and checksum.
+    pub(super) fn is_of(&self, key_hash: u128, request_checksum: u32) -> bool {
+        (self.header.key_hash, self.header.request_checksum) == (key_hash, request_checksum)
     }
 }
 
-/// A write that changes nothing, and whose result repeats `text`.
+/// Returns a put that changes nothing, and whose result contains `text`.
 fn marker(text: impl Into<Arc<str>>) -> Put {
     Put { key: text.into(), val: "".into(), ver: Some(0) }
 }
 
-/// The first marker of a table that has no ticket yet.
+/// Returns the text of the first marker of a table that has no ticket yet.
 fn label(table: usize) -> String {
     format!("{MARK} {table}")
 }
 
-/// Operation 1 of a table.
+/// Returns operation 1 of a table's session, which writes only the table's label.
 pub(super) fn first_marker(table: usize) -> Command {
     Command::Write { puts: vec![marker(label(table))], atomic: false }
 }
 
-/// The ticket of `session`, if it is table `number`. Its latest result tells.
+/// Returns the ticket of `session`, if its latest result shows that it is table `number`.
 fn ticket(session: &Session<Mvcc>, number: usize) -> Option<SessionId> {
     let is_label = |done: &_| match done {
         Done::Applied(Reply::Written(results)) => match results.as_slice() {
@@ -206,13 +215,15 @@ fn ticket(session: &Session<Mvcc>, number: usize) -> Option<SessionId> {
     };
     match session.done.get_max()? {
         (2, Done::Opened(ticket)) => session.done.get(&1).is_some_and(is_label).then_some(*ticket),
-        (_, Done::Applied(reply)) => Row::parse(reply).filter(|row| row.title.table == number).map(|p| p.title.ticket),
+        (_, Done::Applied(reply)) => {
+            Row::parse(reply).filter(|row| row.header.table == number).map(|row| row.header.ticket)
+        }
         _ => None,
     }
 }
 
 impl Table {
-    /// Table `number`, if the applied state has it.
+    /// Finds table `number` in the applied state: the valid session with the lowest ticket.
     pub(super) fn find(executor: &Executor<Mvcc>, number: usize) -> Option<Table> {
         let clients = executor.sessions.iter().filter(|(_, session)| session.owner.is_none());
         let mut open: Vec<_> = clients.filter_map(|(id, session)| Some((ticket(session, number)?, *id))).collect();
@@ -244,60 +255,65 @@ impl Table {
         !session.done.is_empty() && session.acknowledged_below <= self.next
     }
 
-    fn add(&mut self, number: u64, Row { title, repeated, written }: Row) {
-        let mut names: Vec<u128> = repeated.iter().map(|record| record.name).collect();
-        self.records.extend(repeated.into_iter().map(|record| (record.name, record)));
+    /// Adds row `number` to the cached view, and drops the rows and records that are no longer
+    /// needed.
+    fn add(&mut self, number: u64, Row { header, copied, written }: Row) {
+        let mut key_hashes: Vec<u128> = copied.iter().map(|record| record.key_hash).collect();
+        self.records.extend(copied.into_iter().map(|record| (record.key_hash, record)));
         let (Written::Applied(entry) | Written::Conflict(entry)) = &written;
         let bytes = entry.val.len();
         if matches!(written, Written::Applied(_)) {
-            names.push(title.name);
-            let Title { name, request, .. } = title;
-            self.records.insert(name, Record { name, request, ver: entry.ver, row: number });
+            key_hashes.push(header.key_hash);
+            let Title { key_hash, request_checksum, .. } = header;
+            self.records.insert(key_hash, Record { key_hash, request_checksum, ver: entry.ver, row: number });
         }
-        self.rows.insert(number, (names, bytes));
-        self.below = self.below.max(title.below);
+        self.rows.insert(number, RowSummary { key_hashes, value_bytes: bytes });
+        self.below = self.below.max(header.below);
         let kept = self.rows.split_off(&self.below);
-        for name in std::mem::replace(&mut self.rows, kept).into_values().flat_map(|(names, _)| names) {
-            if self.records.get(&name).is_some_and(|record| !record.is_remembered(number)) {
-                self.records.remove(&name);
+        for key_hash in std::mem::replace(&mut self.rows, kept).into_values().flat_map(|row| row.key_hashes) {
+            if self.records.get(&key_hash).is_some_and(|record| !record.is_remembered(number)) {
+                self.records.remove(&key_hash);
             }
         }
     }
 
-    /// What is remembered of the write with this idempotency key.
-    pub(super) fn record(&self, name: u128) -> Option<Record> {
-        self.records.get(&name).copied()
+    /// Returns the record of the write with this hashed idempotency key.
+    pub(super) fn record(&self, key_hash: u128) -> Option<Record> {
+        self.records.get(&key_hash).copied()
     }
 
-    /// The hashes of all idempotency keys that are remembered, in order.
-    pub(super) fn names(&self) -> Vec<u128> {
+    /// Returns the hashes of all remembered idempotency keys, sorted.
+    pub(super) fn key_hashes(&self) -> Vec<u128> {
         self.records.keys().copied().collect()
     }
 
-    /// Builds a next row that writes nothing. Once it has a result, no row can be applied any more
-    /// that a node has built from this state or an earlier one.
+    /// Builds the next row without a write. Once this row has a result, no row that any node built
+    /// from this state or an earlier one can be applied.
     pub(super) fn next_empty_row(&self) -> (OperationId, u64, Command) {
         self.next_row(0, 0, marker(label(self.number)))
     }
 
-    /// Builds the next row for `put`. `name` is the hash of the idempotency key, and `request` is
+    /// Builds the next row for `put`. `key_hash` is the hash of the idempotency key, and `request_checksum` is
     /// a checksum of the request. Returns the operation ID, the sequence number below which cached
     /// results may be dropped, and the command.
-    pub(super) fn next_row(&self, name: u128, request: u32, put: Put) -> (OperationId, u64, Command) {
+    pub(super) fn next_row(&self, key_hash: u128, request_checksum: u32, put: Put) -> (OperationId, u64, Command) {
         let number = self.next;
         let mut below = self.below;
-        let mut bytes = put.val.len() + self.rows.values().map(|(_, bytes)| bytes).sum::<usize>();
+        let mut bytes = put.val.len() + self.rows.values().map(|row| row.value_bytes).sum::<usize>();
         let mut markers = vec![String::new()];
-        let mut repeated = 0;
+        let mut copied_bytes = 0;
+        // Drop the oldest rows while the session caches too much, and copy their records to this
+        // row.
         while below < number
             && (number - below >= ROWS_MAX || bytes > VALUES_BYTES_MAX)
-            && (repeated == 0 || repeated < REPEATED_BYTES_MAX)
+            && (copied_bytes == 0 || copied_bytes < REPEATED_BYTES_MAX)
         {
-            let (names, size) = self.rows.get(&below).map_or((&[][..], 0), |(names, size)| (names, *size));
-            let records = names.iter().filter_map(|name| self.records.get(name));
+            let (key_hashes, size) =
+                self.rows.get(&below).map_or((&[][..], 0), |row| (&row.key_hashes[..], row.value_bytes));
+            let records = key_hashes.iter().filter_map(|key_hash| self.records.get(key_hash));
             for record in records.filter(|record| record.is_remembered(number)) {
                 let text = record.text();
-                repeated += text.len();
+                copied_bytes += text.len();
                 match markers.last_mut().filter(|last| markers_fit(last, &text)) {
                     Some(last) => {
                         last.push(' ');
@@ -309,15 +325,16 @@ impl Table {
             bytes -= size;
             below += 1;
         }
-        markers[0] = Title { table: self.number, ticket: self.ticket, below, name, request }.text();
+        markers[0] = Title { table: self.number, ticket: self.ticket, below, key_hash, request_checksum }.text();
         let puts = markers.into_iter().map(marker).chain([put]).collect();
-        // Only what an earlier row repeated may be forgotten: another node may win this number.
+        // Acknowledge only the rows that an earlier row has copied. This row's copies do not count
+        // yet, because another node may win this row number.
         (OperationId { session: self.session, sequence: number }, self.below, Command::Write { puts, atomic: false })
     }
 }
 
-/// Whether `text` fits into the marker `last`. The first marker is empty until the end, and takes
-/// none.
+/// Returns whether `text` fits into the marker `last`. The first marker stays empty until the
+/// header is written into it, and takes no records.
 fn markers_fit(last: &str, text: &str) -> bool {
     !last.is_empty() && last.len() + 1 + text.len() <= KEY_MAX
 }

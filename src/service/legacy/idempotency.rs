@@ -1,23 +1,25 @@
-//! Idempotency keys below level 2, where the state machine does not remember them.
+//! Implements idempotency keys below level 2, where the state machine does not remember them.
 //!
-//! The cluster records these writes in deduplication tables: client sessions that all nodes share.
-//! [`super::deduplication`] describes their format, and why no write is carried out twice. This
-//! file hashes the keys, opens tables and submits their rows.
+//! The cluster records writes with such keys in deduplication tables: client sessions that all
+//! nodes share. [`super::deduplication`] describes their format, and why no write is applied twice.
+//! This module hashes the keys, opens tables and submits their rows.
 //!
 //! # Owners
 //!
-//! A key is hashed with its owner, so that users don't get each other's answers. While there are no
-//! users, it has none. So the hash changes when the first user is made and when all are removed,
-//! and a write also looks for the hash that it would have had before.
+//! A key is hashed together with its *owner*, the calling user, so that users never get each
+//! other's answers. While there are no users, a key has no owner. The hash therefore changes when
+//! the first user is created and when all users are removed, so a write also looks up its *former*
+//! hash, from before that change.
 //!
-//! A first attempt with that hash may still be under way at another node. Two rules keep it from
-//! being applied beside the retry. A row is built only from a state in which its key has that
-//! owner. And before the first look into a table after a change of the users, a node writes an
-//! empty row, which takes the number of every row that was built before.
+//! A first attempt with the former hash may still be in progress at another node. Two rules prevent
+//! it from being applied in addition to the retry. First, a row is built only from a state in which
+//! the key still has the owner that was hashed. Second, before its first lookup in a table after a
+//! change of the users, a node writes an empty row. That row takes the row number that any earlier
+//! attempt would need.
 
 use super::deduplication::{self, Record, Row, TABLES, Table};
 use super::reads::answer_of;
-use super::state::{Attempt, Failure, Legacy, unless_raised};
+use super::state::{Attempt, Failure, FinalNames, Legacy, unless_raised};
 use crate::service::request::{Answered, Context, Error, IdempotencyKey, Rejection, Unavailable, hash_of};
 use paxos_model::kv::Put;
 use paxos_model::mvcc::{self, KeyRange, Required, Users};
@@ -33,32 +35,33 @@ use tokio::time::{Instant, timeout_at};
 /// An idempotency key as the cluster stores it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct HashedKey {
-    /// The hash of the owner and the text.
-    name: u128,
-    /// The hash from before the first user was made, or before all users were removed.
-    former_name: Option<u128>,
+    /// The hash of the key's owner and text.
+    key_hash: u128,
+    /// The hash from before the first user was created, or before all users were removed.
+    former_key_hash: Option<u128>,
     /// `None` if permissions are not enforced.
     owner: Option<Arc<str>>,
-    /// The version of the users that says so.
+    /// The version of the user table from which `owner` was taken.
     users_version: u64,
-    /// What the write requires.
+    /// The permission that the write requires.
     required: Required,
-    /// A checksum of what the request asks for.
-    request: u32,
+    /// A checksum of the request's contents.
+    request_checksum: u32,
 }
 
-/// The hash of the idempotency key `text` of this `owner`.
+/// Hashes the idempotency key `text` together with its `owner`.
 fn name_of(owner: Option<&str>, text: &str) -> u128 {
     owner.map_or_else(|| hash_of(text), |owner| hash_of(&format!("{owner}\n{text}")))
 }
 
-/// The owner that `caller` is among `users`. `None` if permissions are not enforced.
+/// Returns the owner of the idempotency keys of `caller`, or `None` if permissions are not
+/// enforced.
 fn owner_of(users: &Users, caller: &mvcc::Caller) -> Option<Arc<str>> {
     users.user_of(caller).filter(|_| users.are_enforced()).map(|user| user.owner.clone())
 }
 
 impl Legacy {
-    /// The form in which the tables have the `key` of the caller's `write`.
+    /// Authorizes the caller's `write`, and hashes its idempotency `key` as the tables store it.
     pub(super) async fn hash_key(
         &self,
         context: &Context<'_>,
@@ -72,19 +75,26 @@ impl Legacy {
         let users = self.auth.users_of(&record);
         let caller = context.caller.for_store();
         let owner = owner_of(&users, &caller);
-        let former_name = match owner {
+        let former_key_hash = match owner {
             Some(_) => Some(name_of(None, key.text)),
             None => {
                 let former = users.user_of(&caller).or(users.former_user_of(&caller));
                 former.map(|user| name_of(Some(&user.owner), key.text))
             }
         };
-        let name = name_of(owner.as_deref(), key.text);
-        Ok(HashedKey { name, former_name, owner, users_version: record.0, required, request: key.checksum(write) })
+        let key_hash = name_of(owner.as_deref(), key.text);
+        Ok(HashedKey {
+            key_hash,
+            former_key_hash,
+            owner,
+            users_version: record.0,
+            required,
+            request_checksum: key.checksum(write),
+        })
     }
 
-    /// The answer that the caller's `write` with this `key` got before the raise to feature level
-    /// 2, if a table still has it. This node must have applied the raise.
+    /// Returns the answer that the caller's `write` with this `key` received before the raise to
+    /// feature level 2, if a table still has it. This node must have applied the raise.
     pub(super) async fn answer_before_raise(
         &self,
         context: &Context<'_>,
@@ -94,9 +104,9 @@ impl Legacy {
         if self.tables_gone.iter().all(|is_gone| is_gone.load(Ordering::Relaxed)) {
             return Ok(None);
         }
-        let once = self.hash_key(context, key, write).await?;
-        for name in [once.name].into_iter().chain(once.former_name) {
-            let number = table_of(name);
+        let hashed_key = self.hash_key(context, key, write).await?;
+        for key_hash in [hashed_key.key_hash].into_iter().chain(hashed_key.former_key_hash) {
+            let number = table_of(key_hash);
             if self.tables_gone[number].load(Ordering::Relaxed) {
                 continue;
             }
@@ -105,37 +115,41 @@ impl Legacy {
                 return Err(Error::restarted());
             }
             let record = {
-                let mut known = self.lock_table(context.deadline, number).await?;
-                if !known.as_mut().is_some_and(|table| table.read(&state)) {
-                    *known = Table::find(&state, number);
+                let mut cached_table = self.lock_table(context.deadline, number).await?;
+                if !cached_table.as_mut().is_some_and(|table| table.read(&state)) {
+                    *cached_table = Table::find(&state, number);
                 }
-                self.tables_gone[number].store(known.is_none(), Ordering::Relaxed);
-                known.as_ref().and_then(|table| table.record(name))
+                self.tables_gone[number].store(cached_table.is_none(), Ordering::Relaxed);
+                cached_table.as_ref().and_then(|table| table.record(key_hash))
             };
-            // Under the former name, another request with this text may be that of another client.
-            if let Some(record) = record.filter(|record| name == once.name || record.request == once.request) {
-                self.auth.authorize_by_quorum(context, &once.required).await?;
-                return Ok(Some(once.answer(&record, write)?));
+            // Under the former hash, a different request with the same key may come from another
+            // client, so it is not reported as a reused key.
+            if let Some(record) = record.filter(|record| {
+                key_hash == hashed_key.key_hash || record.request_checksum == hashed_key.request_checksum
+            }) {
+                self.auth.authorize_by_quorum(context, &hashed_key.required).await?;
+                return Ok(Some(hashed_key.answer(&record, write)?));
             }
         }
         Ok(None)
     }
 }
 
-/// The number of the table that remembers the key with this hash.
-fn table_of(name: u128) -> usize {
-    (name % TABLES as u128) as usize
+/// Returns the number of the table that stores the key with this hash.
+fn table_of(key_hash: u128) -> usize {
+    (key_hash % TABLES as u128) as usize
 }
 
 impl HashedKey {
-    /// The number of the table that remembers this key.
+    /// Returns the number of the table that stores this key.
     fn table(&self) -> usize {
-        table_of(self.name)
+        table_of(self.key_hash)
     }
 
-    /// The answer to a request whose key has `record`.
+    /// Rebuilds the answer to a repeated `write` from its `record`. Fails if the record belongs to
+    /// a different request.
     fn answer(&self, record: &Record, write: &mvcc::Write) -> Result<Answered, Error> {
-        if record.request != self.request {
+        if record.request_checksum != self.request_checksum {
             let why = "another request had the same idempotency key; this one was not carried out";
             return Err(Rejection::IdempotencyKeyReused.because(why));
         }
@@ -148,10 +162,11 @@ impl HashedKey {
 
 fn late() -> Error {
     Unavailable::Busy
-        .because("other writes with idempotency keys took all of its time; the request was not carried out")
+        .because("timed out waiting for other writes with idempotency keys; the request was not carried out")
 }
 
-/// The error of an operation that only prepares a write.
+/// Converts the error of a preparatory operation. Even if that operation's outcome is unknown, the
+/// client's write was not executed.
 fn nothing_written(error: Error) -> Error {
     match error {
         Error::Unknown(..) => Error::read_failed("no answer in time"),
@@ -160,105 +175,108 @@ fn nothing_written(error: Error) -> Error {
 }
 
 impl Legacy {
-    /// The answer that the same request got under its former hash, if there is one.
+    /// Returns the answer that the same request received under its former hash, if there is one.
     pub(super) async fn former_answer(
         &self,
         context: &Context<'_>,
-        once: &HashedKey,
+        hashed_key: &HashedKey,
         write: &mvcc::Write,
     ) -> Attempt<Option<Answered>> {
-        let Some(name) = once.former_name else { return Ok(None) };
-        let former = HashedKey { name, ..once.clone() };
+        let Some(key_hash) = hashed_key.former_key_hash else { return Ok(None) };
+        let former = HashedKey { key_hash, ..hashed_key.clone() };
         let final_names = || self.final_names[former.table()].lock().unwrap_or_else(PoisonError::into_inner);
-        let is_among_final = || {
-            let names = final_names();
-            let (_, names) = names.as_ref().filter(|(version, _)| *version >= once.users_version)?;
-            Some(names.binary_search(&name).is_ok())
+        let is_among_frozen = || {
+            let guard = final_names();
+            let frozen = guard.as_ref().filter(|frozen| frozen.users_version >= hashed_key.users_version)?;
+            Some(frozen.key_hashes.binary_search(&key_hash).is_ok())
         };
-        if is_among_final() == Some(false) {
+        if is_among_frozen() == Some(false) {
             return Ok(None);
         }
-        let mut known = self.lock_table(context.deadline, former.table()).await?;
-        self.read_table(context, &former, &mut known, 0).await?;
-        if is_among_final().is_none() {
-            if let Some((id, acknowledged_below, command)) = known.as_ref().map(Table::next_empty_row) {
+        let mut cached_table = self.lock_table(context.deadline, former.table()).await?;
+        self.read_table(context, &former, &mut cached_table, 0).await?;
+        if is_among_frozen().is_none() {
+            if let Some((id, acknowledged_below, command)) = cached_table.as_ref().map(Table::next_empty_row) {
                 let done = self.node.act(context.deadline, Some((id, acknowledged_below)), Act::Apply(command)).await;
                 unless_raised(done.map_err(nothing_written)?)?;
-                self.read_table(context, &former, &mut known, 0).await?;
+                self.read_table(context, &former, &mut cached_table, 0).await?;
             }
-            *final_names() = Some((once.users_version, known.as_ref().map(Table::names).unwrap_or_default()));
+            let key_hashes = cached_table.as_ref().map(Table::key_hashes).unwrap_or_default();
+            *final_names() = Some(FinalNames { users_version: hashed_key.users_version, key_hashes });
         }
-        // Another request with this text may be that of another client.
-        let record = known.as_ref().and_then(|table| table.record(name));
-        Ok(record.and_then(|record| once.answer(&record, write).ok()))
+        // Ignore a different request with the same key, since it may come from another client.
+        let record = cached_table.as_ref().and_then(|table| table.record(key_hash));
+        Ok(record.and_then(|record| hashed_key.answer(&record, write).ok()))
     }
 
-    /// Does `write` as `put` in a row of a table, unless an earlier row has the key `once`.
+    /// Applies `write` as `put` in a new row of its table, unless an earlier row has the same
+    /// idempotency key.
     pub(super) async fn put_once(
         &self,
         context: &Context<'_>,
-        once: &HashedKey,
+        hashed_key: &HashedKey,
         write: &mvcc::Write,
         put: Put,
     ) -> Attempt<Answered> {
         let deadline = context.deadline;
-        let mut known = self.lock_table(deadline, once.table()).await?;
+        let mut cached_table = self.lock_table(deadline, hashed_key.table()).await?;
         loop {
             if Instant::now() >= deadline {
                 return Err(late().into());
             }
-            self.read_table(context, once, &mut known, 0).await?;
-            let Some(table) = &*known else {
-                self.open_table(deadline, once).await?;
+            self.read_table(context, hashed_key, &mut cached_table, 0).await?;
+            let Some(table) = &*cached_table else {
+                self.open_table(deadline, hashed_key).await?;
                 continue;
             };
-            if let Some(record) = table.record(once.name) {
-                return Ok(once.answer(&record, write)?);
+            if let Some(record) = table.record(hashed_key.key_hash) {
+                return Ok(hashed_key.answer(&record, write)?);
             }
-            let (id, acknowledged_below, command) = table.next_row(once.name, once.request, put.clone());
+            let (id, acknowledged_below, command) =
+                table.next_row(hashed_key.key_hash, hashed_key.request_checksum, put.clone());
             let done = self.node.act(deadline, Some((id, acknowledged_below)), Act::Apply(command)).await;
             let done = done.map_err(|error| match error {
-                // The caller knows nothing of this session.
+                // Do not mention the table's session, which the caller does not know.
                 Error::Unknown(..) => {
                     Error::write_unknown("no answer in time: repeat the request with the same idempotency key")
                 }
                 _ => error,
             })?;
-            // The result is that of the first write that got this row, perhaps at another node.
+            // The result belongs to the write that won this row number, perhaps at another node.
             if let Done::Applied(reply) = &unless_raised(done)?
                 && let Some(row) = Row::parse(reply)
-                && row.is_of(once.name, once.request)
+                && row.is_of(hashed_key.key_hash, hashed_key.request_checksum)
             {
                 return Ok(answer_of(row.written));
             }
         }
     }
 
-    /// The answer to an already completed request with the same idempotency key, if there is one.
+    /// Returns the answer to a completed request with the same idempotency key, if there is one.
     pub(super) async fn earlier_answer(
         &self,
         context: &Context<'_>,
-        once: &HashedKey,
+        hashed_key: &HashedKey,
         write: &mvcc::Write,
     ) -> Attempt<Option<Answered>> {
-        let mut known = self.lock_table(context.deadline, once.table()).await?;
+        let mut cached_table = self.lock_table(context.deadline, hashed_key.table()).await?;
         let confirmed = self.node.barrier(context.deadline, Consistency::Linearizable).await?;
-        self.read_table(context, once, &mut known, confirmed).await?;
-        let record = known.as_ref().and_then(|table| table.record(once.name));
-        Ok(record.map(|record| once.answer(&record, write)).transpose()?)
+        self.read_table(context, hashed_key, &mut cached_table, confirmed).await?;
+        let record = cached_table.as_ref().and_then(|table| table.record(hashed_key.key_hash));
+        Ok(record.map(|record| hashed_key.answer(&record, write)).transpose()?)
     }
 
     async fn lock_table(&self, deadline: Instant, number: usize) -> Result<MutexGuard<'_, Option<Table>>, Error> {
         timeout_at(deadline, self.tables[number].lock()).await.map_err(|_| late())
     }
 
-    /// Reads what the applied state has of the table, with everything below `slot`. In that state
-    /// the caller must be allowed to write, and be the owner of the key.
+    /// Updates `cached_table` from an applied state that includes every slot below `slot`. Fails unless,
+    /// in that state, the caller may write and still owns the idempotency key.
     async fn read_table(
         &self,
         context: &Context<'_>,
-        once: &HashedKey,
-        known: &mut Option<Table>,
+        hashed_key: &HashedKey,
+        cached_table: &mut Option<Table>,
         slot: Slot,
     ) -> Attempt<()> {
         let executor = self.node.applied_state(context.deadline, slot).await?;
@@ -266,25 +284,26 @@ impl Legacy {
             return Err(Failure::Raised);
         }
         let permissions = executor.machine.permissions();
-        self.auth.authorize_against(context, &once.required, &permissions)?;
-        if owner_of(&self.auth.users_of(&permissions), &context.caller.for_store()) != once.owner {
+        self.auth.authorize_against(context, &hashed_key.required, &permissions)?;
+        if owner_of(&self.auth.users_of(&permissions), &context.caller.for_store()) != hashed_key.owner {
             return Err(Unavailable::Busy
                 .because("the users have just changed; the request was not carried out")
                 .into());
         }
-        if !known.as_mut().is_some_and(|table| table.read(&executor)) {
-            *known = Table::find(&executor, once.table());
+        if !cached_table.as_mut().is_some_and(|table| table.read(&executor)) {
+            *cached_table = Table::find(&executor, hashed_key.table());
         }
         Ok(())
     }
 
-    /// Opens a table. Others may do so at the same time: the applied state tells which one counts.
-    async fn open_table(&self, deadline: Instant, once: &HashedKey) -> Attempt<()> {
+    /// Opens a session for a table. Other nodes may do so concurrently, and the lowest ticket
+    /// decides which session is used.
+    async fn open_table(&self, deadline: Instant, hashed_key: &HashedKey) -> Attempt<()> {
         let session = match self.node.act(deadline, None, Act::OpenSession).await.map_err(nothing_written)? {
             Done::Opened(session) => session,
             other => return Err(Error::unexpected(&other).into()),
         };
-        let marker = Act::Apply(deduplication::first_marker(once.table()));
+        let marker = Act::Apply(deduplication::first_marker(hashed_key.table()));
         for (sequence, act) in [(1, marker), (2, Act::OpenSession)] {
             let id = OperationId { session, sequence };
             unless_raised(self.node.act(deadline, Some((id, 1)), act).await.map_err(nothing_written)?)?;
@@ -321,7 +340,8 @@ mod tests {
             self.apply(Operation::InSession { id, by_node: false, acknowledged_below, act })
         }
 
-        /// Opens table 0 as a node does, in the session that operation `sequence` of a node opens.
+        /// Opens table 0 as a node does. Operation `sequence` of the session `node` opens the
+        /// table's session.
         fn open_table(&mut self, node: SessionId, sequence: u64) {
             let id = OperationId { session: node, sequence };
             let open = Operation::InSession { id, by_node: true, acknowledged_below: 1, act: Act::OpenSession };
@@ -338,9 +358,9 @@ mod tests {
         }
     }
 
-    /// Whether other nodes would accept the command: its keys must have a valid length, and its
-    /// size must be below 1/64 of the message size limit (72 MiB), so that a promise message can
-    /// carry 64 such commands.
+    /// Returns whether other nodes would accept the command: its keys must have a valid length, and
+    /// its size must be below 1/64 of the message size limit (72 MiB), so that a promise message
+    /// can carry 64 such commands.
     fn is_let_in(command: &Command) -> bool {
         let Command::Write { puts, .. } = command else { return false };
         puts.iter().all(|put| (1..=KEY_MAX).contains(&put.key.len())) && Mvcc::size(command) < (72 << 20) / 64
@@ -360,7 +380,8 @@ mod tests {
         log.open_table(node, 2);
         let mut b = Table::find(&log.0, 0).expect("there are two");
         assert!(Table::find(&log.0, 1).is_none());
-        // Both try the same row, with different keys. The second one learns who got it.
+        // Both nodes submit the same row number with different keys. The second one learns which
+        // write won.
         let (id, below, command) = a.next_row(7, 1, put("a"));
         let first = log.act((id, below), Act::Apply(command)).expect("it is applied");
         let (id, below, command) = b.next_row(8, 1, put("b"));
@@ -369,7 +390,10 @@ mod tests {
         let row = Row::parse(&reply).expect("it is a row");
         assert!(row.is_of(7, 1) && !row.is_of(8, 1) && !row.is_of(7, 2));
         assert!(b.read(&log.0));
-        assert_eq!((b.record(7).map(|record| (record.request, record.ver)), b.record(8)), (Some((1, 1)), None));
+        assert_eq!(
+            (b.record(7).map(|record| (record.request_checksum, record.ver)), b.record(8)),
+            (Some((1, 1)), None)
+        );
         // Simulate a client that guesses the name of the table's session and writes in it. This
         // invalidates the table, so nodes switch to the second table that was opened above.
         for acknowledged_below in [1 << 60, u64::MAX] {
@@ -391,15 +415,15 @@ mod tests {
         log.open_table(node, 1);
         let mut known = Table::find(&log.0, 0).expect("there is one");
         let large = "v".repeat(1 << 20);
-        for name in 0..6000u128 {
-            let put = put(if name % 500 < 10 { &large } else { "small" });
-            let (id, below, command) = known.next_row(name, 5, put);
-            assert!(is_let_in(&command), "other nodes accept row {name}");
-            assert!(matches!(log.act((id, below), Act::Apply(command)), Some(Done::Applied(_))), "row {name}");
+        for key_hash in 0..6000u128 {
+            let put = put(if key_hash % 500 < 10 { &large } else { "small" });
+            let (id, below, command) = known.next_row(key_hash, 5, put);
+            assert!(is_let_in(&command), "other nodes accept row {key_hash}");
+            assert!(matches!(log.act((id, below), Act::Apply(command)), Some(Done::Applied(_))), "row {key_hash}");
             assert!(known.read(&log.0));
-            if name % 1000 == 999 {
+            if key_hash % 1000 == 999 {
                 let fresh = Table::find(&log.0, 0).expect("there is one");
-                for earlier in name.saturating_sub(4000)..=name {
+                for earlier in key_hash.saturating_sub(4000)..=key_hash {
                     assert_eq!(fresh.record(earlier), known.record(earlier));
                     assert_eq!(fresh.record(earlier).map(|record| u128::from(record.ver)), Some(earlier + 1));
                 }

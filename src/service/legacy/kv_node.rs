@@ -1,7 +1,8 @@
-//! Serves a node that runs [`Kv`], as the released constructors start it.
+//! Lets the service run on a node whose state machine is [`Kv`], as the released constructors start
+//! it.
 //!
-//! `Kv` is an [`Mvcc`] that stays below level 2. Its requests, answers and states are converted
-//! here, and nowhere else.
+//! `Kv` behaves like an [`Mvcc`] that stays below level 2. Only this module converts its requests,
+//! answers and states.
 
 use crate::service::node::{Link, MachineHandle, Queued, State, of_replica, states_of};
 use futures_util::future::{BoxFuture, Either};
@@ -22,7 +23,8 @@ struct KvNode {
     converted: Arc<Mutex<Converted>>,
 }
 
-/// The sessions of the last state in both forms, so that only those that change are converted.
+/// The sessions of the last state, before and after conversion. Only sessions that have changed
+/// since are converted again.
 #[derive(Default)]
 struct Converted {
     from: Executor<Kv>,
@@ -36,7 +38,7 @@ impl From<NodeHandle<Kv>> for Link {
 }
 
 impl MachineHandle for KvNode {
-    /// Refuses a request of level 2.
+    /// Converts and queues a request. Refuses requests that need level 2.
     fn queue(&self, waiter: (Waiter, bool), request: RequestOf<Mvcc>, timeout_ms: u32) -> Result<Queued, Overloaded> {
         let answer = self.handle.queue_for(waiter, request_for_kv(request).ok_or(Overloaded)?, timeout_ms)?;
         Ok(Either::Right(answer.map(|answer| answer.map(converted_answer)).boxed()))
@@ -45,7 +47,7 @@ impl MachineHandle for KvNode {
     fn states(&self) -> BoxStream<'static, State> {
         let converted = self.converted.clone();
         let convert = move |state| {
-            Arc::new(converted.lock().unwrap_or_else(PoisonError::into_inner).next(Arc::unwrap_or_clone(state)))
+            Arc::new(converted.lock().unwrap_or_else(PoisonError::into_inner).convert(Arc::unwrap_or_clone(state)))
         };
         states_of(&self.handle).map(convert).boxed()
     }
@@ -70,7 +72,7 @@ fn converted_answer(answer: ClientAnswer<Kv>) -> ClientAnswer<Mvcc> {
 }
 
 impl Converted {
-    fn next(&mut self, Executor { applied, machine, sessions, settings }: Executor<Kv>) -> Executor<Mvcc> {
+    fn convert(&mut self, Executor { applied, machine, sessions, settings }: Executor<Kv>) -> Executor<Mvcc> {
         for ended in self.from.sessions.keys().filter(|id| !sessions.contains_key(*id)) {
             self.to.sessions.remove(ended);
         }
@@ -93,6 +95,7 @@ fn converted(done: Done<paxos_model::kv::Reply>) -> Done<mvcc::Reply> {
     }
 }
 
+/// Converts a request for `Kv`. Returns `None` if it needs level 2.
 fn request_for_kv(request: RequestOf<Mvcc>) -> Option<RequestOf<Kv>> {
     Some(match request {
         Request::Write { session, act } => {

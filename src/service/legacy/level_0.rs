@@ -1,4 +1,5 @@
-//! Level 0, at which the log has no settings, and each node goes by its configuration file.
+//! Supports feature level 0, at which the log has no settings, and each node uses its configuration
+//! file.
 
 use super::state::{Attempt, Legacy};
 use crate::service::node::{Deployment, OWN_TIMEOUT};
@@ -11,12 +12,12 @@ use paxos_runtime::cluster::level::{behind, first_settings};
 use std::sync::Arc;
 
 impl Legacy {
-    /// The settings in this node's configuration file.
+    /// Returns the settings in this node's configuration file.
     pub(crate) fn settings_of_file(&self) -> Arc<Settings> {
         Arc::new(Settings { level: 0, ..Settings::clone(&self.node.deployment.file) })
     }
 
-    /// Settings in which the members that this node was started with are the voters.
+    /// Returns settings whose voters are the members that this node was started with.
     pub(crate) fn members_of_file(&self) -> Arc<Settings> {
         let voters = Configuration::of_voters(self.node.about.members.len());
         Arc::new(Settings { level: 0, ..Settings::of_file(&voters, &Options::default()) })
@@ -27,7 +28,8 @@ impl Legacy {
     pub(crate) async fn leave_level_0(&self) -> Attempt<bool> {
         let about = &self.node.about;
         let Deployment { versions, file, .. } = &self.node.deployment;
-        // A node that joins a cluster has no members in its file. It learns the level from others.
+        // A joining node has no members in its configuration file. It learns the level from its
+        // peers.
         if self.node.status().borrow().level > 0 || about.members.is_empty() {
             return Ok(true);
         }
@@ -36,7 +38,7 @@ impl Legacy {
             let why = format!("nodes {behind:?} are not connected yet, or must run this version first");
             return Err(Unavailable::NotUpgraded.because(why).into());
         }
-        // The next call shows whether it has worked.
+        // Ignore the result: the next call sees whether the level was raised.
         let raise = Act::RaiseLevel(first_settings(file, versions));
         let _ = self.node.act_in_temporary_session(self.node.deadline_after(OWN_TIMEOUT), raise).await;
         Ok(false)

@@ -1,10 +1,13 @@
-//! Feature levels 0 and 1, at which the state machine is [`Kv`](paxos_model::kv::Kv).
+//! Serves requests at feature levels 0 and 1, at which the state machine is
+//! [`Kv`](paxos_model::kv::Kv).
 //!
-//! That machine has no revisions, and its commands name no caller. So the node does what the state
-//! machine does at level 2: it authorizes, checks conditions, and remembers idempotency keys.
+//! `Kv` has no revisions, and its commands do not identify a caller. The node therefore does what
+//! the state machine does at level 2: it checks permissions and conditions, and remembers
+//! idempotency keys.
 //!
-//! Only [`super::level`] calls this module. An operation that finds the cluster at level 2 ends
-//! with [`Failure::Raised`] and has done nothing, and that module repeats it in the newest form.
+//! Only [`super::level`] calls this module. If an operation finds that the cluster has reached
+//! level 2, it does nothing and fails with [`Failure::Raised`]. `level` then retries it in its
+//! level 2 form.
 
 mod admission;
 mod auth_cache;

@@ -1,4 +1,5 @@
-//! Reads one key below level 2. The query names no caller, so the node authorizes the answer.
+//! Reads one key below level 2. The query does not identify its caller, so the node checks the
+//! permission.
 
 use super::state::{Attempt, Failure, Legacy, reply_with};
 use crate::service::request::{Answered, Context, Error};
@@ -9,12 +10,12 @@ use paxos_runtime::node::Consistency;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// The record with the fields of `entry`, which are all that `/kvstore/` shows.
+/// Converts `entry` to a record without revisions. `/kvstore/` shows only the fields of an entry.
 pub(super) fn record_from(Entry { key, val, ver }: Entry) -> Record {
     Record { key: key.into(), value: val.into(), ver, ..Record::default() }
 }
 
-/// The result of a write that the state machine reports as `written`.
+/// Converts the state machine's result of a write to the service's answer.
 pub(super) fn answer_of(written: Written) -> Answered {
     let is_conflict = matches!(written, Written::Conflict(_));
     let (Written::Applied(entry) | Written::Conflict(entry)) = written;
@@ -22,7 +23,7 @@ pub(super) fn answer_of(written: Written) -> Answered {
 }
 
 impl Legacy {
-    /// Answers `read`. Also returns the first slot that was not applied then.
+    /// Answers `read`. Also returns the first slot that was not yet applied at that time.
     pub(crate) async fn query(
         &self,
         context: &Context<'_>,
@@ -53,8 +54,8 @@ impl Legacy {
         let unchanged = Some(permissions.borrow()).filter(|record| !record.has_changed()).and_then(|it| it.clone());
         let (found, permissions) = match unchanged {
             Some(permissions) => ((record_from(entry), applied), permissions),
-            // The answer may be from before the change of the users or from after it. One state has
-            // the record together with its users.
+            // The users changed during the read, so it is unknown which of them apply to the
+            // answer. Read the record and the users again from a single state.
             None => {
                 let state = self.node.applied_state(context.deadline, applied).await?;
                 let entry = state.machine.released().ok_or(Failure::Raised)?.get(key);

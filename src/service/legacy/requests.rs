@@ -1,4 +1,4 @@
-//! Does the requests of level 2 that have a legacy form, and converts the replies.
+//! Executes the level 2 requests that have a legacy equivalent, and converts the replies.
 
 use super::reads::answer_of;
 use super::state::{Attempt, Legacy, reply_with};
@@ -7,7 +7,8 @@ use paxos_model::mvcc::{KeyRange, Reply, Request, Required, Response, Restore, R
 use std::sync::Arc;
 
 impl Legacy {
-    /// Does `request` for an admitted caller. The result of the reply is no error.
+    /// Executes `request` for an admitted caller. A failure is returned as an error, never inside
+    /// the reply.
     pub(crate) async fn submit(
         &self,
         context: &Context<'_>,
@@ -25,8 +26,8 @@ impl Legacy {
         }))
     }
 
-    /// The reply that the caller's `write` with this `key` got before the raise to level 2, if a
-    /// deduplication table still has it. This node must have applied the raise.
+    /// Returns the reply that the caller's `write` with this `key` received before the raise to
+    /// level 2, if a deduplication table still has it. This node must have applied the raise.
     pub(crate) async fn reply_before_raise(
         &self,
         context: &Context<'_>,
@@ -46,7 +47,8 @@ fn reply_to_write(Answered { record, is_conflict, repeated, .. }: Answered) -> R
     Returned { repeated, ..reply_with(response) }
 }
 
-/// Converts a reply that a session has kept from before the raise to level 2. It is not authorized.
+/// Converts a reply that a session cached before the raise to level 2. Does not check that the
+/// caller may see it.
 pub(crate) fn kept_before_raise(reply: Reply) -> Result<Arc<Returned>, Error> {
     match reply {
         Reply::Written(mut written) if written.len() == 1 => {

@@ -1,4 +1,5 @@
-//! Restores entries and the floor below level 2, where the state machine has no command for that.
+//! Restores entries and the version floor below level 2, where the state machine has no restore
+//! command.
 
 use super::reads::record_from;
 use super::state::{Attempt, Failure, Legacy, unless_raised};
@@ -11,7 +12,7 @@ use paxos_runtime::RESTORE_MAX;
 use paxos_runtime::node::Consistency;
 
 impl Legacy {
-    /// Refuses a restore of more entries at once than one legacy command may have.
+    /// Fails if `count` entries exceed the limit of one legacy command.
     pub(crate) async fn check_restore_count(&self, context: &Context<'_>, count: usize) -> Attempt<()> {
         if count <= RESTORE_MAX {
             return Ok(());
@@ -24,7 +25,7 @@ impl Legacy {
         }
     }
 
-    /// Raises the floor to `floor`, unless it is higher.
+    /// Raises the version floor to `floor`, unless it is already higher.
     pub(super) async fn restore_floor(&self, context: &Context<'_>, floor: u64) -> Attempt<Response> {
         match self.node.apply(context, mvcc::Command::RaiseFloor { to: floor }).await? {
             mvcc::Reply::Collected(floor) => Ok(Response::Floor(floor)),
@@ -33,7 +34,7 @@ impl Legacy {
         }
     }
 
-    /// Writes those `entries` that the cluster lacks, or none of them.
+    /// Atomically writes the `entries` that the cluster lacks. On a conflict, writes none of them.
     ///
     /// This takes two steps: find the missing entries in the applied state, then write them with
     /// one atomic command. If the command fails because a key's version changed in between, both
@@ -51,25 +52,27 @@ impl Legacy {
         let puts: Vec<Put> = entries.iter().map(put).collect();
         let mut session = context.operation();
         loop {
-            // This node may be late: only a confirmed state proves a permission or a conflict.
+            // This node may lag, so only a linearizable read can prove a permission or a conflict.
             let executor = self.node.confirmed_state(context, Consistency::Linearizable).await?;
             let record = executor.machine.permissions();
             required.iter().try_for_each(|required| self.auth.authorize_against(context, required, &record))?;
-            let lacking = match lacking(executor.machine.released().ok_or(Failure::Raised)?.clone(), &puts) {
-                Ok(lacking) => lacking,
-                // The first attempt of the same operation was done, and others wrote a key since.
+            let missing = match missing_puts(executor.machine.released().ok_or(Failure::Raised)?.clone(), &puts) {
+                Ok(missing) => missing,
+                // An earlier attempt of this operation succeeded, and another client has written
+                // one of the keys since.
                 Err(_) if session.is_some_and(|(id, _)| executor.answer(&id, false).is_some()) => Vec::new(),
                 Err(present) => return Ok(Response::Conflict(record_from(present))),
             };
             // Send the command even if no entry is missing. The request may be a retry in a
             // client's session, and the session then answers with the result of the first attempt.
-            let act = Act::Apply(mvcc::Command::Write { puts: lacking, atomic: true });
+            let act = Act::Apply(mvcc::Command::Write { puts: missing, atomic: true });
             let written = match unless_raised(self.node.act(context.deadline, session, act).await?)? {
                 Done::Applied(mvcc::Reply::Written(written)) => written,
                 other => return Err(Error::unexpected(&other).into()),
             };
             if written.iter().all(|written| matches!(written, Written::Applied(_))) {
-                // A client may have used the number of an operation with more writes.
+                // The subtraction saturates, because a client may have reused the sequence number
+                // of an operation with more writes.
                 return Ok(Response::Restored {
                     written: written.len() as u64,
                     present: puts.len().saturating_sub(written.len()) as u64,
@@ -83,10 +86,10 @@ impl Legacy {
     }
 }
 
-/// Returns those of `puts` that `machine` does not have yet. If a put conflicts with an existing
-/// entry, returns that entry as the error.
-fn lacking(mut machine: Kv, puts: &[Put]) -> Result<Vec<Put>, Entry> {
-    let mut lacking = Vec::new();
+/// Returns the `puts` that `machine` does not have yet. If a put conflicts with an existing entry,
+/// returns that entry as the error.
+fn missing_puts(mut machine: Kv, puts: &[Put]) -> Result<Vec<Put>, Entry> {
+    let mut missing = Vec::new();
     for put in puts {
         let Reply::Written(written) = machine.apply(&Command::Write { puts: vec![put.clone()], atomic: false }) else {
             continue;
@@ -101,8 +104,8 @@ fn lacking(mut machine: Kv, puts: &[Put]) -> Result<Vec<Put>, Entry> {
                     return Err(found);
                 }
             }
-            Some(Written::Applied(_)) | None => lacking.push(put.clone()),
+            Some(Written::Applied(_)) | None => missing.push(put.clone()),
         }
     }
-    Ok(lacking)
+    Ok(missing)
 }

@@ -1,4 +1,4 @@
-//! The state of the legacy code, and how its operations end.
+//! The shared state and the error type of the legacy operations.
 
 use super::auth_cache::AuthCache;
 use super::deduplication::{TABLES, Tables};
@@ -11,12 +11,14 @@ use paxos_runtime::node::Consistency;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
-/// The revision in a reply of levels 0 and 1. The revisions of level 2 begin at 1.
+/// The revision in replies at levels 0 and 1, which have no revisions. At level 2, revisions begin
+/// at 1.
 pub(crate) const NO_REVISION: Revision = 0;
 
-/// Why a legacy operation has no result.
+/// The reason why a legacy operation has failed.
 pub(crate) enum Failure {
-    /// The cluster is at level 2. Nothing was done, and the operation must be done in that form.
+    /// The cluster has been raised to level 2. Nothing was executed, and the operation must be
+    /// retried in its level 2 form.
     Raised,
     Error(Error),
 }
@@ -36,21 +38,26 @@ impl From<mvcc::Error> for Failure {
     }
 }
 
-/// Does the operations of levels 0 and 1.
+/// Executes operations at feature levels 0 and 1.
 pub(crate) struct Legacy {
     pub(super) node: Arc<Node>,
     pub(super) auth: Arc<Authorizer>,
     pub(super) auth_cache: AuthCache,
-    /// What this node knows of writes that have an idempotency key.
+    /// This node's cached view of the deduplication tables.
     pub(super) tables: Tables,
-    /// For each table: a version of the users, and the sorted hashes that the table had once no row
-    /// from before that version could be applied. With them, few writes must lock a second table.
+    /// For each table, its key hashes at the last change of the users. With this cache, few writes
+    /// need to lock a second table to look up their former hash.
     pub(super) final_names: [Mutex<Option<FinalNames>>; TABLES],
-    /// For each table: whether a state at level 2 lacks it, so that it never has a row again.
+    /// For each table, whether it was found missing at level 2. No table is opened at that level,
+    /// so it stays missing.
     pub(super) tables_gone: [AtomicBool; TABLES],
 }
 
-type FinalNames = (u64, Vec<u128>);
+/// The sorted key hashes that a table had once no row built before `users_version` could be applied.
+pub(super) struct FinalNames {
+    pub(super) users_version: u64,
+    pub(super) key_hashes: Vec<u128>,
+}
 
 impl Legacy {
     pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>) -> Legacy {
@@ -58,19 +65,21 @@ impl Legacy {
         Legacy { node, auth, auth_cache, tables, final_names, tables_gone }
     }
 
-    /// Ends an operation that has no legacy form. A quorum tells whether the level was raised.
+    /// Fails an operation that has no legacy equivalent. A linearizable read decides between
+    /// [`Failure::Raised`] and "level too low".
     pub(crate) async fn unsupported<T>(&self, context: &Context<'_>) -> Attempt<T> {
         let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
         Err(state.machine.released().map_or(Failure::Raised, |_| mvcc::Error::LevelTooLow.into()))
     }
 }
 
-/// The result of a legacy command, unless the command came after the raise.
+/// Returns the result of a legacy command, or [`Failure::Raised`] if the command was applied after
+/// the raise to level 2.
 pub(super) fn unless_raised(done: Done<Reply>) -> Attempt<Done<Reply>> {
     if matches!(done, Done::Applied(Reply::Outdated)) { Err(Failure::Raised) } else { Ok(done) }
 }
 
-/// The reply that stands for `response`.
+/// Wraps `response` in a reply without a revision.
 pub(super) fn reply_with(response: Response) -> Returned {
     Returned { revision: NO_REVISION, result: Ok(response), repeated: false, attempt: 0, required: Vec::new() }
 }

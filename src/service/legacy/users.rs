@@ -1,8 +1,8 @@
-//! Changes the users below level 2, where they are the value of a key.
+//! Changes the users below level 2, where they are stored as the value of one key.
 //!
-//! A change is a write that is conditional on the version of the users by which it was allowed.
-//! Its answer waits until the auth caches of the other nodes have expired, but not beyond the
-//! deadline. A change that revokes something is not begun without the time for that.
+//! A change is a conditional write, which succeeds only if the users still have the version that
+//! authorized it. The answer waits until the other nodes' auth caches have expired, but not beyond
+//! the deadline. A change that revokes access is refused if there is not enough time for that wait.
 
 use super::auth_cache::ALL_EXPIRE;
 use super::state::{Attempt, Legacy, unless_raised};
@@ -16,14 +16,14 @@ use paxos_runtime::node::Consistency;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// A change stops waiting so long before its deadline, so that the answer arrives in time.
+/// A change stops waiting this long before its deadline, so that the answer arrives in time.
 const ANSWER_TIME: Duration = Duration::from_millis(50);
 
 fn parse(entry: &Entry) -> Result<Users, Error> {
     Users::parse(&entry.val).map_err(|why| Error::Internal(format!("this node cannot read the users: {why}")))
 }
 
-/// Makes `change` to `users`, and returns the user that it has set.
+/// Applies `change` to `users`. Returns the account that was added or changed, if any.
 fn make(change: &UserChange, users: &mut Users, takes_certificates: bool) -> Result<Option<Account>, Error> {
     let account = match change {
         UserChange::Set { name, permissions, token } => {
@@ -53,7 +53,7 @@ fn make(change: &UserChange, users: &mut Users, takes_certificates: bool) -> Res
 }
 
 impl Legacy {
-    /// How long other nodes may trust the old users after a change.
+    /// Returns how long other nodes may still trust the old users after a change.
     fn time_to_spread(&self) -> Duration {
         let is_complete = self.node.common().borrow().is_complete;
         if is_complete && self.node.members.all().len() <= 1 { Duration::ZERO } else { ALL_EXPIRE }
@@ -73,9 +73,10 @@ impl Legacy {
             let before = users.clone();
             let account = make(change, &mut users, self.node.deployment.takes_certificates)?;
             if users.value().len() > VALUE_MAX {
-                return Err(
-                    Error::invalid(format!("all users with their permissions may take {VALUE_MAX} bytes")).into()
-                );
+                return Err(Error::invalid(format!(
+                    "the users and their permissions would exceed the limit of {VALUE_MAX} bytes"
+                ))
+                .into());
             }
             let revokes = users.revokes_access_of(&before);
             let time_to_spread = self.time_to_spread();
@@ -85,20 +86,20 @@ impl Legacy {
                      give it a timeout_ms of 2000 or more. Nothing was changed",
                 ).into());
             }
-            match self.node.act_in_temporary_session(context.deadline, write(&users, &entry)).await {
+            match self.node.act_in_temporary_session(context.deadline, write_users(&users, &entry)).await {
                 Ok(done) if is_written(&done) => {
-                    let spread = Instant::now() + self.time_to_spread();
-                    sleep_until(spread.min(answer_by)).await;
-                    let is_pending = revokes && spread > Instant::now();
+                    let propagated_at = Instant::now() + self.time_to_spread();
+                    sleep_until(propagated_at.min(answer_by)).await;
+                    let is_pending = revokes && propagated_at > Instant::now();
                     return Ok(UsersChanged {
                         account,
                         progress: if is_pending { Progress::Pending } else { Progress::Done },
                     });
                 }
-                // Somebody else has changed them meanwhile.
+                // The users were changed concurrently. Try again.
                 Ok(Done::Applied(Reply::Written(_))) if Instant::now() < context.deadline => {}
                 Ok(Done::Applied(Reply::Written(_))) => {
-                    return Err(Error::read_failed("others changed the users all the time").into());
+                    return Err(Error::read_failed("too many concurrent changes of the users").into());
                 }
                 Ok(other) => return Err(Error::unexpected(&unless_raised(other)?).into()),
                 Err(error @ Error::Unknown(..)) => {
@@ -127,16 +128,19 @@ impl Legacy {
             rights.push(Permission::Admin);
         }
         users.set(&token.name, User { rights, token: Some(token.hash.to_string()) }).map_err(Error::invalid)?;
-        if !is_written(&unless_raised(self.node.act_in_temporary_session(deadline, write(&users, &entry)).await?)?) {
-            return Err(Error::read_failed("somebody else has changed the users").into());
+        if !is_written(&unless_raised(
+            self.node.act_in_temporary_session(deadline, write_users(&users, &entry)).await?,
+        )?) {
+            return Err(Error::read_failed("the users were changed concurrently").into());
         }
         sleep(ALL_EXPIRE).await;
         Ok(())
     }
 }
 
-/// The act that writes `users` if the log still has `entry`.
-fn write(users: &Users, entry: &Entry) -> Act<Command> {
+/// Returns a conditional write of `users`, which succeeds only if `entry` is still the current
+/// value.
+fn write_users(users: &Users, entry: &Entry) -> Act<Command> {
     let put = Put { key: USERS_KEY.into(), val: users.value().into(), ver: Some(entry.ver + 1) };
     Act::Apply(Command::Write { puts: vec![put], atomic: false })
 }

@@ -19,7 +19,8 @@ use paxos_model::mvcc::{Command, KeyRange, Reply, Required, WithLease, Write};
 use paxos_runtime::node::Consistency;
 use tokio::time::Instant;
 
-/// `write` without its condition, if a legacy command can express it.
+/// Converts `write` to a legacy put without its condition. Returns `None` if a put cannot express
+/// it.
 fn as_put(write: &Write) -> Option<Put> {
     let key = write.key.as_text()?.into();
     let val = write.value.as_text()?.into();
@@ -27,7 +28,7 @@ fn as_put(write: &Write) -> Option<Put> {
 }
 
 impl Legacy {
-    /// Does `write` for an admitted caller.
+    /// Executes `write` for an admitted caller.
     pub(super) async fn write(
         &self,
         context: &Context<'_>,
@@ -42,7 +43,8 @@ impl Legacy {
             // Boxed, as is `put_once`, so that the future of a plain write stays small.
             Box::pin(self.put_with(context, idempotency_key, write, put)).await
         }?;
-        // A session answers with the reply of the first write that had this number.
+        // If the sequence number was used before, the session returns the cached reply of that
+        // earlier write.
         let is_as_sent = || answered.record.key == write.key && answered.record.value == write.value;
         if !answered.is_conflict && (context.session.is_none() || is_as_sent()) {
             return Ok(answered);
@@ -50,9 +52,9 @@ impl Legacy {
         Ok(Box::pin(self.authorized_reply(context, users_before, answered)).await?)
     }
 
-    /// Authorizes a reply that shows what the caller has not sent: a conflict, or the cached reply
-    /// to another write. This request has written nothing, so a refusal is true. `users_before` is
-    /// the version of the users before the write was submitted.
+    /// Authorizes a reply that contains data that the caller did not send: a conflict, or the
+    /// cached reply to another write. This request has written nothing, so it can safely be
+    /// refused. `users_before` is the version of the users before the write was submitted.
     async fn authorized_reply(
         &self,
         context: &Context<'_>,
@@ -66,13 +68,14 @@ impl Legacy {
         if permissions.0 == users_before || !answered.is_conflict {
             return Ok(answered);
         }
-        // It is not known which users the state of the conflict had. Versions only rise, so the
-        // present record conflicts, too.
+        // The users have changed, so it is unknown whether the caller could read the key at the
+        // time of the conflict. Return the current record instead: versions only rise, so it
+        // conflicts, too.
         let state = self.auth.authorized_state(context, &required, Consistency::Local).await?;
         Ok(Answered { record: state.machine.get(&answered.record.key), ..answered })
     }
 
-    /// Does `write` as `put` with an idempotency key, a condition, or both.
+    /// Executes `write` as `put` with an idempotency key, a condition, or both.
     async fn put_with(
         &self,
         context: &Context<'_>,
@@ -80,28 +83,34 @@ impl Legacy {
         write: &Write,
         put: Put,
     ) -> Attempt<Answered> {
-        let mut once = None;
+        let mut hashed_key = None;
         if let Some(key) = key {
-            let once = once.insert(self.hash_key(context, key, write).await?);
-            if let Some(former) = self.former_answer(context, once, write).await? {
+            let hashed_key = hashed_key.insert(self.hash_key(context, key, write).await?);
+            if let Some(former) = self.former_answer(context, hashed_key, write).await? {
                 return Ok(former);
             }
         }
         if has_condition(write) {
-            self.put_if(context, once.as_ref(), write, &put).await
+            self.put_if(context, hashed_key.as_ref(), write, &put).await
         } else {
-            self.put(context, once.as_ref(), write, put).await
+            self.put(context, hashed_key.as_ref(), write, put).await
         }
     }
 
-    async fn put(&self, context: &Context<'_>, once: Option<&HashedKey>, write: &Write, put: Put) -> Attempt<Answered> {
-        if let Some(once) = once {
-            return Box::pin(self.put_once(context, once, write, put)).await;
+    async fn put(
+        &self,
+        context: &Context<'_>,
+        hashed_key: Option<&HashedKey>,
+        write: &Write,
+        put: Put,
+    ) -> Attempt<Answered> {
+        if let Some(hashed_key) = hashed_key {
+            return Box::pin(self.put_once(context, hashed_key, write, put)).await;
         }
         match self.node.apply(context, Command::Write { puts: vec![put], atomic: false }).await? {
             Reply::Written(mut written) if written.len() == 1 => Ok(answer_of(written.remove(0))),
-            // With `Returned`, the session has the reply to an attempt at a node that knew of the
-            // raise.
+            // `Returned` means that the session has cached the reply to an earlier attempt, at a
+            // node that already knew of the raise.
             Reply::Outdated | Reply::Returned(_) => Err(Failure::Raised),
             other => Err(Error::unexpected(&other).into()),
         }
@@ -111,30 +120,30 @@ impl Legacy {
     async fn put_if(
         &self,
         context: &Context<'_>,
-        once: Option<&HashedKey>,
+        hashed_key: Option<&HashedKey>,
         write: &Write,
         put: &Put,
     ) -> Attempt<Answered> {
         let required = Required::Write(KeyRange::one(write.key.clone()));
         loop {
-            let (present, _) = self.authorized_record(context, &required, &put.key, Consistency::Linearizable).await?;
-            let next = present.ver + 1;
-            let holds = condition_holds(write, &present);
-            if !holds || next > VERSION_MAX || put.ver.is_some_and(|ver| ver < next) {
+            let (current, _) = self.authorized_record(context, &required, &put.key, Consistency::Linearizable).await?;
+            let next_version = current.ver + 1;
+            let holds = condition_holds(write, &current);
+            if !holds || next_version > VERSION_MAX || put.ver.is_some_and(|ver| ver < next_version) {
                 // The first attempt of the same request may have changed the record.
-                if let Some(once) = once
-                    && let Some(earlier) = self.earlier_answer(context, once, write).await?
+                if let Some(hashed_key) = hashed_key
+                    && let Some(earlier) = self.earlier_answer(context, hashed_key, write).await?
                 {
                     return Ok(earlier);
                 }
                 return if holds {
-                    Ok(Answered { record: present, is_conflict: true, repeated: false, revision: None })
+                    Ok(Answered { record: current, is_conflict: true, repeated: false, revision: None })
                 } else {
-                    Err(Error::condition_failed(&present).into())
+                    Err(Error::condition_failed(&current).into())
                 };
             }
-            refuse_skipping(write, &present)?;
-            let answered = self.put(context, once, write, Put { ver: Some(next), ..put.clone() }).await?;
+            refuse_skipping(write, &current)?;
+            let answered = self.put(context, hashed_key, write, Put { ver: Some(next_version), ..put.clone() }).await?;
             if !answered.is_conflict {
                 return Ok(answered);
             }

@@ -1,4 +1,5 @@
-//! Alarms: those that an administrator has raised in the log, and that of a node which is full.
+//! Lists, raises and disarms alarms. An administrator raises an alarm through the log. A node that
+//! is full also has an implicit `NoSpace` alarm.
 
 use super::status::Monitor;
 use crate::service::request::{Context, Error};
@@ -7,17 +8,17 @@ use paxos_runtime::node::Consistency;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a list of alarms waits for a quorum, on fast links and disks.
+/// How long a request for the alarms waits for a quorum. Extended on slow links and disks.
 const CATCH_UP_TIME: Duration = Duration::from_millis(500);
 
 impl Monitor {
-    /// Whether this node refuses what an alarm of this kind does.
+    /// Returns whether this node refuses requests as an alarm of this `kind` demands.
     pub(crate) fn has_alarm(&self, kind: AlarmKind) -> bool {
         self.node.vitals().request_constraints().alarms[kind as usize] || kind == AlarmKind::NoSpace && self.is_full()
     }
 
-    /// The raised alarms, as this node has applied them. They are part of its health, so a
-    /// certificate that is no user may ask.
+    /// Returns the raised alarms in this node's applied state. They are health information, so with
+    /// open metrics, any client certificate may read them, even one that belongs to no user.
     pub(crate) async fn alarms(&self, context: &Context<'_>) -> Result<(Revision, Vec<Alarm>), Error> {
         let state = if self.node.deployment.has_open_metrics && context.caller.has_certificate() {
             self.node.applied_state(context.deadline, 0).await?
@@ -28,13 +29,15 @@ impl Monitor {
         Ok((state.machine.revision(), state.machine.alarms().to_vec()))
     }
 
-    /// Applies the changes of alarms that other nodes have answered, which even a leader may lack.
-    /// Without a quorum it gives up: an operator needs the alarms most then.
+    /// Waits until this node has applied the alarm changes that other nodes have acknowledged,
+    /// which even a leader may not have yet. Succeeds without a quorum, too, since that is when an
+    /// operator needs the alarms most.
     pub(crate) async fn catch_up_on_alarms(&self, context: &Context<'_>) -> Result<(), Error> {
-        // A caller who may not see them causes no barrier.
+        // Authorize first, so that an unauthorized caller cannot cause a barrier.
         self.alarms(context).await?;
-        let half = context.deadline - context.deadline.saturating_duration_since(Instant::now()) / 2;
-        let _ = self.node.barrier(half.min(self.node.deadline_after(CATCH_UP_TIME)), Consistency::Linearizable).await;
+        let halfway = context.deadline - context.deadline.saturating_duration_since(Instant::now()) / 2;
+        let _ =
+            self.node.barrier(halfway.min(self.node.deadline_after(CATCH_UP_TIME)), Consistency::Linearizable).await;
         Ok(())
     }
 

@@ -1,16 +1,17 @@
-//! Which version of the protocol this program was built from, and whether the model checker has
-//! checked that version.
+//! Reports which version of the protocol this binary was built from, and whether the model checker
+//! has checked that version.
 //!
-//! A build counts as checked if the digest of the model's sources, which `build.rs` computes, is
-//! that of the last successful model check, and if integer overflow panics, as it does in the model
-//! checker. A build profile can set overflow checks per crate, so each crate of a node reports how
-//! it was compiled. Another compiler or other versions of dependencies are only reported.
+//! A build counts as checked under two conditions. The digest of the model's sources, which
+//! `build.rs` computes, equals the digest of the last successful model check. And integer overflow
+//! panics, as it does in the model checker. A build profile can set overflow checks per crate, so
+//! each crate of a node reports how it was compiled. A different compiler or different dependency
+//! versions are reported, but do not make a build unchecked.
 
 use paxos_model::OVERFLOW_CHECKS;
 
 /// Concatenates the string literals `$before`, and appends a line that says whether the protocol
 /// was checked. It is a macro rather than a function because `concat!` takes only literals.
-macro_rules! told {
+macro_rules! with_check_status {
     ($($before:expr),*) => {
         match PANICS_AT_OVERFLOW {
             Some(false) if RECORDED => concat!(
@@ -35,16 +36,18 @@ pub const DIGEST: &str = env!("PAXOS_PROTOCOL_DIGEST");
 /// two conditions: [`DIGEST`] equals the digest in `spec/record.json`, and integer overflow panics.
 /// This guards against a forgotten check, not against an attacker, who could change that file, too.
 pub const CHECKED: bool = RECORDED && matches!(PANICS_AT_OVERFLOW, Some(true));
-/// How many scopes of the model checker the protocol has passed: the default ones, and those larger
-/// ones that have run since it changed. `None` unless [`CHECKED`].
+/// The number of model checker scopes that the protocol has passed: the default scopes, and the
+/// larger ones that have run since the protocol last changed. `None` unless [`CHECKED`].
 pub const SCOPES_CHECKED: Option<usize> = count(env!("PAXOS_SCOPES_CHECKED"));
-/// How many scopes the model checker has. `None` unless [`CHECKED`].
+/// The total number of model checker scopes. `None` unless [`CHECKED`].
 pub const SCOPES_TOTAL: Option<usize> = count(env!("PAXOS_SCOPES_TOTAL"));
-/// [`DIGEST`], [`CHECKED`] and the numbers of scopes as one line of text.
-pub const TOLD: &str = told!();
-/// The output of `--version`, after the program's name.
-pub const VERSION: &str = told!(env!("CARGO_PKG_VERSION"), "\n");
+/// A one-line description of the build for users: [`DIGEST`], [`CHECKED`] and the numbers of
+/// scopes.
+pub const TOLD: &str = with_check_status!();
+/// The output of `--version`, after the binary's name.
+pub const VERSION: &str = with_check_status!(env!("CARGO_PKG_VERSION"), "\n");
 
+/// Whether [`DIGEST`] equals the digest in `spec/record.json`.
 const RECORDED: bool = matches!(env!("PAXOS_PROTOCOL_CHECKED").as_bytes(), b"true");
 
 /// Whether integer overflow panics in the model, the runtime and this crate; `None` if unknown. All
@@ -56,7 +59,8 @@ const PANICS_AT_OVERFLOW: Option<bool> =
         _ => None,
     };
 
-/// A number from the record, which is about this build only if that is [`CHECKED`].
+/// Parses a count from `spec/record.json`. Returns `None` unless the build is [`CHECKED`], since
+/// the record then describes other code.
 const fn count(recorded: &str) -> Option<usize> {
     match usize::from_str_radix(recorded, 10) {
         Ok(count) if CHECKED => Some(count),

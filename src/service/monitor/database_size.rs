@@ -1,7 +1,9 @@
-//! The size of the database, as etcd's tools compare it with the quota and expect it to fall.
+//! Computes the database size that is reported to etcd's tools. They compare it with the quota, and
+//! expect it to fall after deletes and compactions.
 //!
-//! The files cannot tell it: they never shrink, they include the log, and an idle node frees their
-//! pages only with its next snapshot. So the size follows the applied state.
+//! The size of the files is unsuitable: they never shrink, they include the log, and an idle node
+//! frees their pages only at its next snapshot. The size is therefore derived from the applied
+//! state.
 
 use crate::service::node::Node;
 use paxos_model::mvcc::{Mvcc, Revision};
@@ -9,7 +11,7 @@ use std::sync::Arc;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
-/// No database is smaller. Scripts divide by its size.
+/// The page size, which is also the minimum size reported, because scripts divide by the size.
 pub(super) const PAGE_BYTES: u64 = 4096;
 
 /// etcd's `dbSize` and `dbSizeInUse`, in bytes.
@@ -19,39 +21,48 @@ pub(crate) struct DatabaseSize {
     pub(crate) in_use: u64,
 }
 
-/// Caches [`Mvcc::compacted_revision_bytes`] with its revision, since a large delete makes it slow.
+/// Caches [`Mvcc::compacted_revision_bytes`] for one compacted revision, since computing it is slow
+/// after a large delete.
 #[derive(Default)]
-pub(super) struct RecordBytes(Arc<Mutex<(Revision, u64)>>);
+pub(super) struct RecordBytes(Arc<Mutex<CompactedSize>>);
+
+#[derive(Default)]
+struct CompactedSize {
+    revision: Revision,
+    bytes: u64,
+}
 
 impl RecordBytes {
-    /// The size of the keys and of the readable history. `None` unless `node` is like etcd.
-    pub(super) async fn of(&self, node: &Node, store: &Mvcc) -> Option<u64> {
+    /// Returns the size of the keys and the readable history, in bytes. Returns `None` unless
+    /// `node` emulates etcd.
+    pub(super) async fn measure(&self, node: &Node, store: &Mvcc) -> Option<u64> {
         if !node.deployment.serving.is_like_etcd {
             return None;
         }
         let mut cached = self.0.clone().lock_owned().await;
-        if cached.0 != store.compacted() {
+        if cached.revision != store.compacted() {
             let store = store.clone();
             let count = move || {
-                *cached = (store.compacted(), store.compacted_revision_bytes());
+                *cached = CompactedSize { revision: store.compacted(), bytes: store.compacted_revision_bytes() };
                 cached
             };
             cached = spawn_blocking(count).await.ok()?;
         }
-        Some(store.present_bytes() + store.history_bytes().saturating_sub(cached.1))
+        Some(store.present_bytes() + store.history_bytes().saturating_sub(cached.bytes))
     }
 }
 
 impl DatabaseSize {
-    /// Without [`RecordBytes`], both sizes are the `physical_bytes`.
-    pub(super) fn of(node: &Node, record_bytes: Option<u64>, physical_bytes: u64) -> DatabaseSize {
+    /// Derives both sizes from `record_bytes`. If that is `None`, both are `physical_bytes`.
+    pub(super) fn new(node: &Node, record_bytes: Option<u64>, physical_bytes: u64) -> DatabaseSize {
         let Some(record_bytes) = record_bytes else {
             return DatabaseSize { total: physical_bytes, in_use: physical_bytes };
         };
         let usage = node.vitals().space().0;
-        // A small record takes less on the disk than it counts for.
+        // Small records take less space on disk than `record_bytes` counts for them.
         let in_use = record_bytes.min(usage.used).max(1).next_multiple_of(PAGE_BYTES);
-        // The quota counts whole pages, which may be half empty. Alerts must fire before it is hit.
+        // The quota counts whole pages, which may be half empty. Near the quota, report the pages'
+        // size, so that alerts fire before it is reached.
         let is_near_quota = usage.used >= usage.limit / 3 * 2;
         DatabaseSize { total: if is_near_quota { usage.used.clamp(in_use, 2 * in_use) } else { in_use }, in_use }
     }

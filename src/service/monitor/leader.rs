@@ -1,4 +1,5 @@
-//! Tracks whether this node knows a leader, for clients that must not wait without one.
+//! Tracks whether this node knows a leader, for clients that want to fail instead of waiting when
+//! there is none.
 
 use paxos_runtime::node::Status;
 use paxos_runtime::node::vitals::Vitals;
@@ -9,46 +10,46 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-/// How soon the end of the node loop is noticed.
+/// The polling interval, which bounds how late the tracker notices that the node loop has ended.
 const READ_PAUSE: Duration = Duration::from_secs(1);
 
-/// What this node knows of leaders.
+/// Tracks the leader and its term, as this node sees them.
 pub(crate) struct LeaderTracker {
     status: watch::Receiver<Status>,
     vitals: Arc<Vitals>,
     /// Whether this node knows a leader.
-    is_led: watch::Sender<bool>,
+    has_leader: watch::Sender<bool>,
     /// See [`LeaderTracker::term`].
     term: AtomicU64,
 }
 
 impl LeaderTracker {
     pub(crate) fn new(status: watch::Receiver<Status>, vitals: Arc<Vitals>) -> LeaderTracker {
-        LeaderTracker { status, vitals, is_led: watch::Sender::default(), term: AtomicU64::default() }
+        LeaderTracker { status, vitals, has_leader: watch::Sender::default(), term: AtomicU64::default() }
     }
 
     pub(crate) fn knows_leader(&self) -> bool {
         self.status.borrow().leader.is_some()
     }
 
-    /// Whether this node has known a leader since its start.
+    /// Returns whether this node has known a leader at any time since it started.
     pub(crate) fn has_known_leader(&self) -> bool {
         self.term.load(Relaxed) > 0
     }
 
     /// Resolves once this node knows a leader.
     pub(crate) async fn led(&self) {
-        let _ = self.is_led.subscribe().wait_for(|is_led| *is_led).await;
+        let _ = self.has_leader.subscribe().wait_for(|has_leader| *has_leader).await;
     }
 
     /// Resolves once this node has known no leader for longer than a failover takes.
     pub(crate) async fn leaderless(&self) {
-        let mut is_led = self.is_led.subscribe();
-        while is_led.wait_for(|is_led| !is_led).await.is_ok() {
+        let mut has_leader = self.has_leader.subscribe();
+        while has_leader.wait_for(|has_leader| !has_leader).await.is_ok() {
             let since = Instant::now();
             // The timeouts may grow during the election.
             let end = || since + self.vitals.timeouts().leaderless();
-            while timeout_at(end(), is_led.wait_for(|is_led| *is_led)).await.is_err() {
+            while timeout_at(end(), has_leader.wait_for(|has_leader| *has_leader)).await.is_err() {
                 if Instant::now() >= end() {
                     return;
                 }
@@ -56,24 +57,25 @@ impl LeaderTracker {
         }
     }
 
-    /// Keeps `is_led` up to date, so that no stream wakes at each step of the node. Never returns.
+    /// Keeps `has_leader` up to date. Streams wait on that flag instead of the status, which changes at
+    /// every step of the node. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
         while self.status.has_changed().is_ok() {
-            let led = Some(self.status.borrow()).filter(|it| it.leader.is_some()).map(|it| it.ballot.round);
-            self.term.fetch_max(led.map_or(0, |round| round.max(1)), Relaxed);
-            let is_led = led.is_some();
-            self.is_led.send_if_modified(|known| std::mem::replace(known, is_led) != is_led);
+            let leader_round = Some(self.status.borrow()).filter(|it| it.leader.is_some()).map(|it| it.ballot.round);
+            self.term.fetch_max(leader_round.map_or(0, |round| round.max(1)), Relaxed);
+            let has_leader = leader_round.is_some();
+            self.has_leader.send_if_modified(|known| std::mem::replace(known, has_leader) != has_leader);
             let _ = tokio::time::timeout(READ_PAUSE, self.vitals.leader_changed.notified()).await;
         }
-        self.is_led.send_replace(false);
+        self.has_leader.send_replace(false);
         std::future::pending().await
     }
 
-    /// The round of the last leader that this node has followed. That of a candidate does not
-    /// count: a client that had seen it would take every other node for outdated.
+    /// Returns the round of the last leader that this node has followed, as etcd's term. A
+    /// candidate's round is ignored: a client that saw it would consider all other nodes outdated.
     pub(crate) fn term(&self) -> u64 {
         let status = self.status.borrow();
-        let led = if status.leader.is_some() { status.ballot.round } else { 0 };
-        self.term.fetch_max(led, Relaxed).max(led).max(1)
+        let leader_round = if status.leader.is_some() { status.ballot.round } else { 0 };
+        self.term.fetch_max(leader_round, Relaxed).max(leader_round).max(1)
     }
 }

@@ -1,4 +1,4 @@
-//! What a node reports: readiness, status, metrics, and a diagnosis of its cluster.
+//! Reports on a node: its readiness, status and metrics, and a diagnosis of its cluster.
 
 mod alarms;
 pub mod checked_build;

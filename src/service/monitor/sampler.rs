@@ -16,14 +16,14 @@ use tokio::time::timeout;
 /// How long a request waits for the probe of an idle disk.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Counts the traffic, and reads what the node measures.
+/// Counts client requests, and assembles the node's health samples.
 pub(super) struct Sampler {
     node: Arc<Node>,
     auth: Arc<Authorizer>,
     requests: AtomicU64,
     failed: AtomicU64,
     microseconds: AtomicU64,
-    /// The nodes that have been members, since the gauges of a removed peer must be reset.
+    /// All nodes that have ever been members, so that the gauges of a removed peer can be reset.
     ever_members: Mutex<BTreeSet<u64>>,
 }
 
@@ -41,14 +41,15 @@ impl Sampler {
         }
     }
 
-    /// Gives an idle node something to measure: syncs, and at the leader a round of heartbeats.
+    /// Generates activity for an idle node to measure: disk syncs, and at the leader a round of
+    /// heartbeats.
     pub(super) async fn exercise(&self) {
         if self.node.status().borrow().role == "leader" {
             self.node.start_barrier(self.node.deadline_after(PROBE_TIMEOUT));
         }
         let vitals = self.node.vitals().clone();
         let about = self.node.about.clone();
-        // The samples report a probe that is late.
+        // Ignore a timeout: the health samples report a late probe.
         let _ = timeout(PROBE_TIMEOUT, spawn_blocking(move || vitals.probe_if_idle(&about.data))).await;
     }
 

@@ -1,4 +1,4 @@
-//! What a node says about itself: its readiness, its status and its metrics.
+//! Reports this node's readiness, status and metrics.
 
 use super::database_size::{DatabaseSize, RecordBytes};
 use super::diagnosis::Diagnosis;
@@ -27,18 +27,20 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// How long a request waits for the disk to tell how much it holds.
+/// How long a request waits for the disk usage, since the disk may hang.
 const DISK_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long it waits meanwhile for the applied state. With the node's grace, that is a second, too.
+/// How long a request waits for the applied state. With the node's grace period, this also adds up
+/// to one second.
 const LOOP_TIMEOUT: Duration = Duration::from_millis(750);
 
-/// The numbers of a store that has revisions.
+/// Statistics of a store that has revisions, which requires feature level 2.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Revisions {
     pub(crate) present: Revision,
-    /// The revisions below this one cannot be read; 0 if all can.
+    /// The revision up to which the history is compacted. Earlier revisions cannot be read. 0 if
+    /// nothing is compacted.
     pub(crate) compacted: Revision,
-    /// Whether a restore has begun, and has not ended.
+    /// Whether a restore has begun and has not finished.
     pub(crate) is_restoring: bool,
     history_bytes: u64,
     record_bytes: Option<u64>,
@@ -57,52 +59,57 @@ pub(crate) struct NodeStatus {
     pub(crate) cluster_id: Option<u64>,
     pub(crate) highest_level: u32,
     pub(crate) voters: Vec<u64>,
-    /// How much longer a request may take than on fast links and disks.
+    /// The extra time that requests get on slow links and disks, in milliseconds.
     pub(crate) allowance_ms: u32,
-    /// `None` unless they were asked for.
+    /// The health samples, if the caller asked for them.
     pub(crate) vitals: Option<Vitals>,
-    /// The peers whose stores it refuses, and why.
+    /// The peers whose data directories this node refuses, each with the reason.
     pub(crate) refuses: Vec<(u64, String)>,
-    /// The peers that refuse its store.
+    /// The peers that refuse this node's data directory.
     pub(crate) refused_by: Vec<u64>,
     pub(crate) other_clusters: Vec<paxos_runtime::transport::ClusterSummary>,
     pub(crate) removed: bool,
-    /// Why it neither votes nor serves.
+    /// The reason why this node is fenced, if it is.
     pub(crate) fenced: Option<Arc<str>>,
-    /// The size of its data directory; `None` if the disk does not tell in time.
+    /// The size of the data directory. `None` if the disk did not respond in time.
     pub(crate) store_bytes: Option<u64>,
     /// `store_max_mib` in bytes, or less if the file system is smaller.
     pub(crate) store_limit_bytes: u64,
-    /// Whether it casts no vote, since its disk cannot take what it has missed.
+    /// Whether this node does not vote, because its disk has no space for the entries that it has
+    /// missed.
     pub(crate) is_too_full_to_vote: bool,
-    /// The file system of its data directory; `None` if that does not tell in time.
+    /// The file system of the data directory. `None` if it did not respond in time.
     pub(crate) file_system: Option<FileSystem>,
     pub(crate) memory: Memory,
-    /// Whether a client's certificate can stand for a user.
+    /// Whether clients can authenticate as users with certificates.
     pub(crate) takes_certificates: bool,
-    /// `None` if the store has no revisions, or if the node loop is late.
+    /// `None` if the store has no revisions, or if the node loop did not respond in time.
     pub(crate) revisions: Option<Revisions>,
     /// Whether the node loop has not published its state in time.
     is_loop_late: bool,
 }
 
-/// What etcd's metrics say, and ours don't.
+/// The values that etcd's metrics report, and that this store's own metrics lack.
 pub(crate) struct Figures {
     pub(crate) node: u64,
     pub(crate) members: Vec<u64>,
     pub(crate) has_leader: bool,
     pub(crate) is_learner: bool,
     pub(crate) size: DatabaseSize,
-    /// The total size from which values are refused.
+    /// The database size at which new values are refused.
     pub(crate) quota_bytes: u64,
-    /// `None` if the store has no revisions, or if the node loop is late.
+    /// The number of keys. `None` if the store has no revisions, or if the node loop did not
+    /// respond in time.
     pub(crate) keys: Option<u64>,
     /// See [`OperationCounts::get`](paxos_runtime::machine::OperationCounts::get).
     pub(crate) operations: [u64; 4],
 }
 
-/// A diagnosis, and when it was made.
-type Dated = (Instant, Arc<Diagnosis>);
+/// The latest diagnosis, which concurrent callers share.
+pub(super) struct CachedDiagnosis {
+    pub(super) made_at: Instant,
+    pub(super) diagnosis: Arc<Diagnosis>,
+}
 
 /// The operations that report on this node and its cluster.
 pub(crate) struct Monitor {
@@ -114,12 +121,13 @@ pub(crate) struct Monitor {
     metrics: PrometheusHandle,
     sampler: Sampler,
     pub(super) record_bytes: RecordBytes,
-    /// Locked while the members are asked.
-    pub(super) latest_diagnosis: Arc<Mutex<Option<Dated>>>,
+    /// The lock is held while the members are queried.
+    pub(super) latest_diagnosis: Arc<Mutex<Option<CachedDiagnosis>>>,
 }
 
 impl Monitor {
-    /// How much longer a request may take than usual, in milliseconds, if clients should know it.
+    /// Returns the extra time that requests get on slow links and disks, in milliseconds, if it is
+    /// long enough for clients to need it.
     pub(crate) fn notable_allowance_ms(&self) -> Option<u32> {
         Some(self.node.timeouts().extend_ms(0)).filter(|ms| *ms >= 2000)
     }
@@ -149,11 +157,12 @@ impl Monitor {
     /// Succeeds if this node is in contact with a quorum and has applied everything that was
     /// decided before the call. A linearizable read tests both.
     ///
-    /// Even if the read succeeds, this node is not ready while a peer refuses it because this
-    /// node's store is not the one that the peer knew before. That peer ignores this node's votes,
-    /// so the cluster may tolerate fewer failures than it appears to.
+    /// Even if the read succeeds, this node is not ready while a peer refuses it because its disk
+    /// ID differs from the one that the peer knows. That peer ignores this node's votes, so the
+    /// cluster may tolerate fewer failures than it appears to.
     ///
-    /// A probe needs no token. But once there are users, only they learn why the node is not ready.
+    /// A probe needs no token. But once permissions are enforced, only authenticated users learn
+    /// why the node is not ready.
     pub(crate) async fn ready(&self, context: &Context<'_>) -> Result<(), Error> {
         if context.caller.has_token() {
             self.gate.authorize(context, &Required::User, Consistency::Local).await?;
@@ -170,14 +179,16 @@ impl Monitor {
 
     async fn readiness(&self, context: &Context<'_>) -> Result<(), Error> {
         let confirmed = self.node.barrier(context.deadline, Consistency::Linearizable).await;
-        // Only a registered store is repaired, so a rollout must not go on before that.
+        // A data directory can be repaired only after it is registered, so a rolling restart must
+        // wait for that.
         if confirmed.is_ok() && timeout_at(context.deadline, self.gate.until_registered()).await.is_err() {
             return Err(Unavailable::NotReady.because("the node is registering its data directory in the log"));
         }
         let peers: Vec<String> = self.refused_by().iter().map(|peer| format!("node {peer}")).collect();
         let refused = (!peers.is_empty()).then(|| {
             format!(
-                "the store of this node is refused by {}, because it is not the one that this node had. /status there says what to do",
+                "the store of this node is refused by {}, because it is not the one that this node had before. \
+                 See /status on those nodes for the remedy",
                 peers.join(" and ")
             )
         });
@@ -195,12 +206,13 @@ impl Monitor {
     }
 
     pub(crate) async fn status(&self, context: &Context<'_>, with_vitals: bool) -> Result<NodeStatus, Error> {
-        // The disk may be slow, so the caller is authorized both before and after it.
+        // The disk may be slow, so the caller is authorized both before and after waiting for it.
         self.gate.authorize(context, &Required::Health, Consistency::Local).await?;
         self.auth.authorized_look(context, &Required::Health, self.own_status(with_vitals).await).await
     }
 
-    /// Waits for the disk and the node loop. The function that it returns reads the rest at once.
+    /// Collects the slow parts of the status, from the disk and the node loop. Returns a function
+    /// that adds the remaining parts without waiting.
     pub(super) async fn own_status(&self, with_vitals: bool) -> impl Fn() -> NodeStatus {
         let probe = OptionFuture::from(with_vitals.then(|| self.sampler.exercise()));
         let data = &self.node.about.data;
@@ -209,8 +221,8 @@ impl Monitor {
         let is_loop_late = revisions.is_err();
         let revisions = revisions.ok().flatten();
         move || {
-            // A statement of its own ends the borrow. A second one would wait behind the node loop,
-            // which waits for the first.
+            // End this borrow of the status before the next one. Otherwise the second borrow could
+            // wait for the node loop, which waits for the first: a deadlock.
             let replica = Status { requests: self.node.waiting_requests(), ..self.node.status().borrow().clone() };
             let settings = self.node.common().borrow().settings.clone();
             let settings = self.gate.membership(settings);
@@ -252,11 +264,11 @@ impl Monitor {
         }
     }
 
-    /// The numbers of the store, or `None` if it has no revisions.
+    /// Returns the store's statistics, or `None` if it has no revisions.
     pub(super) async fn revisions(&self) -> Result<Option<Revisions>, Error> {
         let state = self.gate.state_with_revisions(Instant::now() + LOOP_TIMEOUT).await?;
         let record_bytes = match &state {
-            Some(state) => self.record_bytes.of(&self.node, &state.machine).await,
+            Some(state) => self.record_bytes.measure(&self.node, &state.machine).await,
             None => None,
         };
         Ok(state.as_ref().map(|state| (state, &state.machine)).map(|(state, store)| Revisions {
@@ -273,7 +285,8 @@ impl Monitor {
         }))
     }
 
-    /// Sets the gauges of the store. With `None`, those of its revisions keep their values.
+    /// Sets the store's gauges. If `revisions` is `None`, the gauges that depend on it keep their
+    /// values.
     fn set_store_gauges(&self, revisions: Option<Revisions>) {
         let set = |name, value| ::metrics::gauge!(name, "node" => self.node.about.node.to_string()).set(value);
         set("paxos_store_damaged", f64::from(u8::from(self.node.vitals().read().damage.is_some())));
@@ -303,14 +316,15 @@ impl Monitor {
                 let silent = voters.iter().filter(|voter| !is_heard(voter)).count();
                 Configuration::of_voters(voters.len()).may_fail().saturating_sub(silent) as f64
             }
-            // A follower hears only the leader.
+            // A follower cannot know, because it hears only from the leader.
             Some(_) => f64::NAN,
         };
         ::metrics::gauge!("paxos_failures_tolerated", "node" => own.to_string()).set(tolerated);
         ::metrics::gauge!("paxos_voters", "node" => own.to_string()).set(voters.len() as f64);
     }
 
-    /// The metrics of this process, as the installed recorder renders them.
+    /// Returns the metrics of this process in Prometheus's text format, and the additional values
+    /// for etcd's metrics.
     pub(crate) async fn metrics(&self, context: &Context<'_>) -> Result<(String, Figures), Error> {
         let status = match self.node.deployment.has_open_metrics {
             true => (self.own_status(false).await)(),
@@ -344,21 +358,22 @@ impl Monitor {
 
     fn database_size(&self, revisions: Option<Revisions>) -> DatabaseSize {
         let used = self.node.vitals().space().0.used;
-        DatabaseSize::of(&self.node, revisions.and_then(|it| it.record_bytes), used.max(1))
+        DatabaseSize::new(&self.node, revisions.and_then(|it| it.record_bytes), used.max(1))
     }
 
-    /// The size of the database from which values are refused.
+    /// Returns the database size at which new values are refused.
     pub(super) fn quota_bytes(&self, revisions: Option<Revisions>) -> u64 {
         let limit = self.node.vitals().space().0.limit;
-        let named = self.node.deployment.serving.quota_bytes.filter(|bytes| *bytes <= limit);
-        let of_store = named.unwrap_or(limit - limit / 10);
-        // Memory or the file system may run out first. Near that, it is the limit that counts.
+        let configured = self.node.deployment.serving.quota_bytes.filter(|bytes| *bytes <= limit);
+        let disk_quota = configured.unwrap_or(limit - limit / 10);
+        // Memory or the file system may run out before the quota is reached. Close to that point,
+        // report the size at which it will happen.
         let memory_share = revisions.and_then(|it| Some(it.data_bytes as f64 / it.data_limit_bytes?.max(1) as f64));
-        let share = if self.is_full() { 1.0 } else { memory_share.unwrap_or(0.0) };
-        if share < 0.9 {
-            return of_store;
+        let used_fraction = if self.is_full() { 1.0 } else { memory_share.unwrap_or(0.0) };
+        if used_fraction < 0.9 {
+            return disk_quota;
         }
-        of_store.min((self.database_size(revisions).total as f64 / share) as u64)
+        disk_quota.min((self.database_size(revisions).total as f64 / used_fraction) as u64)
     }
 
     fn figures(&self, status: &NodeStatus, keys: Option<u64>) -> Figures {
@@ -374,7 +389,7 @@ impl Monitor {
         }
     }
 
-    /// Whether this node is a member that does not vote.
+    /// Returns whether this node is a member that does not vote.
     pub(crate) fn is_learner(&self) -> bool {
         let settings = self.node.common().borrow().settings.clone();
         let own = stateright::actor::Id::from(self.node.about.node as usize);
@@ -386,25 +401,26 @@ impl Monitor {
         self.gate.cluster_id()
     }
 
-    /// Whether this node serves nobody until an operator acts: it was removed, or is fenced.
+    /// Returns whether this node was removed or is fenced, and so serves no clients until an
+    /// operator acts.
     pub(crate) fn is_excluded(&self) -> bool {
         self.node.is_removed() || self.node.fenced().is_some()
     }
 
-    /// Counts a request for data that took `time`. `outcome` is the label of the metrics.
+    /// Counts a data request that took `time`. `outcome` is the request's label in the metrics.
     pub(crate) fn count_request(&self, outcome: &str, time: Duration) {
         self.sampler.count_request(outcome, time);
     }
 
-    /// The peers that refuse this node because its data directory is not the one that they expect.
-    /// A peer that was never started in this cluster is left out.
+    /// Returns the peers that refuse this node because its data directory is not the one that they
+    /// expect. Omits peers that were never started in this cluster.
     fn refused_by(&self) -> Vec<u64> {
         self.node.deployment.refused_stores.by_peers().into_iter().filter(|peer| self.gate.was_started(*peer)).collect()
     }
 }
 
-/// The disk space that the files of a directory take, in bytes. A sparse file takes less than its
-/// length. `None` if the disk does not tell in time.
+/// Returns the disk space that the files in `directory` occupy, in bytes, which for a sparse file
+/// is less than its length. Returns `None` if the disk does not respond in time.
 pub(super) async fn bytes_on_disk(directory: &Path) -> Option<u64> {
     static PERMIT: Semaphore = Semaphore::const_new(1);
     let directory = directory.to_owned();
@@ -418,7 +434,8 @@ pub(super) async fn bytes_on_disk(directory: &Path) -> Option<u64> {
 /// The file system of a data directory.
 #[derive(Clone, Copy, serde::Serialize)]
 pub(crate) struct FileSystem {
-    /// The same at nodes that share it, until their host restarts.
+    /// Identifies the file system. Nodes that share it report the same ID, until their host
+    /// restarts.
     id: u32,
     free_bytes: u64,
 }
@@ -436,19 +453,19 @@ async fn file_system(directory: &Path) -> Option<FileSystem> {
     .await
 }
 
-/// Runs `question` on a blocking thread, since the disk may hang. Returns `None` if it does not
+/// Runs `query` on a blocking thread, since the disk may hang. Returns `None` if it does not
 /// finish within `time`. The semaphore `permit` lets one call run at a time, so a hung disk blocks
 /// at most one thread.
 async fn ask_disk<T: Send + 'static>(
     permit: &'static Semaphore,
     time: Duration,
-    question: impl FnOnce() -> Option<T> + Send + 'static,
+    query: impl FnOnce() -> Option<T> + Send + 'static,
 ) -> Option<T> {
     let answered = async {
         let permit = permit.acquire().await.ok()?;
         let with_permit = move || {
             let _permit = permit;
-            question()
+            query()
         };
         spawn_blocking(with_permit).await.ok()?
     };
@@ -465,10 +482,10 @@ mod tests {
         static PERMIT: Semaphore = Semaphore::const_new(1);
         let soon = Duration::from_millis(20);
         let late = Duration::from_secs(20);
-        let (goes_on, hangs) = channel::<()>();
-        assert_eq!(ask_disk(&PERMIT, soon, move || hangs.recv().ok()).await, None);
+        let (resume, resumed) = channel::<()>();
+        assert_eq!(ask_disk(&PERMIT, soon, move || resumed.recv().ok()).await, None);
         assert_eq!(ask_disk(&PERMIT, soon, || Some(1)).await, None, "the first question is still open");
-        goes_on.send(()).expect("the first question waits");
+        resume.send(()).expect("the first question waits");
         assert_eq!(ask_disk(&PERMIT, late, || Some(2)).await, Some(2));
     }
 }

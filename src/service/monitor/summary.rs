@@ -1,4 +1,5 @@
-//! What a client's library asks about a node and its cluster: any user may know it.
+//! Answers the status requests of client libraries about a node and its cluster. Any user may make
+//! them.
 
 use super::database_size::{DatabaseSize, PAGE_BYTES};
 use super::status::{Monitor, bytes_on_disk};
@@ -9,34 +10,35 @@ use paxos_runtime::cluster::Member;
 use paxos_runtime::node::{Consistency, Status};
 use std::collections::BTreeMap;
 
+/// The status of a node, as etcd's API reports it.
 pub(crate) struct Summary {
     pub(crate) replica: Status,
     pub(crate) revision: Revision,
     pub(crate) size: DatabaseSize,
-    /// The size from which values are refused.
+    /// The database size at which new values are refused.
     pub(crate) quota_bytes: u64,
 }
 
-/// Whether clients must authenticate. Anybody may know it.
+/// Whether clients must authenticate. Reading this needs no credentials.
 pub(crate) struct AuthStatus {
     pub(crate) is_enabled: bool,
     pub(crate) users_version: u64,
-    /// The store's revision. It is not shown to a stranger.
+    /// The store's revision. `None` for an unauthenticated caller.
     pub(crate) revision: Option<Revision>,
 }
 
 impl Monitor {
-    /// This node's number.
+    /// Returns this node's number.
     pub(crate) fn number(&self) -> u64 {
         self.node.about.node
     }
 
-    /// The addresses of each member, as far as this node knows them.
+    /// Returns the addresses of each member, as far as this node knows them.
     pub(crate) fn addresses(&self) -> BTreeMap<u64, Member> {
         self.node.members.all()
     }
 
-    /// Whether this node refuses values, for want of space or of memory.
+    /// Returns whether this node refuses new values because it is out of disk space or memory.
     pub(crate) fn is_full(&self) -> bool {
         let lacks_space = self.node.status().borrow().full;
         lacks_space || self.node.lacks_memory()
@@ -47,7 +49,7 @@ impl Monitor {
         self.auth.authorized_state(context, &Required::User, consistency).await
     }
 
-    /// The revision that this node has applied.
+    /// Returns the revision that this node has applied.
     pub(crate) async fn revision(&self, context: &Context<'_>) -> Result<Revision, Error> {
         Ok(self.state_for_users(context, Consistency::Local).await?.machine.revision())
     }
@@ -59,17 +61,19 @@ impl Monitor {
         let quota_bytes = self.quota_bytes(self.revisions().await.ok().flatten());
         let store = &self.state_for_users(context, Consistency::Local).await?.machine;
         let replica = self.node.status().borrow().clone();
-        let size = DatabaseSize::of(&self.node, self.record_bytes.of(&self.node, store).await, store_bytes);
+        let size = DatabaseSize::new(&self.node, self.record_bytes.measure(&self.node, store).await, store_bytes);
         Ok(Summary { replica, revision: store.revision(), size, quota_bytes })
     }
 
-    /// Refuses a user with only etcd's roles, unless one of them is `root`.
+    /// Checks that the caller may request a hash of the store. A user who has only etcd-style roles
+    /// needs the role `root`.
     pub(crate) async fn authorize_hash(&self, context: &Context<'_>) -> Result<(), Error> {
         let store = &self.state_for_users(context, Consistency::Local).await?.machine;
         Ok(self.auth.users_of(&store.permissions()).authorize_hash(&context.caller.for_store())?)
     }
 
-    /// Needs no credentials. But an invalid token is refused, so that its client logs in again.
+    /// Returns whether authentication is enabled. Needs no credentials, but refuses an invalid
+    /// token, so that its client logs in again.
     pub(crate) async fn auth_status(&self, context: &Context<'_>) -> Result<AuthStatus, Error> {
         let (permissions, revision) = match self.state_for_users(context, Consistency::Local).await {
             Ok(state) => (state.machine.permissions(), Some(state.machine.revision())),

@@ -1,8 +1,11 @@
-//! Passes one read barrier for all reads that wait, as [`paxos_model::mvcc::Barriers`] allows.
+//! Batches reads, so that all waiting reads share one read barrier.
+//!
+//! A *read barrier* waits until this node has applied everything that a read must see.
+//! [`paxos_model::mvcc::Barriers`] decides which reads may share one.
 
 use super::link::State;
 use super::local::Node;
-use super::reads::Reads;
+use super::reads::{Reads, WaitingRead};
 use super::submit::{GRACE, LATE};
 use crate::service::request::{Context, Error};
 use paxos_model::replica::message::Refusal;
@@ -13,17 +16,22 @@ use tokio::sync::oneshot;
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout_at};
 
-/// After so many reads, those that were given up are forgotten.
+/// Cancelled reads are removed from the queue each time its length reaches a multiple of this
+/// number.
 const SWEEP_READS: usize = 1024;
-/// No more barriers overlap. They would pile up while there is no leader.
+/// The maximum number of concurrent barriers. Without a limit, they would pile up while there is no
+/// leader.
 const BARRIERS_MAX: usize = 64;
-/// How long a request that can do without a quorum waits for one, on fast links and disks.
+/// How long a request that can fall back to a local read waits for a quorum. Extended on slow links
+/// and disks.
 const QUORUM_WAIT: Duration = Duration::from_secs(1);
 
-/// The task that passes one barrier. It answers the reads when it ends, or is cancelled.
+/// The task that runs one read barrier. When it is dropped, it answers the barrier's reads, or
+/// fails them if it was cancelled.
 struct Task {
     node: Arc<Node>,
     consistency: Consistency,
+    /// The barrier's number, once it has begun.
     number: Option<u64>,
     result: Option<Result<State, Error>>,
 }
@@ -31,8 +39,8 @@ struct Task {
 impl Task {
     async fn run(mut self) {
         self.until_due().await;
-        // The other tasks that are ready run first, and their reads join, too. That costs a lone
-        // reader a system call, and the wake-up of another thread.
+        // Yield, so that the reads of other ready tasks join this barrier. A single reader skips
+        // this: it would cost a system call and the wake-up of another thread.
         if self.node.reads(self.consistency).are_shared {
             yield_now().await;
         }
@@ -41,7 +49,8 @@ impl Task {
         self.result = Some(self.node.state_after_barrier(deadline, self.consistency).await);
     }
 
-    /// Waits for the barriers that are under way. Over long links it only keeps its distance.
+    /// Waits until the next barrier may begin. Normally, the barriers in progress must end first.
+    /// On high-latency links, barriers overlap, and begin at least `read_spacing` apart.
     async fn until_due(&self) {
         let (mut under_way, last_begun) = {
             let reads = self.node.reads(self.consistency);
@@ -51,8 +60,8 @@ impl Task {
         if let Some(due) = due.filter(|due| *due > Instant::now()) {
             let _ = timeout_at(due, under_way.wait_for(|all| all.is_empty())).await;
         }
-        let most = if due.is_some() { BARRIERS_MAX } else { 1 };
-        let _ = under_way.wait_for(|all| all.len() < most).await;
+        let concurrent_max = if due.is_some() { BARRIERS_MAX } else { 1 };
+        let _ = under_way.wait_for(|all| all.len() < concurrent_max).await;
     }
 }
 
@@ -61,7 +70,7 @@ impl Drop for Task {
         let number = self.number.unwrap_or_else(|| self.node.reads(self.consistency).begin().0);
         let served = self.node.reads(self.consistency).end(number);
         if let Some(result) = &self.result {
-            served.into_iter().for_each(|(_, read)| drop(read.send(result.clone())));
+            served.into_iter().for_each(|read| drop(read.reply.send(result.clone())));
         }
     }
 }
@@ -71,24 +80,27 @@ impl Node {
         self.reads[consistency as usize].lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The number of requests that are not answered yet. The loop knows only the barriers of reads.
+    /// Returns the number of unanswered requests. The node loop counts a barrier as one request, so
+    /// the other reads that wait for barriers are added here.
     pub(crate) fn waiting_requests(&self) -> usize {
-        let behind = [Consistency::Linearizable, Consistency::Local].map(|consistency| {
+        let batched_reads = [Consistency::Linearizable, Consistency::Local].map(|consistency| {
             let reads = self.reads(consistency);
-            reads.next + reads.under_way.borrow().values().map(|(_, count)| count.saturating_sub(1)).sum::<usize>()
+            reads.next_count
+                + reads.under_way.borrow().values().map(|barrier| barrier.read_count.saturating_sub(1)).sum::<usize>()
         });
-        self.status().borrow().requests + behind.iter().sum::<usize>()
+        self.status().borrow().requests + batched_reads.iter().sum::<usize>()
     }
 
-    /// An applied state that is as new as `consistency` demands. Whoever shows anything of it must
-    /// authorize the caller against it.
+    /// Returns an applied state that is as recent as `consistency` requires. Before it reveals
+    /// anything from that state, an operation must authorize its caller against the state.
     pub(crate) async fn confirmed_state(
         self: &Arc<Self>,
         context: &Context<'_>,
         consistency: Consistency,
     ) -> Result<State, Error> {
         if context.limit() > context.deadline {
-            // A task for the barrier would wake another thread.
+            // A single read runs its barrier inline, since spawning a task would wake another
+            // thread.
             if let Some(_lone) = self.if_alone(consistency) {
                 self.check_serving()?;
                 let state = Box::pin(self.state_after_barrier(context.limit(), consistency));
@@ -107,28 +119,33 @@ impl Node {
         }
     }
 
-    /// Linearizable if a quorum answers soon, and otherwise local. It leaves the request at least
-    /// half of its time.
+    /// Returns `Linearizable` if a quorum responds soon, and `Local` otherwise. Uses at most half
+    /// of the request's remaining time.
     pub(crate) async fn best_consistency(self: &Arc<Self>, context: &Context<'_>) -> Consistency {
-        let half = context.deadline - context.deadline.saturating_duration_since(Instant::now()) / 2;
-        let passes =
-            async |end| matches!(timeout_at(end, self.state_until(end, Consistency::Linearizable)).await, Ok(Ok(_)));
+        let halfway = context.deadline - context.deadline.saturating_duration_since(Instant::now()) / 2;
+        let quorum_responds_by = async |deadline| {
+            matches!(timeout_at(deadline, self.state_until(deadline, Consistency::Linearizable)).await, Ok(Ok(_)))
+        };
         // A node that still has a leader is probably just slow.
         let has_leader = || self.status().borrow().leader.is_some();
-        let has_quorum = passes(half.min(self.deadline_after(QUORUM_WAIT))).await || has_leader() && passes(half).await;
-        // A removed or fenced node is to refuse the request, as its barrier does.
+        let has_quorum = quorum_responds_by(halfway.min(self.deadline_after(QUORUM_WAIT))).await
+            || has_leader() && quorum_responds_by(halfway).await;
+        // A removed or fenced node must refuse the request, which a linearizable barrier does.
         if has_quorum || self.check_serving().is_err() { Consistency::Linearizable } else { Consistency::Local }
     }
 
-    /// The right to a barrier of its own, for a read with which no other would share one.
+    /// Returns a guard that lets a read run its own barrier, if there is no other read to share one
+    /// with.
     fn if_alone(&self, consistency: Consistency) -> Option<Arc<()>> {
         let reads = self.reads(consistency);
-        let is_idle = reads.next == 0 && reads.under_way.borrow().is_empty() && Arc::strong_count(&reads.lone) == 1;
-        // The replica keeps the barrier of a reader that has given up.
+        let is_idle =
+            reads.next_count == 0 && reads.under_way.borrow().is_empty() && Arc::strong_count(&reads.lone) == 1;
+        // Also check the replica's requests, which include the barriers of cancelled reads.
         (is_idle && !reads.are_shared && self.status().borrow().requests == 0).then(|| reads.lone.clone())
     }
 
-    /// Lets a read wait for the next barrier.
+    /// Queues a read for the next barrier, and spawns the task for that barrier if there is none
+    /// yet.
     fn join_barrier(
         self: &Arc<Self>,
         deadline: Instant,
@@ -138,9 +155,9 @@ impl Node {
         let (sender, result) = oneshot::channel();
         let has_task = {
             let mut reads = self.reads(consistency);
-            reads.next = reads.barriers.join((deadline, sender));
-            if reads.next.is_multiple_of(SWEEP_READS) {
-                reads.barriers.retain(|(_, read)| !read.is_closed());
+            reads.next_count = reads.barriers.join(WaitingRead { deadline, reply: sender });
+            if reads.next_count.is_multiple_of(SWEEP_READS) {
+                reads.barriers.retain(|read| !read.reply.is_closed());
             }
             std::mem::replace(&mut reads.has_task, true)
         };
@@ -150,6 +167,7 @@ impl Node {
         Ok(result)
     }
 
+    /// Waits for a shared read barrier until the fixed `deadline`, and returns the applied state.
     pub(crate) async fn state_until(
         self: &Arc<Self>,
         deadline: Instant,
@@ -158,10 +176,12 @@ impl Node {
         let mut result = self.join_barrier(deadline, consistency)?;
         let result = match timeout_at(deadline, &mut result).await {
             Ok(result) => result,
-            Err(_) if self.reads(consistency).under_way.borrow().values().all(|(end, _)| *end > deadline) => {
+            Err(_)
+                if self.reads(consistency).under_way.borrow().values().all(|barrier| barrier.deadline > deadline) =>
+            {
                 return result.try_recv().unwrap_or_else(|_| Err(Refusal::Deadline.into()));
             }
-            // The barrier is late, too, and will say why.
+            // A barrier in progress has timed out, too. Wait briefly for its more specific error.
             Err(_) => Box::pin(timeout_at(deadline + GRACE, result)).await.map_err(|_| Error::read_failed(LATE))?,
         };
         result.unwrap_or_else(|_| Err(Error::overloaded()))

@@ -1,8 +1,9 @@
-//! Decides when a renewal is [delegated](paxos_model::mvcc::delegation) to the leader.
+//! Decides when a lease renewal is [delegated](paxos_model::mvcc::delegation) to the leader.
 //!
-//! A member cannot tell that it is behind, since the news waits in the same queue as its backlog.
-//! So it delegates a renewal whose answer is late. If the outcome shows that it is behind, it
-//! delegates the next ones at once, and proposes them itself only if that answer is late.
+//! A member cannot detect that it lags, because the messages that would show it are queued behind
+//! its backlog. It therefore delegates a renewal whose reply is late. If the leader's reply shows
+//! that the member lags, it delegates later renewals immediately, and proposes them itself only if
+//! the leader's reply is late.
 
 use super::local::Node;
 use crate::service::request::{Context, Error};
@@ -11,7 +12,8 @@ use stateright::actor::Id;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// An answer is late after this time and so many rounds. A write takes up to two.
+/// A reply is late after `LATE_TIME` plus `LATE_ROUNDS` round trips. A write takes up to two round
+/// trips.
 const LATE_TIME: Duration = Duration::from_millis(250);
 const LATE_ROUNDS: u32 = 3;
 
@@ -20,7 +22,8 @@ impl Node {
         LATE_TIME + LATE_ROUNDS * self.timeouts().round
     }
 
-    /// Resolves when a request that is still unanswered may be waiting for this node's backlog.
+    /// Resolves when an unanswered request is probably delayed by this node's backlog. Never
+    /// resolves unless another node is the leader.
     pub(crate) async fn until_late(&self) {
         if !self.link.handle.is_behind_leader() {
             sleep(self.late_time()).await;
@@ -30,12 +33,13 @@ impl Node {
         }
     }
 
-    /// Performs a renewal. It waits for no other write.
+    /// Renews a lease, both locally and through the leader if one of them is late. Does not queue
+    /// behind other writes.
     pub(super) async fn renew(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
         let late = self.late_time().min(context.deadline.saturating_duration_since(Instant::now()) / 2);
         let is_behind = self.link.handle.is_behind_leader();
         let mut has_delegated = false;
-        let own = async {
+        let proposed = async {
             if is_behind {
                 sleep(late).await;
             }
@@ -48,20 +52,22 @@ impl Node {
             self.delegate(context, &command, &mut has_delegated).await
         };
         let reply = tokio::select! {
-            reply = own => reply,
+            reply = proposed => reply,
             reply = delegated => Ok(reply),
         };
         reply.map_err(|error| if has_delegated { error.or_unknown() } else { error })
     }
 
-    /// Asks each leader in turn, until one returns an outcome.
+    /// Sends `command` to the current leader, and again to each new one, until a leader replies.
+    /// Sets `has_sent` once the command was sent.
     async fn delegate(&self, context: &Context<'_>, command: &Command, has_sent: &mut bool) -> Reply {
         loop {
             if let Some(leader) = self.other_leader().filter(|_| self.check_serving().is_ok())
                 && let Some(reply) = self.link.machine.delegate(leader, context.operation(), command.clone())
             {
                 *has_sent = true;
-                // The status changes with every step, which would wake each renewal.
+                // Poll, because the status changes at every step and would wake each waiting
+                // renewal.
                 let replaced = async {
                     while self.other_leader() == Some(leader) {
                         sleep(LATE_TIME).await;
@@ -76,6 +82,7 @@ impl Node {
         }
     }
 
+    /// Returns the leader, unless it is unknown or is this node.
     fn other_leader(&self) -> Option<Id> {
         self.status().borrow().leader.filter(|leader| usize::from(*leader) as u64 != self.about.node)
     }

@@ -30,32 +30,37 @@ use std::sync::Arc;
 use tokio::sync::oneshot::error::RecvError;
 use tokio::sync::{oneshot, watch};
 
-/// An applied state. It shares its memory with the node's, so it is cheap to get.
+/// A view of the applied state. It shares memory with the node's own state, so it is cheap to get.
 pub(crate) type State = Arc<Executor<Mvcc>>;
 
-/// The answer to a queued request: the loop's own, or one that is converted on its way.
+/// The future answer to a queued request: directly from the node loop, or converted from another
+/// state machine's types.
 pub(crate) type Queued =
     Either<oneshot::Receiver<ClientAnswer<Mvcc>>, BoxFuture<'static, Result<ClientAnswer<Mvcc>, RecvError>>>;
 
-/// A queued read barrier.
+/// The future result of a queued read barrier.
 type Barrier = BoxFuture<'static, Result<Slot, BarrierError>>;
 
-/// The methods of [`NodeHandle`] that name types of the state machine.
+/// The methods of [`NodeHandle`] whose signatures depend on the state machine's type.
 pub(crate) trait MachineHandle: Send + Sync {
+    /// Queues a request for the node loop. The flag in `waiter` says that no other request is in
+    /// progress: see [`NodeHandle::queue_for`].
     fn queue(&self, waiter: (Waiter, bool), request: RequestOf<Mvcc>, timeout_ms: u32) -> Result<Queued, Overloaded>;
-    /// The present state, and then the latest one after each change. It ends with the loop.
+    /// Streams the current state, and then the latest state after each change, until the loop ends.
     fn states(&self) -> BoxStream<'static, State>;
-    /// The task that expires leases and frees history at the node with this `number`.
+    /// Returns the background task that expires leases and compacts the history at node `number`.
     fn maintenance(&self, timers: Timers, config: &Options, number: u64) -> BoxFuture<'static, ()>;
 
-    /// A machine without leases delegates nothing.
+    /// Sends a lease renewal to the leader. The default, for a state machine without leases,
+    /// returns `None`.
     fn delegate(&self, _leader: Id, _: Option<(OperationId, u64)>, _: Command) -> Option<BoxFuture<'_, Option<Reply>>> {
         None
     }
 }
 
-/// The other methods of [`NodeHandle`].
+/// The methods of [`NodeHandle`] that are independent of the state machine's type.
 pub(super) trait LoopHandle: Send + Sync {
+    /// Wakes the node loop, so that it handles the queued requests.
     fn ring(&self);
     fn queue_barrier(&self, consistency: Consistency, timeout_ms: u32) -> Result<Barrier, Overloaded>;
     fn queued(&self) -> [(&'static str, usize); 2];
@@ -64,12 +69,13 @@ pub(super) trait LoopHandle: Send + Sync {
     fn is_removed(&self) -> bool;
     fn stays_out(&self) -> bool;
     fn memory(&self) -> Gauge;
+    /// Returns whether a peer's report that this node was removed can be trusted.
     fn believes_removal(&self, versions: &PeerVersions) -> bool;
     fn fenced(&self) -> Option<Arc<str>>;
     fn hand_over(&self, to: Option<Id>);
 }
 
-/// A handle to the node loop, with what the loop publishes.
+/// A handle to the node loop, and receivers for the state that the loop publishes.
 pub(crate) struct Link {
     pub(super) handle: Box<dyn LoopHandle>,
     pub(crate) machine: Box<dyn MachineHandle>,
@@ -101,7 +107,7 @@ impl From<NodeHandle<Mvcc>> for Link {
     }
 }
 
-/// A new subscription to the applied states of `handle`, as a stream.
+/// Subscribes to the applied states of `handle`, and returns them as a stream.
 pub(crate) fn states_of<M: Hosted>(handle: &NodeHandle<M>) -> BoxStream<'static, Arc<Executor<M>>> {
     unfold(handle.applied_states(), |mut states| async move { Some((states.next().await.ok()?, states)) }).boxed()
 }
@@ -118,11 +124,11 @@ impl MachineHandle for NodeHandle<Mvcc> {
     fn maintenance(&self, timers: Timers, config: &Options, number: u64) -> BoxFuture<'static, ()> {
         let node = self.clone();
         let limits = config.limits();
-        let own = config.own_limits;
+        let own_limits = config.own_limits;
         let labels = config.serving.labels.clone();
         let policy = history::Policy::new(Some(number), config.serving.kept, (config.store_max_mib as u64) << 20);
         Box::pin(async move {
-            let declarations = join(quotas::run(&node, number, own), labels::run(node.clone(), number, labels));
+            let declarations = join(quotas::run(&node, number, own_limits), labels::run(node.clone(), number, labels));
             tokio::join!(leases::expire(&node, &timers), history::run(&node, policy, limits), declarations);
         })
     }

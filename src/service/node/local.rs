@@ -1,4 +1,5 @@
-//! The local node: who it is, how it is deployed, and what its loop says about it.
+//! The local node as the service sees it: its identity, its deployment options, and the state that
+//! its loop publishes.
 
 use super::link::Link;
 use super::reads::Reads;
@@ -32,7 +33,7 @@ pub struct About {
     pub node: u64,
     /// The name of its cluster.
     pub cluster: String,
-    /// The identity of its store.
+    /// The disk ID of its data directory.
     pub store: String,
     /// The addresses of all members in the configuration file, this node included. The index is the
     /// member's number.
@@ -43,23 +44,23 @@ pub struct About {
     pub started: Instant,
 }
 
-/// What a whole node has beside its loop: peers, certificates and a configuration file.
+/// The parts of a running node outside its loop: peer connections, certificates and options.
 pub(crate) struct Deployment {
     /// The data directories that this node refuses, and the peers that refuse its own.
     pub(crate) refused_stores: Arc<RefusedStores>,
-    /// What the peers have said about their versions.
+    /// The versions that the peers have reported.
     pub(crate) versions: Arc<PeerVersions>,
-    /// What this node needs for a handshake with a peer.
+    /// The peers' addresses and disk IDs, which a handshake with a peer needs.
     pub(crate) transport: Option<(Arc<AddressBook>, Arc<Pins>)>,
     /// The node's certificates, if it uses TLS.
     pub(crate) tls: Option<Arc<Tls>>,
-    /// Those for peers, if they are others.
+    /// The certificates for peer connections, if they differ from `tls`.
     pub(crate) peer_tls: Option<Arc<Tls>>,
-    /// Whether neither peers nor clients can connect without TLS.
+    /// Whether both peers and clients must use TLS.
     pub(crate) requires_tls: bool,
-    /// Whether every client has a certificate.
+    /// Whether every client must present a certificate.
     pub(crate) demands_certificates: bool,
-    /// Whether whoever connects may read the metrics and the alarms, as in etcd.
+    /// Whether any client that can connect may read the metrics and the alarms, as in etcd.
     pub(crate) has_open_metrics: bool,
     pub(crate) serving: Serving,
     /// The settings in the node's configuration file.
@@ -68,15 +69,15 @@ pub(crate) struct Deployment {
     pub(crate) authorizes: bool,
     /// Whether users can authenticate with certificates at this node.
     pub(crate) takes_certificates: bool,
-    /// Whether other hosts can reach one of its ports.
+    /// Whether other hosts can reach any of this node's ports.
     pub(crate) is_exposed: bool,
-    /// How often a watch that asks for it is told its progress.
+    /// The interval between progress notifications, for watches that request them.
     pub(crate) progress_interval: Duration,
-    /// The limits of requests that this node was started with.
+    /// The request limits that this node was started with.
     pub(crate) own_limits: OwnLimits,
 }
 
-/// A node loop alone.
+/// The deployment of a bare node loop, without peers, TLS or authorization.
 impl Default for Deployment {
     fn default() -> Deployment {
         Deployment {
@@ -100,7 +101,7 @@ impl Default for Deployment {
 }
 
 impl Deployment {
-    /// The deployment of a node that was started with `config`.
+    /// Returns the deployment of a node that was started with `config`.
     pub(crate) fn of<M: Hosted>(running: &Running<M>, config: &Options, is_exposed: bool) -> Deployment {
         let tls = config.tls.as_ref();
         let serving = config.serving.clone();
@@ -127,24 +128,29 @@ impl Deployment {
     }
 }
 
-/// The node below the service. It authorizes nobody, so no API may reach it.
+/// The service's access to the local node. It checks no permissions, so the APIs must not use it
+/// directly.
 pub(crate) struct Node {
     pub(super) link: Link,
     /// Notified of each request that is queued for the node loop.
     pub(super) queued: Notify,
-    /// The requests since the last answer, and whether that one followed a single request.
+    /// The number of requests that were submitted since the last answer.
     pub(super) submitted: AtomicUsize,
+    /// Whether exactly one request was submitted between the last two answers.
     pub(super) was_alone: AtomicBool,
+    /// Limits how many requests are in the node loop at once.
     pub(crate) turns: Turns,
-    /// By their consistency.
+    /// The reads that wait for a barrier, indexed by
+    /// [`Consistency`](paxos_runtime::node::Consistency).
     pub(super) reads: [Mutex<Reads>; 2],
-    /// Whether this node has a snapshot that the cluster may not have restored yet.
+    /// Whether this node was started with an initial snapshot that the cluster may not have
+    /// restored yet.
     pub(super) awaits_seed: AtomicBool,
     pub(crate) about: Arc<About>,
     pub(crate) deployment: Deployment,
     /// The members with their addresses.
     pub(crate) members: Members,
-    /// True once the node is to stop.
+    /// Becomes true when the node is asked to stop.
     pub(crate) stop: watch::Receiver<bool>,
 }
 
@@ -153,7 +159,7 @@ impl Node {
         self.link.handle.memory()
     }
 
-    /// Whether the node is fenced for lack of memory.
+    /// Returns whether the node is fenced because it has too little memory.
     pub(crate) fn stays_out(&self) -> bool {
         self.link.handle.stays_out()
     }
@@ -178,17 +184,17 @@ impl Node {
         }
     }
 
-    /// What the node reports about itself.
+    /// Returns the status that the node loop publishes.
     pub(crate) fn status(&self) -> &watch::Receiver<Status> {
         &self.link.status
     }
 
-    /// The cluster's settings, as this node has applied them.
+    /// Returns the cluster's settings, as this node has applied them.
     pub(crate) fn common(&self) -> &watch::Receiver<Common> {
         &self.link.common
     }
 
-    /// The permissions of the applied state: see [`NodeHandle::permissions`].
+    /// Returns the permissions in the applied state: see [`NodeHandle::permissions`].
     ///
     /// [`NodeHandle::permissions`]: paxos_runtime::node::NodeHandle::permissions
     pub(crate) fn permissions(&self) -> &watch::Receiver<Option<PermissionsRecord>> {
@@ -199,44 +205,46 @@ impl Node {
         &self.link.vitals
     }
 
-    /// The timeouts in force.
+    /// Returns the timeouts that are currently in effect.
     pub(crate) fn timeouts(&self) -> Timeouts {
         self.link.vitals.timeouts()
     }
 
-    /// How large a request may be at this node. `None` means the fixed limits of feature level 2.
+    /// Returns this node's limits on the size of a request. `None` means the fixed limits of
+    /// feature level 2.
     pub(crate) fn request_limits(&self) -> Option<RequestLimits> {
         self.vitals().request_constraints().limits.map(|settings| self.deployment.own_limits.over(settings))
     }
 
-    /// Whether this node refuses values for want of memory.
+    /// Returns whether this node refuses new values because it is out of memory.
     pub(crate) fn lacks_memory(&self) -> bool {
         self.vitals().request_constraints().lacks_memory || self.memory().pressure() == Pressure::Exhausted
     }
 
-    /// The highest feature level that this node supports.
+    /// Returns the highest feature level that this node supports.
     pub(crate) fn highest_level(&self) -> u32 {
         self.link.highest_level
     }
 
-    /// The number of inputs that wait for the loop, by their source.
+    /// Returns the name and the length of each input queue of the node loop.
     pub(crate) fn queued(&self) -> [(&'static str, usize); 2] {
         self.link.handle.queued()
     }
 
-    /// Whether this node was removed from the cluster, as far as it or its peers know.
+    /// Returns whether this node was removed, according to its own log or a trusted report from a
+    /// peer.
     pub(crate) fn is_removed(&self) -> bool {
         let handle = &self.link.handle;
         let Deployment { refused_stores, versions, .. } = &self.deployment;
         handle.is_removed() || (*refused_stores.removed().borrow() && handle.believes_removal(versions))
     }
 
-    /// Why this node neither votes nor serves.
+    /// Returns the reason why this node is fenced, or `None` if it is not.
     pub(crate) fn fenced(&self) -> Option<Arc<str>> {
         self.link.handle.fenced()
     }
 
-    /// Asks this node, if it leads, to hand over to node `to`, or to any other voter.
+    /// If this node is the leader, asks it to hand over to node `to`, or to any other voter.
     pub(crate) fn hand_over(&self, to: Option<Id>) {
         self.link.handle.hand_over(to);
     }

@@ -1,6 +1,7 @@
-//! The node below the service: it takes requests, passes read barriers, and publishes its state.
+//! The service's access to the local node: submits requests, runs read barriers, and reads the
+//! state that the node publishes.
 //!
-//! Nothing here authorizes a caller. The operations that use it do.
+//! This module checks no permissions. The operations that use it must authorize their callers.
 
 mod barriers;
 mod delegation;

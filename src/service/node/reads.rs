@@ -1,4 +1,4 @@
-//! The reads of one consistency that wait for a barrier.
+//! Tracks the reads that wait for a read barrier. A node has one queue for each consistency level.
 
 use super::link::State;
 use crate::service::request::Error;
@@ -7,40 +7,57 @@ use std::collections::BTreeMap;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
-/// The deadline of a read, and the place where it waits.
-type Read = (Instant, oneshot::Sender<Result<State, Error>>);
+/// A read that waits for a barrier.
+pub(super) struct WaitingRead {
+    pub(super) deadline: Instant,
+    pub(super) reply: oneshot::Sender<Result<State, Error>>,
+}
 
+/// A barrier that has begun, and has not ended.
+pub(super) struct RunningBarrier {
+    /// The latest deadline among the barrier's reads.
+    pub(super) deadline: Instant,
+    pub(super) read_count: usize,
+}
+
+/// The waiting reads and the running barriers of one consistency level.
 #[derive(Default)]
 pub(super) struct Reads {
-    pub(super) barriers: Barriers<Read>,
+    pub(super) barriers: Barriers<WaitingRead>,
     /// Whether a task is about to begin the next barrier.
     pub(super) has_task: bool,
-    /// Whether the last barrier had several reads, or others waited behind it.
+    /// Whether the last barrier served several reads, or further reads were waiting when it ended.
     pub(super) are_shared: bool,
-    /// Has a second owner while a lone read passes a barrier of its own.
+    /// A single read holds a clone of this `Arc` while it runs its own barrier.
     pub(super) lone: std::sync::Arc<()>,
+    /// When the latest barrier began.
     pub(super) last_begun: Option<Instant>,
-    /// The deadline of each barrier that is under way, and the number of its reads.
-    pub(super) under_way: watch::Sender<BTreeMap<u64, (Instant, usize)>>,
-    /// The number of those that wait for the next one.
-    pub(super) next: usize,
+    /// The barriers in progress, by number.
+    pub(super) under_way: watch::Sender<BTreeMap<u64, RunningBarrier>>,
+    /// The number of reads that wait for the next barrier.
+    pub(super) next_count: usize,
 }
 
 impl Reads {
-    /// Returns the number and the deadline of a barrier that begins after this call.
+    /// Assigns the waiting reads to a new barrier, and returns its number and deadline. The caller
+    /// must start the barrier after this call.
     pub(super) fn begin(&mut self) -> (u64, Instant) {
         let (number, begun) = self.barriers.begin();
         let now = Instant::now();
-        let deadline = begun.iter().map(|(deadline, _)| *deadline).max().unwrap_or(now);
-        self.under_way.send_modify(|all| _ = all.insert(number, (deadline, begun.len())));
-        (self.has_task, self.last_begun, self.next) = (false, Some(now), 0);
+        let deadline = begun.iter().map(|read| read.deadline).max().unwrap_or(now);
+        let barrier = RunningBarrier { deadline, read_count: begun.len() };
+        self.under_way.send_modify(|all| _ = all.insert(number, barrier));
+        self.has_task = false;
+        self.last_begun = Some(now);
+        self.next_count = 0;
         (number, deadline)
     }
 
-    pub(super) fn end(&mut self, number: u64) -> Vec<Read> {
+    /// Ends barrier `number`, and returns the reads that it serves.
+    pub(super) fn end(&mut self, number: u64) -> Vec<WaitingRead> {
         self.under_way.send_modify(|all| _ = all.remove(&number));
         let served = self.barriers.end(number);
-        self.are_shared = served.len() + self.next > 1;
+        self.are_shared = served.len() + self.next_count > 1;
         served
     }
 }

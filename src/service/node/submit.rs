@@ -1,6 +1,7 @@
-//! Submits operations to the node loop, and tells "not done" from "unknown" when one has no result.
+//! Submits operations to the node loop. If an operation fails, the error distinguishes "not
+//! executed" from "outcome unknown".
 //!
-//! Nothing here looks at the caller. The operations that use these functions authorize it.
+//! This module checks no permissions. The operations that use it must authorize their callers.
 
 use super::link::State;
 use super::local::Node;
@@ -26,16 +27,17 @@ use tokio::time::{Instant, timeout_at};
 /// How long an operation keeps waiting for the node after its deadline. The replica normally
 /// answers by the deadline, but is late if the node waits for its disk or is short of CPU time.
 pub(super) const GRACE: Duration = Duration::from_millis(250);
-/// The least time for one attempt of an operation that the node does for itself.
+/// The timeout for one attempt of an operation that the node starts itself. Extended on slow links
+/// and disks.
 pub(crate) const OWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a value waits for the node to free its log and its history.
+/// How long a write waits for memory while the node frees its log and its history.
 const MEMORY_WAIT: Duration = Duration::from_secs(2);
 
 const INTERRUPTED: &str = "the node was interrupted";
 pub(super) const LATE: &str = "the node does not answer in time";
 
-/// Milliseconds until `deadline`; at least 1.
+/// Returns the milliseconds until `deadline`, but at least 1.
 fn remaining_ms(deadline: Instant) -> u32 {
     let remaining = deadline.saturating_duration_since(Instant::now()).as_millis();
     u32::try_from(remaining).unwrap_or(u32::MAX).max(1)
@@ -47,12 +49,11 @@ fn store_full() -> Error {
 }
 
 fn no_memory() -> Error {
-    Unavailable::StoreFull.because(
-        "the memory quota of a node is used up, so there is room only for deletes; the request was not carried out",
-    )
+    Unavailable::StoreFull
+        .because("the memory quota of a node is used up, so only deletes are accepted; the request was not carried out")
 }
 
-/// The next of `states`. Fails unless every slot below `slot` is applied in it.
+/// Returns the next item of `states`. Fails unless every slot below `slot` is applied in it.
 async fn state_from(mut states: BoxStream<'static, State>, deadline: Instant, slot: Slot) -> Result<State, Error> {
     let state = timeout_at(deadline + GRACE, states.next()).await.map_err(|_| Error::read_failed(LATE))?;
     let state = state.ok_or_else(Error::overloaded)?;
@@ -60,12 +61,14 @@ async fn state_from(mut states: BoxStream<'static, State>, deadline: Instant, sl
 }
 
 impl Node {
-    /// The deadline of a request that begins now, and has `floor` on fast links and disks.
-    pub(crate) fn deadline_after(&self, floor: Duration) -> Instant {
-        Instant::now() + self.timeouts().extend(floor)
+    /// Returns the deadline of a request that begins now: after `timeout`, plus the allowance for
+    /// slow links and disks.
+    pub(crate) fn deadline_after(&self, timeout: Duration) -> Instant {
+        Instant::now() + self.timeouts().extend(timeout)
     }
 
-    /// The message of a removed node, with the addresses of the other members.
+    /// Returns the error message of a removed node, which lists the other members' client
+    /// addresses.
     fn why_removed(&self) -> String {
         let all = self.members.all().into_iter().filter(|(node, _)| *node != self.about.node);
         let others: Vec<String> = all.map(|(_, member)| member.store).filter(|address| !address.is_empty()).collect();
@@ -73,7 +76,7 @@ impl Node {
         if others.is_empty() { why.into() } else { format!("{why}, such as {}", others.join(", ")) }
     }
 
-    /// Refuses every operation at a node that was removed or is fenced.
+    /// Fails if this node was removed or is fenced.
     pub(crate) fn check_serving(&self) -> Result<(), Error> {
         if self.is_removed() {
             return Err(Unavailable::Removed.because(self.why_removed()));
@@ -84,7 +87,7 @@ impl Node {
         Ok(())
     }
 
-    /// Submits an operation to the node loop and waits for its one outcome.
+    /// Submits an operation to the node loop and waits for its outcome.
     async fn submit(
         &self,
         waiter: Waiter,
@@ -97,6 +100,8 @@ impl Node {
             Request::Read(_) | Request::LocalRead(_) => Error::read_failed,
         };
         let in_session = matches!(operation, Request::Write { session: Some(_), .. });
+        // If requests arrive one at a time, the handle runs or wakes the loop immediately.
+        // Otherwise `wake_loop` wakes it once for the whole batch.
         let is_alone = self.submitted.fetch_add(1, Relaxed) == 0 && self.was_alone.load(Relaxed);
         let answer = self.link.machine.queue((waiter, is_alone), operation, remaining_ms(deadline));
         let answer = answer.map_err(|_| Error::overloaded())?;
@@ -107,9 +112,10 @@ impl Node {
         self.was_alone.store(self.submitted.swap(0, Relaxed) == 1, Relaxed);
         match answer.map(|answer| answer.unwrap_or(ClientAnswer::Interrupted)) {
             Some(ClientAnswer::Outcome(Outcome::Refused(refusal))) => Err(refusal.into()),
-            // The write was in the session of this node, of which the caller knows nothing.
+            // The node's own session has expired. Do not mention it, since the caller used no
+            // session.
             Some(ClientAnswer::Outcome(Outcome::Unknown(Uncertainty::SessionExpired))) if !in_session => {
-                Err(Error::write_unknown("the node has lost sight of the write"))
+                Err(Error::write_unknown("the node has lost track of the write"))
             }
             Some(ClientAnswer::Outcome(Outcome::Unknown(uncertainty))) => Err(uncertainty.into()),
             Some(ClientAnswer::Outcome(outcome @ (Outcome::Done(_) | Outcome::Answer { .. }))) => Ok(outcome),
@@ -119,8 +125,8 @@ impl Node {
         }
     }
 
-    /// Applies a command through the log, in the caller's session if it has one. Returns once the
-    /// command is decided and this node has applied it, or for a renewal its leader.
+    /// Applies a command through the log, in the caller's session if there is one. Returns once
+    /// this node has applied the command. For a lease renewal, it is enough that the leader has.
     pub(crate) async fn apply(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
         if self.awaits_seed.load(Relaxed) {
             let state = Box::pin(self.applied_state(context.deadline, 0)).await?;
@@ -135,6 +141,7 @@ impl Node {
         reply.inspect_err(|_| metrics::counter!("paxos_writes_failed_total").increment(1))
     }
 
+    /// Waits for admission and, if necessary, for free memory, and then proposes `command`.
     async fn write(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
         let mut context = context.clone();
         let bytes = Mvcc::size(&command);
@@ -142,15 +149,16 @@ impl Node {
             Some(turn) => turn,
             None => Box::pin(self.wait_for_turn(&mut context, bytes)).await?,
         };
-        let mut end = None;
+        let mut memory_deadline = None;
         loop {
             if self.memory().pressure() == Pressure::Exhausted && Mvcc::adds_data(&command) {
                 let relieved = self.memory().until(|pressure| pressure < Pressure::Exhausted);
-                let end = *end.get_or_insert_with(|| context.limit().min(Instant::now() + MEMORY_WAIT));
-                Box::pin(timeout_at(end, relieved)).await.map_err(|_| no_memory())?;
+                let memory_deadline =
+                    *memory_deadline.get_or_insert_with(|| context.limit().min(Instant::now() + MEMORY_WAIT));
+                Box::pin(timeout_at(memory_deadline, relieved)).await.map_err(|_| no_memory())?;
             }
             let done = self.propose(&context, command.clone()).await;
-            // The memory may have run out while the value waited for the node loop.
+            // Retry if the memory ran out while the write was queued for the node loop.
             let is_refused = matches!(done, Err(Error::Unavailable(Unavailable::StoreFull, _)));
             if !(is_refused && self.memory().pressure() == Pressure::Exhausted && Mvcc::adds_data(&command)) {
                 return done;
@@ -158,6 +166,8 @@ impl Node {
         }
     }
 
+    /// Waits until a write of `bytes` is admitted. With a sliding deadline, records the waiting
+    /// time in `context`.
     async fn wait_for_turn(&self, context: &mut Context<'_>, bytes: usize) -> Result<Turn<'_>, Error> {
         let turn = self.turns.for_write(self.timeouts(), bytes);
         let Waiter::Sliding(mut sliding) = context.waiter else {
@@ -175,14 +185,16 @@ impl Node {
         turn.ok_or_else(Error::overloaded)
     }
 
-    /// The deadline of `context`, as far as it has moved by now.
+    /// Returns the current deadline of `context`. A sliding deadline moves while the write queues
+    /// advance.
     fn deadline_of(&self, context: &Context<'_>) -> Instant {
         let Waiter::Sliding(sliding) = context.waiter else { return context.deadline };
         let moved = self.vitals().write_queues.advanced_at().map(|at| sliding.after_advance(at).into());
         moved.unwrap_or(context.deadline).max(context.deadline)
     }
 
-    /// The result of `work`, unless the sliding deadline of `context` passes.
+    /// Runs `work`, and returns `None` if the deadline of `context` passes first. A sliding
+    /// deadline is extended while the write queues advance.
     pub(crate) async fn while_advancing<F: Future + Unpin>(
         &self,
         context: &Context<'_>,
@@ -198,7 +210,7 @@ impl Node {
         }
     }
 
-    /// Hands `command` to this node's replica, without waiting for a turn.
+    /// Submits `command` to this node's replica, bypassing admission control.
     pub(super) async fn propose(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
         match self.act_for(context.waiter, context.deadline, context.operation(), Act::Apply(command)).await? {
             Done::Applied(reply) => Ok(reply),
@@ -218,6 +230,7 @@ impl Node {
         self.act_for(Waiter::FixedDeadline, deadline, session, act).await
     }
 
+    /// Like [`Node::act`], but `waiter` decides whether the deadline can be extended.
     pub(crate) async fn act_for(
         &self,
         waiter: Waiter,
@@ -231,8 +244,8 @@ impl Node {
         }
     }
 
-    /// Performs an act in a temporary session. The leader delays some kinds of act until its peers
-    /// respond, which in the node's own session would hold up all other requests.
+    /// Submits `act` in a temporary session. The leader delays some kinds of [`Act`] until its
+    /// peers respond, and in the node's own session that would block all other requests.
     pub(crate) async fn act_in_temporary_session(
         self: &Arc<Self>,
         deadline: Instant,
@@ -243,7 +256,7 @@ impl Node {
             other => return Err(Error::unexpected(&other)),
         };
         let done = self.act(deadline, Some((OperationId { session, sequence: 1 }, 1)), act).await;
-        // The answer does not wait for this. If it fails, the session expires as an unused one.
+        // Close the session in the background. If that fails, it expires like any idle session.
         let node = self.clone();
         let deadline = self.deadline_after(OWN_TIMEOUT);
         tokio::spawn(async move { node.act(deadline, None, Act::ExpireSession(session)).await });
@@ -268,8 +281,8 @@ impl Node {
         }
     }
 
-    /// A read barrier: waits until this node has applied all that a read with this `consistency`
-    /// must see. Returns the first slot that was not yet applied then.
+    /// Runs a read barrier: waits until this node has applied everything that a read with this
+    /// `consistency` must see. Returns the first slot that was not yet applied at that time.
     pub(crate) async fn barrier(&self, deadline: Instant, consistency: Consistency) -> Result<Slot, Error> {
         self.check_serving()?;
         self.queue_barrier(deadline, consistency)?.await
@@ -291,33 +304,34 @@ impl Node {
         }))
     }
 
-    /// Starts a linearizable barrier for which nobody waits. A leader sends heartbeats for it.
+    /// Starts a linearizable barrier without waiting for it. This makes a leader send heartbeats.
     pub(crate) fn start_barrier(&self, deadline: Instant) {
-        // If the queue is full, other reads do the same.
+        // Ignore a full queue: the queued reads cause heartbeats anyway.
         drop(self.link.handle.queue_barrier(Consistency::Linearizable, remaining_ms(deadline)));
     }
 
-    /// The present applied state, and then the latest one after each change. It ends with the loop.
-    /// Writes are slower while the stream exists.
+    /// Streams the current applied state, and then the latest state after each change, until the
+    /// loop ends. Writes are slower while the stream exists.
     pub(crate) fn states(&self) -> BoxStream<'static, State> {
         self.link.machine.states()
     }
 
-    /// The applied state. Fails unless every slot below `slot` is applied in it.
+    /// Returns the applied state. Fails unless every slot below `slot` is applied in it.
     pub(crate) async fn applied_state(&self, deadline: Instant, slot: Slot) -> Result<State, Error> {
         state_from(self.states(), deadline, slot).await
     }
 
-    /// The applied state after a barrier of its own.
+    /// Runs a new read barrier, and returns the applied state after it.
     pub(super) async fn state_after_barrier(
         &self,
         deadline: Instant,
         consistency: Consistency,
     ) -> Result<State, Error> {
-        // While this exists, the loop publishes its state before it answers.
+        // Subscribe first: with a subscriber, the loop publishes its state before it answers the
+        // barrier.
         let states = self.states();
-        let at_a_stop = |error| if *self.stop.borrow() { Error::read_failed(INTERRUPTED) } else { error };
-        let passed = self.queue_barrier(deadline, consistency).map_err(at_a_stop)?;
+        let interrupted_if_stopping = |error| if *self.stop.borrow() { Error::read_failed(INTERRUPTED) } else { error };
+        let passed = self.queue_barrier(deadline, consistency).map_err(interrupted_if_stopping)?;
         state_from(states, deadline, passed.await?).await
     }
 
@@ -328,7 +342,7 @@ impl Node {
     pub(crate) async fn wake_loop(&self) {
         loop {
             self.queued.notified().await;
-            // The other tasks that are ready run first, and queue their requests, too.
+            // Yield, so that other ready tasks queue their requests before the loop wakes.
             yield_now().await;
             self.link.handle.ring();
         }

@@ -1,8 +1,10 @@
-//! Lets requests wait for the node loop, in the order of their arrival, where it would refuse them.
+//! Admission control: makes requests wait in arrival order when the node loop is full, instead of
+//! letting the loop refuse them.
 //!
-//! Under lasting overload, every request waits for as long as it may. If that were until its
-//! deadline, none would have time left to finish. So it waits for only a part of its time. A write
-//! with a sliding deadline waits for all of it, and the loop cuts the queue if it keeps growing.
+//! Under sustained overload, every request waits as long as it is allowed to. If it could wait
+//! until its deadline, no request would have time left to finish. A request therefore waits for
+//! only a third of its remaining time. A write with a sliding deadline is the exception: it may
+//! wait until its deadline, and the loop sheds queued writes if the queue keeps growing.
 
 use crate::service::request::Error;
 use paxos_runtime::memory::Gauge;
@@ -11,17 +13,21 @@ use paxos_runtime::node::Timeouts;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 
-/// The permits of a semaphore whose limit varies. Under a limit of n, a turn takes the nth part.
+/// The total permits of the request semaphore. The limit on requests varies, so with a limit of n,
+/// each request takes 1/n of the permits.
 const ALL_TURNS: usize = 1 << 28;
-/// So many requests may be queued in the node loop, beside the writes that are under way.
+/// The maximum number of requests queued in the node loop, in addition to the writes in flight.
 const QUEUED_MAX: usize = 2048;
-/// Reads have so many further turns, so that they wait for no write.
+/// The number of additional permits that are reserved for reads, so that reads never wait for
+/// writes.
 const READS_MAX: usize = 512;
-/// The most bytes of large requests in the node loop.
+/// The maximum total size of the large requests in the node loop, in bytes.
 const BYTES_MAX: usize = 32 << 20;
-/// A request of up to so many bytes waits for no large one.
+/// Requests up to this size, in bytes, do not count towards `BYTES_MAX`, so they never wait for
+/// large ones.
 const SMALL_BYTES: usize = 8 << 10;
 
+/// Limits the number and the total size of the requests in the node loop.
 pub(crate) struct Turns {
     requests: Semaphore,
     reads: Semaphore,
@@ -29,8 +35,12 @@ pub(crate) struct Turns {
     memory: Gauge,
 }
 
-/// The turn of one request, until it is dropped.
-pub(crate) type Turn<'a> = (SemaphorePermit<'a>, Option<SemaphorePermit<'a>>);
+/// The permits of one admitted write. Dropping it releases them.
+pub(crate) struct Turn<'a> {
+    _request: SemaphorePermit<'a>,
+    /// `None` for a small write.
+    _bytes: Option<SemaphorePermit<'a>>,
+}
 
 impl Turns {
     pub(super) fn new(memory: Gauge) -> Turns {
@@ -43,50 +53,56 @@ impl Turns {
     }
 }
 
-/// When a request with this `deadline` leaves a queue that it enters now, and is refused.
+/// Returns the time at which a request with this `deadline` is refused, if it enters a queue now
+/// and is still waiting then.
 pub(crate) fn queue_deadline(deadline: Instant) -> Instant {
     let now = Instant::now();
     now + deadline.saturating_duration_since(now) / 3
 }
 
-async fn take(free: &Semaphore, count: usize, deadline: Instant) -> Result<SemaphorePermit<'_>, Error> {
-    if let Ok(permit) = free.try_acquire_many(count as u32) {
+async fn acquire(semaphore: &Semaphore, count: usize, deadline: Instant) -> Result<SemaphorePermit<'_>, Error> {
+    if let Ok(permit) = semaphore.try_acquire_many(count as u32) {
         return Ok(permit);
     }
-    let permit = Box::pin(timeout_at(queue_deadline(deadline), free.acquire_many(count as u32))).await;
+    let permit = Box::pin(timeout_at(queue_deadline(deadline), semaphore.acquire_many(count as u32))).await;
     permit.ok().and_then(Result::ok).ok_or_else(Error::overloaded)
 }
 
+/// Returns the number of permits that one request takes under the current limit.
 fn one_turn(timeouts: Timeouts) -> usize {
     ALL_TURNS / (timeouts.writes_under_way() + QUEUED_MAX)
 }
 
 impl Turns {
+    /// Admits a read. If the shared permits are used up, waits for one of those reserved for reads.
     pub(crate) async fn for_read(&self, timeouts: Timeouts, deadline: Instant) -> Result<SemaphorePermit<'_>, Error> {
         match self.requests.try_acquire_many(one_turn(timeouts) as u32) {
             Ok(turn) => Ok(turn),
-            Err(_) => take(&self.reads, 1, deadline).await,
+            Err(_) => acquire(&self.reads, 1, deadline).await,
         }
     }
 
-    /// The permits of `self.bytes` that a write of `bytes` needs, if it is large.
-    fn large(&self, bytes: usize) -> Option<u32> {
+    /// Returns how many permits of `self.bytes` a write of `bytes` needs, or `None` for a small
+    /// write.
+    fn byte_permits(&self, bytes: usize) -> Option<u32> {
         (bytes > SMALL_BYTES).then(|| permits_for(bytes, self.memory.share(shares::QUEUED_WRITES, BYTES_MAX)))
     }
 
-    /// The turn of a write of `bytes`, if it need not wait.
+    /// Admits a write of `bytes`, unless it would have to wait.
     pub(crate) fn try_for_write(&self, timeouts: Timeouts, bytes: usize) -> Option<Turn<'_>> {
-        let large = self.large(bytes).map(|count| self.bytes.try_acquire_many(count)).transpose().ok()?;
-        Some((self.requests.try_acquire_many(one_turn(timeouts) as u32).ok()?, large))
+        let byte_permit = self.byte_permits(bytes).map(|count| self.bytes.try_acquire_many(count)).transpose().ok()?;
+        let request = self.requests.try_acquire_many(one_turn(timeouts) as u32).ok()?;
+        Some(Turn { _request: request, _bytes: byte_permit })
     }
 
-    /// Waits for that turn.
+    /// Waits until a write of `bytes` is admitted.
     pub(crate) async fn for_write(&self, timeouts: Timeouts, bytes: usize) -> Option<Turn<'_>> {
-        let large = match self.large(bytes) {
+        let byte_permit = match self.byte_permits(bytes) {
             Some(count) => self.bytes.acquire_many(count).await.ok(),
             None => None,
         };
-        Some((self.requests.acquire_many(one_turn(timeouts) as u32).await.ok()?, large))
+        let request = self.requests.acquire_many(one_turn(timeouts) as u32).await.ok()?;
+        Some(Turn { _request: request, _bytes: byte_permit })
     }
 }
 
@@ -97,7 +113,7 @@ mod tests {
     use std::time::Duration;
 
     #[tokio::test]
-    async fn a_full_loop_takes_a_read_and_lets_a_write_wait_for_a_third_of_its_time() {
+    async fn a_full_loop_admits_reads_and_queues_writes_for_a_third_of_their_timeout() {
         let turns = Turns::new(Gauge::default());
         let start = Instant::now();
         let seconds = Duration::from_secs;

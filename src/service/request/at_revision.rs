@@ -4,17 +4,19 @@ use super::error::Error;
 use paxos_model::mvcc::{Response, Returned, Revision};
 use std::sync::Arc;
 
-/// A result, with the revision that the store had afterwards.
+/// A result, with the store's revision after the operation.
 pub(crate) struct AtRevision<T> {
     pub(crate) revision: Revision,
-    /// Whether an earlier request with the same idempotency key was done, and not this one.
+    /// Whether this is the stored result of an earlier request with the same idempotency key. If
+    /// so, this request was not executed.
     pub(crate) repeated: bool,
     pub(crate) value: T,
 }
 
 impl<T> AtRevision<T> {
-    /// Takes the result out of a reply. `pick` returns a response of the wrong kind as its error.
-    /// A session replies with such a response if the caller uses a sequence number twice.
+    /// Extracts the typed result from a reply. `pick` must return `Err` for a response of the wrong
+    /// kind. A session replies with such a response if the caller reuses a sequence number for
+    /// another request.
     pub(crate) fn of(
         returned: Arc<Returned>,
         pick: impl FnOnce(Response) -> Result<T, Response>,
@@ -26,7 +28,7 @@ impl<T> AtRevision<T> {
 }
 
 impl AtRevision<()> {
-    /// For a request that has no result.
+    /// Converts the reply to a request that returns no value.
     pub(crate) fn done(returned: Arc<Returned>) -> Result<AtRevision<()>, Error> {
         AtRevision::of(returned, |response| if response == Response::Done { Ok(()) } else { Err(response) })
     }

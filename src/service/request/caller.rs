@@ -1,4 +1,4 @@
-//! Who sends a request: its credentials, and the user that they stand for.
+//! The sender of a request: its credentials, and the user that they identify.
 
 use super::error::{Error, Rejection, Unknown};
 use super::session_name::SessionName;
@@ -15,7 +15,8 @@ pub(crate) enum Credentials {
     None,
     Token(String),
     Certificate(ClientCertificate),
-    /// The node itself, as it restores the snapshot of the founders. No API makes this.
+    /// The node itself, while it restores the snapshot that a new cluster is bootstrapped from. No
+    /// API creates this variant.
     Founder,
 }
 
@@ -23,18 +24,18 @@ pub(crate) enum Credentials {
 #[derive(Clone)]
 pub(crate) struct Caller {
     credentials: Credentials,
-    /// Where its connection comes from. It tells connections apart, and goes into the audit trail.
+    /// The client's address. It identifies the connection, and is recorded in the audit trail.
     pub(crate) address: Option<SocketAddr>,
-    /// The hash of its token.
+    /// The hash of the caller's token, computed on first use.
     hash: OnceLock<Arc<str>>,
-    /// Who it is, once its token is known to be that of a login.
+    /// The logged-in user. Set once the token has been verified as a login token.
     login: OnceLock<mvcc::Caller>,
-    /// The token's user, cached from the first authorization. A request is authorized more than
-    /// once, and nearly always against the same users.
+    /// The token's user, cached by the first authorization. A request is authorized several times,
+    /// nearly always against the same version of the user table.
     cached: OnceLock<Arc<Identity>>,
 }
 
-/// A caller as one version of the users knows it.
+/// A caller's name and permissions, according to one version of the user table.
 pub(crate) struct Identity {
     caller: mvcc::Caller,
     name: Arc<str>,
@@ -51,7 +52,7 @@ impl Caller {
         Caller { address, ..self }
     }
 
-    /// Its token, unless that is known to be one of a login.
+    /// Returns the caller's token, unless it has already been verified as a login token.
     pub(crate) fn unrecognised_token(&self) -> Option<&str> {
         self.token().filter(|_| self.login.get().is_none())
     }
@@ -60,16 +61,18 @@ impl Caller {
         if let Credentials::Token(token) = &self.credentials { Some(token) } else { None }
     }
 
+    /// Records that the caller's token is a valid login token for `login`.
     pub(crate) fn recognise(&self, login: mvcc::Caller) {
         let _ = self.login.set(login);
     }
 
-    /// Its name, also if permissions are not enforced, or if it was removed after its admission.
+    /// Returns the caller's user name. This also works if permissions are not enforced, or if the
+    /// user was removed after the request was authorized.
     pub(crate) fn name_among(&self, users: &Users) -> Option<String> {
         match self.for_store() {
             mvcc::Caller::Certificate(name) => Some(name.to_string()),
-            shown => users
-                .identify(&shown)
+            presented => users
+                .identify(&presented)
                 .map(|(name, _)| name)
                 .ok()
                 .or(self.cached.get().map(|it| &*it.name))
@@ -77,12 +80,12 @@ impl Caller {
         }
     }
 
-    /// The user of its token, once an authorization has found that.
+    /// Returns the name of the token's user, if an earlier authorization has looked it up.
     pub(crate) fn user_of_token(&self) -> Option<&Arc<str>> {
         self.cached.get().map(|identity| &identity.name)
     }
 
-    /// The user that its certificate names.
+    /// Returns the user name in the caller's certificate, or "a node" for a node's certificate.
     pub(crate) fn user_of_certificate(&self) -> Option<Arc<str>> {
         match self.has_certificate().then(|| self.for_store())? {
             mvcc::Caller::Certificate(name) => Some(name),
@@ -91,8 +94,8 @@ impl Caller {
         }
     }
 
-    /// This caller as the state machine sees it. A certificate is checked on each call, since it
-    /// may expire or be revoked while its request waits.
+    /// Returns this caller in the form that the state machine authorizes. A certificate is checked
+    /// again on each call, since it may expire or be revoked while the request waits.
     pub(crate) fn for_store(&self) -> mvcc::Caller {
         if let Some(login) = self.login.get() {
             return login.clone();
@@ -112,8 +115,8 @@ impl Caller {
         }
     }
 
-    /// Who this is among `users`. `None` if permissions are not enforced, so that everybody may do
-    /// everything.
+    /// Looks up this caller in `users`. Returns `None` if permissions are not enforced, in which
+    /// case every caller may do everything.
     pub(crate) fn identify(&self, users: &Arc<Users>) -> Result<Option<Arc<Identity>>, Error> {
         if !users.are_enforced() {
             return Ok(None);
@@ -124,10 +127,10 @@ impl Caller {
         let mut caller = self.for_store();
         let (name, permissions) = match (users.identify(&caller), &caller) {
             (Ok(found), _) => found,
-            // Hashes are compared, so that the time says nothing about the token. Users that cannot
-            // be read have no secret.
-            (Err(_), mvcc::Caller::Token(shown))
-                if !users.secret().is_empty() && **shown == hash(&peer_token(users.secret())) =>
+            // The token may be the one that nodes use among themselves. Hashes are compared, so
+            // that timing reveals nothing about the token. An unreadable user table has no secret.
+            (Err(_), mvcc::Caller::Token(presented))
+                if !users.secret().is_empty() && **presented == hash(&peer_token(users.secret())) =>
             {
                 caller = mvcc::Caller::Node;
                 users.identify(&caller)?
@@ -136,7 +139,7 @@ impl Caller {
                 return Err(Rejection::UnknownCaller.because("no user has this token"));
             }
             (Err(_), mvcc::Caller::Certificate(name)) => {
-                let why = format!("the certificate is that of {name:?}, who is no user here");
+                let why = format!("the certificate names {name:?}, but there is no such user");
                 return Err(Rejection::UnknownCaller.because(why));
             }
             (Err(error), _) => return Err(error.into()),
@@ -163,7 +166,7 @@ impl Caller {
     }
 }
 
-/// Shows no token.
+/// Omits all fields, so that no token is ever printed.
 impl fmt::Debug for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Caller").finish_non_exhaustive()
@@ -171,8 +174,8 @@ impl fmt::Debug for Caller {
 }
 
 impl Identity {
-    /// Refuses what this user may not do. What a lease requires is granted to administrators only:
-    /// see [`Required::is_granted_by`].
+    /// Returns an error unless this user has the `required` permission. A permission on a lease
+    /// passes this check only for administrators: see [`Required::is_granted_by`].
     pub(crate) fn check(&self, required: &Required) -> Result<(), Error> {
         let by_roles = || self.caller != mvcc::Caller::Node && self.users.roles().allow(&self.name, required);
         if required.is_granted_by(&self.permissions) || by_roles() {
@@ -181,12 +184,14 @@ impl Identity {
         Err(mvcc::Error::Denied(self.name.clone(), required.clone()).into())
     }
 
-    /// Refuses a session that this user has not opened. `None` stands for a name that none has.
+    /// Refuses a session that this user has not opened. Pass `None` for a name that matches no
+    /// session.
     pub(crate) fn check_session(&self, session: Option<&SessionName>) -> Result<(), Error> {
         if session.zip(self.users.user_of(&self.caller)).is_some_and(|(it, user)| it.is_of_user(&self.users, user)) {
             return Ok(());
         }
-        // The caller may have opened it before there were users. Then it opens another one.
-        Err(Unknown::SessionLost.because("the session is not open, or not that of this user"))
+        // The caller may have opened the session before users existed. This error makes it open a
+        // new one.
+        Err(Unknown::SessionLost.because("the session is not open, or belongs to another user"))
     }
 }

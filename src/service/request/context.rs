@@ -1,4 +1,4 @@
-//! What every operation is told beside its arguments.
+//! The context that every operation receives in addition to its arguments.
 
 use super::caller::{Caller, Identity};
 use super::error::Error;
@@ -8,7 +8,7 @@ use paxos_runtime::node::Waiter;
 use std::fmt::Debug;
 use tokio::time::Instant;
 
-/// Who asks, until when, and in which session.
+/// The caller, the deadline and the session of a request.
 #[derive(Clone, Debug)]
 pub(crate) struct Context<'a> {
     pub(crate) caller: &'a Caller,
@@ -16,7 +16,8 @@ pub(crate) struct Context<'a> {
     pub(crate) deadline: Instant,
     /// Says whether the deadline may be extended.
     pub(crate) waiter: Waiter,
-    /// With a session, a write may be sent again to any node, and is done once.
+    /// The caller's session, if any. A write in a session can be retried at any node, and is
+    /// executed only once.
     pub(crate) session: Option<InSession>,
 }
 
@@ -24,12 +25,14 @@ pub(crate) struct Context<'a> {
 #[derive(Clone, Debug)]
 pub(crate) struct InSession {
     pub(crate) name: SessionName,
-    /// Counted from 1. It also acknowledges the answers to all operations with lower numbers.
+    /// The operation's sequence number, starting at 1. Sending it also acknowledges the responses
+    /// to all operations with lower numbers.
     pub(crate) sequence: u64,
 }
 
 impl Context<'_> {
-    /// The latest that the deadline can become. Work at this node alone may take until then.
+    /// Returns the latest time to which the deadline can be extended. Work that involves only this
+    /// node may run until then.
     pub(crate) fn limit(&self) -> Instant {
         match self.waiter {
             Waiter::Sliding(sliding) => self.deadline.max(sliding.limit.into()),
@@ -37,12 +40,13 @@ impl Context<'_> {
         }
     }
 
-    /// Refuses a session that the caller, who has this `identity`, has not opened.
+    /// Refuses the request if its session was not opened by the user `identity`.
     pub(crate) fn check_session(&self, identity: &Identity) -> Result<(), Error> {
         self.session.as_ref().map_or(Ok(()), |session| identity.check_session(Some(&session.name)))
     }
 
-    /// The operation's ID in its session, and the number below which the caller has all answers.
+    /// Returns the operation's ID, and the sequence number below which the caller has acknowledged
+    /// all responses. Returns `None` without a session.
     pub(crate) fn operation(&self) -> Option<(OperationId, u64)> {
         let InSession { name, sequence } = self.session.as_ref()?;
         Some((OperationId { session: name.id, sequence: *sequence }, *sequence))

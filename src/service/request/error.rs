@@ -1,38 +1,38 @@
-//! Why an operation has no result. Each API translates these errors into its own codes.
+//! The errors of the service. Each API translates them into its own error codes.
 
 use paxos_model::mvcc;
 use paxos_model::replica::message::{Refusal, Uncertainty};
 use std::fmt::{self, Debug, Display};
 
-/// An error of the service. Its text is for people, and names the cause.
+/// An error of the service. Its message is meant for people, and names the cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Error {
-    /// The caller's fault. Nothing was done, and the same request would fail again.
+    /// The request is invalid. It was not executed, and a retry would fail again.
     Rejected(Rejection, String),
-    /// The store refuses the request, for a reason that no [`Rejection`] names.
-    /// Nothing was done.
+    /// The store refused the request for a reason that has no [`Rejection`]. The request was not
+    /// executed.
     Store(mvcc::Error),
-    /// The condition of a write does not hold for the key, which has this version if it has a
-    /// value. Nothing was done.
+    /// The condition of a write does not hold, so the write was not executed. The field is the
+    /// key's current version, or `None` if the key has no value.
     ConditionFailed(Option<u64>),
-    /// Nothing was done, and nothing will be. Another attempt may succeed.
+    /// The request was not executed and never will be. A retry may succeed.
     Unavailable(Unavailable, String),
-    /// The operation was done once or not at all.
+    /// The outcome is unknown: the operation is executed once or not at all.
     Unknown(Unknown, String),
-    /// The node has a bug. The operation may have been done.
+    /// The node has a bug. The operation may have been executed.
     Internal(String),
 }
 
 /// What is wrong with a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rejection {
-    /// There are users, and the caller has neither a token nor a valid certificate.
+    /// Users exist, but the caller has presented neither a token nor a valid certificate.
     NoCredentials,
-    /// The token or the certificate is that of no user.
+    /// The token or the certificate does not belong to any user.
     UnknownCaller,
     /// The user lacks a permission.
     Denied,
-    /// Users cannot be changed before the first one was made at a node.
+    /// Users cannot be changed until the first user has been created on a node.
     NoUsers,
     /// The feature level of the cluster is too low.
     LevelTooLow,
@@ -40,7 +40,7 @@ pub(crate) enum Rejection {
     InvalidKey,
     /// An idempotency key has the wrong length, or comes with a session.
     InvalidIdempotencyKey,
-    /// Any other argument has a value that it cannot have.
+    /// Some other argument has an invalid value.
     InvalidArgument,
     /// A value or a batch is too large.
     TooLarge,
@@ -54,47 +54,48 @@ pub(crate) enum Rejection {
     NoSuchNode,
 }
 
-/// Why a node cannot do an operation at present.
+/// Why a node cannot currently execute an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unavailable {
     /// A queue or a limit of the node is full.
     Busy,
-    /// No leader was reached in time, or another node leads than was asked for.
+    /// No leader was reached in time, or the leader is not the node that the caller asked for.
     NoLeader,
-    /// The node's own session ended before the operation was reached.
+    /// The node's internal session ended before the operation was applied.
     NodeSessionEnded,
-    /// The store has no room for values.
+    /// The store has no free space for values.
     StoreFull,
     /// A read got no answer in time.
     NoAnswer,
-    /// The node reaches no quorum, has not caught up, or is fenced.
+    /// The node cannot reach a quorum, has not caught up, or is fenced.
     NotReady,
-    /// The node is up to date, but a peer refuses its store.
+    /// The node is up to date, but a peer refuses its data directory.
     StoreRefused,
     /// A member does not support the next feature level, or is not connected.
     NotUpgraded,
-    /// Too few of the nodes that would vote answer.
+    /// Too few of the future voters respond.
     TooFewVoters,
-    /// A member does not answer at its new address, or something answers at that of a new one.
+    /// A member does not respond at its new address, or the address of a member to be added is
+    /// already in use.
     WrongAddress,
     /// The node was removed from the cluster.
     Removed,
-    /// The node stops.
+    /// The node is shutting down.
     Stopping,
 }
 
 /// Why the outcome of a write is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unknown {
-    /// It got no answer in time, or the node was interrupted.
+    /// The write got no response in time, or the node was interrupted.
     NoAnswer,
     /// The caller's session is not open.
     SessionLost,
-    /// The caller has acknowledged the answer, so it is forgotten.
+    /// The caller has already acknowledged the response, so the session has discarded it.
     Acknowledged,
     /// The sequence number is too far ahead of the acknowledged ones.
     SequenceAhead,
-    /// A later attempt of the same operation gets the answer.
+    /// The caller has retried the operation, and the response goes to the later attempt.
     Superseded,
 }
 
@@ -121,57 +122,64 @@ impl Error {
         Rejection::InvalidArgument.because(why)
     }
 
-    /// The node loop did not accept the request.
+    /// Returns the error for a request that the node loop did not accept.
     pub(crate) fn overloaded() -> Error {
-        Unavailable::Busy.because("the node has as many requests as it takes; this one was not carried out")
+        Unavailable::Busy.because("the node is overloaded; the request was not carried out")
     }
 
-    /// A read got no answer. The caller may repeat it, since reads change nothing.
+    /// Returns the error for a read that got no answer. The caller may retry, since reads change
+    /// nothing.
     pub(crate) fn read_failed(why: &str) -> Error {
         Unavailable::NoAnswer.because(format!("{why}; nothing was changed"))
     }
 
-    /// The applied state went back: when the store is full, the replica restarts from its stored
-    /// state. Clients may already have seen a newer one.
+    /// Returns the error for a node whose applied state has moved backwards. This happens when the
+    /// store is full and the replica restarts from its saved state. Clients may already have seen a
+    /// newer state.
     pub(crate) fn restarted() -> Error {
-        Unavailable::NoAnswer.because("the replica has restarted, since its store is full; ask another")
+        Unavailable::NoAnswer.because("the replica has restarted because its store is full; try another node")
     }
 
-    /// The error for `record`, which fails a condition.
+    /// Returns the error for a write whose condition does not hold for `record`.
     pub(crate) fn condition_failed(record: &mvcc::Record) -> Error {
         Error::ConditionFailed((!record.value.is_empty()).then_some(record.ver))
     }
 
-    /// This error, if an earlier submission of the operation may have been done.
+    /// Converts an `Unavailable` error into an unknown outcome. Use this if an earlier attempt of
+    /// the operation may have been executed.
     pub(crate) fn or_unknown(self) -> Error {
         match self {
-            Error::Unavailable(..) => Error::write_unknown("the node could not find out in time what was done"),
+            Error::Unavailable(..) => {
+                Error::write_unknown("the node could not determine in time whether the request was executed")
+            }
             other => other,
         }
     }
 
-    /// Nobody knows whether a write was carried out.
+    /// Returns the error for a write whose outcome is unknown.
     pub(crate) fn write_unknown(why: &str) -> Error {
         Unknown::NoAnswer.because(why)
     }
 
-    /// A part of a restore has more than `max` entries.
+    /// Returns the error for a restore request with more than `max` entries.
     pub(crate) fn too_many_entries(max: usize) -> Error {
-        Rejection::TooLarge.because(format!("at most {max} entries are restored at a time"))
+        Rejection::TooLarge.because(format!("at most {max} entries can be restored in one request"))
     }
 
-    /// A session has kept the reply to another kind of request under the caller's sequence number.
+    /// Returns the error for a sequence number under which the session has cached the reply to a
+    /// different kind of request.
     pub(crate) fn number_reused() -> Error {
         let why =
-            "this sequence number of the session belongs to another kind of request; this one was not carried out";
+            "the session already used this sequence number for another kind of request; this one was not carried out";
         Rejection::IdempotencyKeyReused.because(why)
     }
 
-    /// The node answered a request with something that does not belong to it. The text names only
-    /// its kind: it may be a reply that a session has cached, and that the caller must not see.
+    /// Returns the error for a reply that does not match its request. The message names only the
+    /// kind of the reply, because a session may have cached it and the caller may not be allowed to
+    /// see its contents.
     pub(crate) fn unexpected(answer: &(impl Debug + ?Sized)) -> Error {
         let kind: String = format!("{answer:?}").chars().take_while(char::is_ascii_alphabetic).collect();
-        Error::Internal(format!("the state machine answers {kind}, which belongs to another kind of request"))
+        Error::Internal(format!("the state machine replied with {kind}, which does not match the request"))
     }
 }
 
@@ -196,10 +204,10 @@ impl From<mvcc::Error> for Error {
 impl From<Refusal> for Error {
     fn from(refusal: Refusal) -> Error {
         let (kind, why) = match refusal {
-            Refusal::Busy => (Unavailable::Busy, "the node has as many requests as it takes"),
+            Refusal::Busy => (Unavailable::Busy, "the node is overloaded"),
             Refusal::Deadline => (Unavailable::NoLeader, "no leader was reached in time"),
             Refusal::SessionExpired => {
-                (Unavailable::NodeSessionEnded, "the node's session ended before the request was reached")
+                (Unavailable::NodeSessionEnded, "the node's internal session ended before the request was applied")
             }
         };
         kind.because(format!("{why}; the request was not carried out"))
@@ -210,15 +218,18 @@ impl From<Uncertainty> for Error {
     fn from(uncertainty: Uncertainty) -> Error {
         match uncertainty {
             Uncertainty::Deadline => Error::write_unknown("no answer in time"),
-            Uncertainty::SessionExpired => Unknown::SessionLost.because("the session is not open, or no longer"),
-            Uncertainty::Acknowledged => {
-                Unknown::Acknowledged.because("the operation was acknowledged before, so its answer is forgotten")
+            Uncertainty::SessionExpired => {
+                Unknown::SessionLost.because("the session is not open: it has ended or never existed")
             }
-            Uncertainty::BeyondWindow => Unknown::SequenceAhead
-                .because("the sequence number is further ahead of the acknowledged ones than answers are kept"),
+            Uncertainty::Acknowledged => {
+                Unknown::Acknowledged.because("the operation was already acknowledged, so its response was discarded")
+            }
+            Uncertainty::BeyondWindow => {
+                Unknown::SequenceAhead.because("the sequence number is too far ahead of the last acknowledged one")
+            }
             Uncertainty::Superseded => Error::Unknown(
                 Unknown::Superseded,
-                "the operation was sent again, and that attempt is answered; the outcome is unknown here".into(),
+                "the operation was retried, and the retry gets the response; the outcome is unknown here".into(),
             ),
         }
     }

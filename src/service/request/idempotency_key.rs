@@ -1,5 +1,6 @@
-//! Idempotency keys: a caller who sends a request again with the same key, to any node, gets the
-//! first answer, and the request is carried out once. The state machine remembers the keys.
+//! Idempotency keys, which make retries safe. If a caller repeats a request with the same key, at
+//! any node, the request is executed only once and the caller gets the first response. The state
+//! machine stores the keys.
 
 use super::context::Context;
 use super::error::{Error, Rejection};
@@ -13,28 +14,32 @@ const LENGTH_MAX: usize = 255;
 /// The idempotency key of a write, as the caller gave it.
 pub(crate) struct IdempotencyKey<'a> {
     pub(crate) text: &'a str,
-    /// The write's condition as it was sent. A retry must repeat it, like the key and the value.
+    /// The write's condition, exactly as the caller sent it. A retry must have the same condition,
+    /// key and value.
     pub(crate) condition: Vec<&'a [u8]>,
 }
 
-/// The hash by which the cluster knows the idempotency key `text`.
+/// Returns the hash under which the cluster stores the idempotency key `text`.
 pub(crate) fn hash_of(text: &str) -> u128 {
-    u128::from_be_bytes(*Sha256::digest(text).first_chunk().expect("the hash is longer"))
+    u128::from_be_bytes(*Sha256::digest(text).first_chunk().expect("a SHA-256 hash has more than 16 bytes"))
 }
 
 impl IdempotencyKey<'_> {
+    /// Rejects an idempotency key that has an invalid length, or is combined with a session.
     pub(crate) fn check(&self, context: &Context<'_>) -> Result<(), Error> {
         let refused = |why: &str| Err(Rejection::InvalidIdempotencyKey.because(why));
         if !(1..=LENGTH_MAX).contains(&self.text.len()) {
             return refused(&format!("an idempotency key must have 1 to {LENGTH_MAX} bytes"));
         }
         if context.session.is_some() {
-            return refused("a request has either an idempotency key or a session");
+            return refused("a request cannot have both an idempotency key and a session");
         }
         Ok(())
     }
 
-    /// The checksum of `write`. Without a lease it is the one that earlier releases store.
+    /// Returns the checksum of `write`, which distinguishes a retry from another write with the
+    /// same idempotency key. For a write without a lease, it equals the checksum that earlier
+    /// releases store.
     pub(crate) fn checksum(&self, write: &mvcc::Write) -> u32 {
         let ver = write.ver.map(|ver| ver.to_string()).unwrap_or_default();
         let lease = (write.lease != WithLease::None).then(|| json_of(&write.lease));
@@ -47,7 +52,8 @@ impl IdempotencyKey<'_> {
         checksum.finalize()
     }
 
-    /// The form in which the state machine remembers this key of `request`.
+    /// Validates this key, and converts it to the form that the state machine stores: its hash, and
+    /// a checksum of `request`.
     pub(crate) fn of_request(&self, context: &Context<'_>, request: &Request) -> Result<mvcc::IdempotencyKey, Error> {
         self.check(context)?;
         let checksum = match request {
@@ -60,5 +66,5 @@ impl IdempotencyKey<'_> {
 }
 
 fn json_of(value: &impl serde::Serialize) -> Vec<u8> {
-    serde_json::to_vec(value).expect("every request has a form in JSON")
+    serde_json::to_vec(value).expect("every request can be serialized as JSON")
 }

@@ -1,12 +1,12 @@
-//! The keys that callers may name.
+//! A key from a request, with its length validated.
 
 use super::error::{Error, Rejection};
 use paxos_model::mvcc::{Bytes, KeyRange};
 use paxos_runtime::KEY_MAX;
 use std::fmt::Debug;
 
-/// A key of 1 to [`KEY_MAX`] bytes. No caller can name the empty key, which holds the users below
-/// feature level 2.
+/// A key of 1 to [`KEY_MAX`] bytes. The empty key is reserved: below feature level 2, it stores the
+/// user table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Key(Bytes);
 
@@ -17,7 +17,8 @@ impl Key {
             0 => Err(Rejection::InvalidKey.because("the key is empty")),
             1..=KEY_MAX => Ok(Key(key)),
             length => {
-                Err(Rejection::InvalidKey.because(format!("the key is {length} bytes long, and may have {KEY_MAX}")))
+                Err(Rejection::InvalidKey
+                    .because(format!("the key is {length} bytes long, but the maximum is {KEY_MAX}")))
             }
         }
     }
@@ -26,7 +27,7 @@ impl Key {
         &self.0
     }
 
-    /// The range of this key alone.
+    /// Returns the range that contains only this key.
     pub(crate) fn range(&self) -> KeyRange {
         KeyRange::one(self.0.clone())
     }

@@ -1,4 +1,4 @@
-//! What an operation is given and what it returns: callers, arguments, results and errors.
+//! The inputs and outputs of operations: callers, arguments, results and errors.
 
 mod at_revision;
 mod caller;

@@ -1,8 +1,9 @@
-//! The text by which clients name a session.
+//! Session names, the strings by which clients refer to their sessions.
 //!
-//! A session's ID is a position in the log, which a rebuilt, restored or recovered cluster uses
-//! again. The mark in its name tells them apart: it depends on the secret of the users, or else on
-//! the ID of the cluster, and such a cluster has new ones.
+//! A session's ID is a position in the log, so a rebuilt, restored or recovered cluster reuses IDs.
+//! The name therefore also contains a signature, the *mark*. It is derived from the user table's
+//! secret or, without a user, from the cluster ID. Such a cluster has a new secret and a new ID, so
+//! its marks differ.
 
 use paxos_model::mvcc::{Caller, User, Users};
 use paxos_model::replica::message::SessionId;
@@ -10,7 +11,8 @@ use paxos_runtime::machine::users::{is_mark, mark};
 use std::fmt::{self, Debug, Display};
 use std::str::FromStr;
 
-/// `slot.position.mark`. Without a user, level 0 and releases up to 0.3.0 give no mark.
+/// A session name, written as `slot.position.mark`. For a session without a user, feature level 0
+/// and releases up to 0.3.0 omit the mark.
 #[derive(Clone, Debug)]
 pub(crate) struct SessionName {
     pub(crate) id: SessionId,
@@ -27,10 +29,10 @@ fn mark_of_cluster(id: SessionId, cluster_id: Option<u64>) -> Option<String> {
 }
 
 impl SessionName {
-    /// The name of a session that `caller` has opened.
+    /// Creates the name of a session that `caller` has opened.
     pub(crate) fn new(id: SessionId, cluster_id: Option<u64>, users: &Users, caller: &Caller) -> SessionName {
-        let of_user = users.user_of(caller).map(|user| mark_of(id, users.secret(), &user.owner));
-        SessionName { id, mark: of_user.or_else(|| mark_of_cluster(id, cluster_id)) }
+        let user_mark = users.user_of(caller).map(|user| mark_of(id, users.secret(), &user.owner));
+        SessionName { id, mark: user_mark.or_else(|| mark_of_cluster(id, cluster_id)) }
     }
 
     /// Whether `user` has opened the session.
@@ -38,13 +40,14 @@ impl SessionName {
         self.mark == Some(mark_of(self.id, users.secret(), &user.owner))
     }
 
-    /// Whether the cluster with this ID and these `users` may have given out the name.
+    /// Whether the cluster with this ID and these `users` may have issued this name.
     pub(crate) fn is_of_cluster(&self, cluster_id: Option<u64>, users: &Users, caller: &Caller) -> bool {
         let is_owner = |user| self.is_of_user(users, user);
         self.mark.is_none()
             || users.user_of(caller).or(users.former_user_of(caller)).is_some_and(is_owner)
             || self.mark == mark_of_cluster(self.id, cluster_id)
-            // Until permissions are enforced, a session needs no credentials.
+            // Until permissions are enforced, a caller may use any user's session without
+            // credentials.
             || users.all().iter().any(is_owner)
     }
 }
@@ -59,7 +62,7 @@ impl FromStr for SessionName {
             let mark = parts.next();
             mark.is_none_or(is_mark).then(|| SessionName { id, mark: mark.map(str::to_owned) })
         };
-        parse().ok_or_else(|| format!("{text:?} is not a session: slot.position"))
+        parse().ok_or_else(|| format!("{text:?} is not a session name: expected slot.position"))
     }
 }
 

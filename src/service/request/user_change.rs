@@ -1,35 +1,37 @@
-//! The result of a change of the users.
+//! The result of a change to the user table.
 
 use super::error::Error;
 use paxos_model::mvcc::{Account, Response, Returned};
 use std::sync::Arc;
 
-/// What has become of a change that was proposed.
+/// The outcome of a proposed change to the user table.
 pub(crate) enum Progress {
-    /// It is made. No node accepts what it revokes.
+    /// The change is applied, and no node accepts the revoked credentials or permissions any more.
     Done,
-    /// It is made, but other nodes may accept what it revokes for up to a second.
+    /// The change is applied, but other nodes may accept the revoked credentials or permissions for
+    /// up to a second.
     Pending,
-    /// It may be made, now or later.
+    /// The change may have been applied, or may still be applied later.
     Unknown(Error),
 }
 
 impl Progress {
-    /// The answer to a change that has no token to deliver.
+    /// Converts the outcome to a result, in which anything but `Done` is an error. Use this for
+    /// changes that have no new token to return to the caller.
     pub(crate) fn without_token(self) -> Result<(), Error> {
         match self {
             Progress::Done => Ok(()),
-            Progress::Pending => {
-                Err(Error::write_unknown("the change is made, but other nodes may not know it for another second"))
-            }
+            Progress::Pending => Err(Error::write_unknown(
+                "the change was applied, but may take another second to reach the other nodes",
+            )),
             Progress::Unknown(error) => Err(error),
         }
     }
 }
 
-/// A change of the users that was not refused.
+/// The result of a change to the user table that was not refused.
 pub(crate) struct UsersChanged {
-    /// The user that it has set, if that is known.
+    /// The user that the change created or updated, if known.
     pub(crate) account: Option<Account>,
     pub(crate) progress: Progress,
 }

@@ -6,19 +6,21 @@ use super::key::Key;
 use paxos_model::mvcc::{self, Bytes, Record, Revision, Versions, WithLease};
 use std::fmt::Debug;
 
-/// A write that a caller asks for.
+/// A caller's request to write one key.
 pub(crate) struct Write<'a> {
     pub(crate) key: Key,
     /// The empty value deletes the key.
     pub(crate) val: Bytes,
-    /// The version to write, which must be above the present one. `None` takes the next.
+    /// The version to write, which must be greater than the current one. `None` means the next
+    /// version.
     pub(crate) ver: Option<u64>,
     pub(crate) lease: WithLease,
     pub(crate) condition: Option<Condition>,
     pub(crate) idempotency_key: Option<IdempotencyKey<'a>>,
 }
 
-/// What a caller demands of the present record.
+/// A precondition on the key's current version. The version must be in `one_of` and must not be in
+/// `none_of`, where these are given.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Condition {
     pub(crate) one_of: Option<Versions>,
@@ -28,11 +30,12 @@ pub(crate) struct Condition {
 /// The result of a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Answered {
-    /// The new record, or after a conflict the present one.
+    /// The new record or, after a conflict, the current one.
     pub(crate) record: Record,
-    /// Whether the version of the present record forbids the write.
+    /// Whether the write was rejected because of the key's current version.
     pub(crate) is_conflict: bool,
-    /// Whether an earlier request with the same idempotency key was carried out, and not this one.
+    /// Whether this is the stored result of an earlier request with the same idempotency key. If
+    /// so, this request was not executed.
     pub(crate) repeated: bool,
     /// The store's revision after the write, if the store has revisions.
     pub(crate) revision: Option<Revision>,
@@ -42,15 +45,16 @@ pub(crate) fn has_condition(write: &mvcc::Write) -> bool {
     write.one_of.is_some() || write.none_of.is_some()
 }
 
-pub(crate) fn condition_holds(write: &mvcc::Write, present: &Record) -> bool {
-    write.one_of.as_ref().is_none_or(|versions| versions.include(present))
-        && write.none_of.as_ref().is_none_or(|versions| !versions.include(present))
+pub(crate) fn condition_holds(write: &mvcc::Write, current: &Record) -> bool {
+    write.one_of.as_ref().is_none_or(|versions| versions.include(current))
+        && write.none_of.as_ref().is_none_or(|versions| !versions.include(current))
 }
 
-/// Refuses a write whose condition holds for `present`, and whose `ver` skips a version.
-pub(crate) fn refuse_skipping(write: &mvcc::Write, present: &Record) -> Result<(), Error> {
-    if condition_holds(write, present) && write.ver.is_some_and(|ver| ver > present.ver + 1) {
-        let why = "with a condition, ver must be the version after the present one, or none";
+/// Rejects a conditional write whose `ver` skips a version, provided that its condition holds for
+/// the `current` record.
+pub(crate) fn refuse_skipping(write: &mvcc::Write, current: &Record) -> Result<(), Error> {
+    if condition_holds(write, current) && write.ver.is_some_and(|ver| ver > current.ver + 1) {
+        let why = "with a condition, ver must be omitted or be the current version plus 1";
         return Err(Rejection::UnsupportedCondition.because(why));
     }
     Ok(())

@@ -1,4 +1,5 @@
-//! Answers of any size. Their records stay in the store until the client takes them.
+//! Responses of unlimited size. Their records stay in the store, and are fetched page by page as
+//! the client reads them.
 
 use super::calls::Store;
 use crate::service::level::result_of_read;
@@ -11,15 +12,16 @@ use std::sync::Arc;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::timeout_at;
 
-/// A read of up to so many keys is answered in its own task, and waits for no larger one.
+/// A read that visits at most this many keys runs directly in the request's task, so it never waits
+/// behind a larger read.
 pub(super) const FEW_VISITS: usize = 1024;
-/// How many keys or records a page visits, which takes some microseconds.
+/// The number of keys or records visited for one page. A page takes a few microseconds.
 pub(crate) const PAGE_VISITS: usize = 128;
 
-/// The memory for records that are sorted.
+/// The memory budget for sorting records.
 struct Sorting {
     free: Semaphore,
-    /// Has a receiver for each request that waits for it.
+    /// Counts the requests that wait for this memory: each of them holds a receiver.
     waiting: watch::Sender<()>,
 }
 
@@ -27,41 +29,44 @@ fn sorting(memory: Gauge) -> &'static Sorting {
     memory.pool(|| Sorting { free: Semaphore::new(ALL_PERMITS), waiting: watch::Sender::default() })
 }
 
-/// The most memory for sorting the records of one answer.
+/// Returns the maximum number of bytes that sorting the records of one response may use.
 pub(super) fn sorted_bytes_max(memory: Gauge) -> u64 {
-    (memory.share(shares::SORTING, 1 << 30) as u64) >> 10 << 11
+    let share_kib = memory.share(shares::SORTING, 1 << 30) as u64 / 1024;
+    2 * share_kib * 1024
 }
 
-/// Something that is read page by page. A clone goes on from the same place.
+/// A sequence of items that is read page by page. A clone continues from the same position.
 pub(crate) trait Paged: Clone + Send + Sync + 'static {
     type Item: Clone + Send + Sync;
 
-    /// The next items, or `None` at the end. A page may be empty.
+    /// Returns the next page, or `None` at the end. A page may be empty.
     fn next_page(&mut self) -> Option<Vec<Self::Item>>;
 
+    /// Returns the resources that this sequence holds until it has been read.
     fn pins(&self) -> Pins {
         Pins::Nothing
     }
 }
 
-/// What an answer keeps until it is read, beside its own items. Each includes those before it.
+/// The resources, besides its own items, that a response holds until it has been read. Each variant
+/// includes the ones before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Pins {
     #[default]
     Nothing,
-    /// A whole state, which the store may have replaced since.
+    /// A whole applied state, which may be outdated by now.
     State,
     SortingMemory,
 }
 
 impl Pins {
-    /// Whether another request waits for it.
+    /// Whether another request is waiting for this resource.
     pub(crate) fn is_awaited(self, memory: Gauge) -> bool {
         self == Pins::SortingMemory && sorting(memory).waiting.receiver_count() > 0
     }
 }
 
-/// The records of a range, or the previous ones of a deletion.
+/// The records of a range, or the records that a deletion has removed.
 #[derive(Clone, Default)]
 pub(crate) struct Records {
     listing: Listing,
@@ -87,13 +92,17 @@ impl Paged for Records {
     }
 }
 
-/// Items that are in memory already.
+/// A [`Paged`] sequence whose items are already in memory.
 #[derive(Clone)]
-pub(crate) struct Listed<T>(Arc<Vec<T>>, usize);
+pub(crate) struct Listed<T> {
+    items: Arc<Vec<T>>,
+    /// The index of the first unread item.
+    position: usize,
+}
 
 impl<T> From<Vec<T>> for Listed<T> {
     fn from(items: Vec<T>) -> Listed<T> {
-        Listed(Arc::new(items), 0)
+        Listed { items: Arc::new(items), position: 0 }
     }
 }
 
@@ -101,24 +110,25 @@ impl<T: Clone + Send + Sync + 'static> Paged for Listed<T> {
     type Item = T;
 
     fn next_page(&mut self) -> Option<Vec<T>> {
-        let page = self.0[self.1..].chunks(PAGE_VISITS).next()?;
-        self.1 += page.len();
+        let page = self.items[self.position..].chunks(PAGE_VISITS).next()?;
+        self.position += page.len();
         Some(page.to_vec())
     }
 }
 
-/// What a response has left in the store: see [`Listing`].
+/// The lists of records that belong to a response but are still in the store: see [`Listing`].
 #[derive(Default)]
 pub(crate) struct Stored(std::vec::IntoIter<Records>);
 
 impl Stored {
-    /// Whether the response has all its records itself.
+    /// Whether the response already contains all its records.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.len() == 0
     }
 
-    /// The records of the next range or deletion, whose response has those that are `listed`. Call
-    /// this for each, in the order of the operations.
+    /// Returns the records of the next range or deletion. If none were left in the store, returns
+    /// `listed`, the records in the response itself. Call this once for each range and deletion, in
+    /// the order of the operations.
     pub(crate) fn next_or(&mut self, listed: Vec<Record>) -> Records {
         self.0.next().unwrap_or_else(|| Records { listing: listed.into(), ..Records::default() })
     }
@@ -134,7 +144,8 @@ impl Stored {
 }
 
 impl Store {
-    /// Answers `read`. The result of the answer is no error.
+    /// Authorizes and executes `read`. A failure is returned as `Err`, so the `result` in the reply
+    /// is always `Ok`.
     pub(super) async fn ask(
         &self,
         context: &Context<'_>,
@@ -143,19 +154,19 @@ impl Store {
     ) -> Result<(Arc<Returned>, Stored), Error> {
         self.gate.admit_to(context, consistency, || read.required()).await?;
         self.node.vitals().operations.add_read(&read);
-        let is_quick = match &read {
+        let is_point_read = match &read {
             Read::Get(_) | Read::Lease { keys: false, .. } => true,
             // A read at an old revision visits all later records of the key.
             Read::Range(range) => range.keys.is_one() && range.revision <= 0,
             _ => false,
         };
-        if is_quick {
+        if is_point_read {
             return Ok((self.gate.query(context, read, consistency).await?.0, Stored::default()));
         }
         Box::pin(self.ask_state(context, read, consistency)).await
     }
 
-    /// The same for a read that may visit many keys.
+    /// Executes a read that may visit many keys, for a caller that is already authorized.
     async fn ask_state(
         &self,
         context: &Context<'_>,
@@ -181,7 +192,8 @@ impl Store {
         ))
     }
 
-    /// Sorts those of `listings` that are not in the order of their keys, once there is memory.
+    /// Sorts the `listings` that need an order other than by key. Waits until memory for sorting is
+    /// available, and fails if more than `bytes_max` is needed.
     async fn sorted(&self, context: &Context<'_>, mut listings: Vec<Listing>, bytes_max: u64) -> Result<Stored, Error> {
         let Sorting { free, waiting } = sorting(self.node.memory());
         let bytes = listings.iter().map(Listing::sort_bytes).sum::<usize>();
@@ -191,16 +203,18 @@ impl Store {
         if bytes as u64 > bytes_max {
             return Err(mvcc::Error::ReplyTooLarge(bytes_max).into());
         }
-        // The first few of many keys need not wait for a client that wants all.
+        // A small sort needs no permits, so a request for the first few keys does not wait behind a
+        // request for all of them.
         let is_small = bytes <= 2 * FEW_VISITS * size_of::<Record>();
         let share = sorted_bytes_max(self.node.memory()) as usize / 2;
         let permits = if is_small { 0 } else { permits_for(bytes, share) };
-        let late = |_| Error::read_failed("other sorted listings have the memory");
+        let timed_out =
+            |_| Error::read_failed("timed out waiting for memory to sort the results, which other requests are using");
         let memory = match permits {
             0 => None,
             _ => {
-                let _waits = waiting.subscribe();
-                timeout_at(context.limit(), free.acquire_many(permits)).await.map_err(late)?.ok()
+                let _waiter = waiting.subscribe();
+                timeout_at(context.limit(), free.acquire_many(permits)).await.map_err(timed_out)?.ok()
             }
         };
         let sort = move |_: &_, _: &_| {
@@ -210,7 +224,7 @@ impl Store {
         self.scan(context, 0, sort).await
     }
 
-    /// Finds the records that the `abridged` response to `txn` has left in the history.
+    /// Completes the `abridged` response to `txn` by reading its omitted records from the history.
     pub(super) async fn expand(
         &self,
         context: &Context<'_>,
@@ -221,26 +235,30 @@ impl Store {
         let expand = move |store: &mvcc::Mvcc, caller: &mvcc::Caller| {
             store.expand(caller, (&txn, revision), &mut response).map(|listings| (response, listings))
         };
-        // The write has taken its own time.
+        // The write may have used up the deadline, so allow extra time for reading the records.
         let context = &Context {
             deadline: context.deadline.max(tokio::time::Instant::now()) + crate::service::node::OWN_TIMEOUT,
             ..context.clone()
         };
         let expanded = async {
             let (response, listings) = self.scan(context, 0, expand).await??;
-            // Keys may have been added since they were counted, and it is too late to refuse.
+            // Allow twice the usual memory: keys may have been added since the estimate, and the
+            // write can no longer be refused.
             Ok((response, self.sorted(context, listings, 2 * sorted_bytes_max(self.node.memory())).await?))
         };
         match expanded.await {
             Ok(value) => Ok(AtRevision { revision, repeated, value }),
             Err(error @ Error::Rejected(Rejection::IdempotencyKeyReused, _)) => Err(error),
-            // No client may take this for a refusal.
-            Err(error) => Err(Error::write_unknown(&format!("the records of the answer cannot be read ({error})"))),
+            // The write was executed, so this failure must not look like a refusal to the client.
+            Err(error) => {
+                Err(Error::write_unknown(&format!("the records for the response could not be read ({error})")))
+            }
         }
     }
 }
 
-/// Takes the result out of an answer, as [`AtRevision::of`] does.
+/// Extracts the typed result from a reply, as [`AtRevision::of`] does, and pairs it with the
+/// records that are still in the store.
 pub(super) fn with_stored<T>(
     (returned, stored): (Arc<Returned>, Stored),
     pick: impl FnOnce(Response) -> Result<T, Response>,

@@ -1,5 +1,6 @@
-//! The path of requests and reads into the store. Each names its caller, and the state machine
-//! authorizes it against the state that it is applied to or answered from.
+//! The [`Store`] component, and the common paths by which its writes and large reads reach the
+//! state machine. Each request carries its caller, so the state machine authorizes it against the
+//! same state that executes it.
 
 use super::renewals::Renewals;
 use crate::service::auth::Authorizer;
@@ -17,7 +18,7 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
-/// The most reads of many keys that one node runs at a time.
+/// The maximum number of scans (reads of many keys) that one node runs concurrently.
 const SCANS_MAX: usize = 4;
 
 /// The operations on keys, leases and sessions.
@@ -28,11 +29,13 @@ pub(crate) struct Store {
     /// How long each lease has left, by this node's clock.
     pub(super) lease_timers: Timers,
     pub(super) renewals: Renewals,
-    /// Until when readiness waits for the ages of leases. The first probe with a quorum sets it.
+    /// The time until which the readiness probe waits to learn the ages of leases. The first probe
+    /// that reaches a quorum sets it.
     pub(super) ages_awaited_until: OnceLock<Instant>,
-    /// One permit for each read of many keys that may still begin.
+    /// Limits the node to `SCANS_MAX` concurrent scans.
     scans: Arc<Semaphore>,
-    /// The same for each connection that has such reads.
+    /// Limits each connection to one scan at a time. An entry is used only while the connection has
+    /// scans.
     scanning: Mutex<BTreeMap<Option<SocketAddr>, Weak<Semaphore>>>,
 }
 
@@ -50,8 +53,9 @@ impl Store {
         }
     }
 
-    /// Does `request` through the log, once for its session or its idempotency key. The result of
-    /// the reply is no error. In a session, it may be that of another request with the same number.
+    /// Authorizes `request` and executes it through the log, at most once per sequence number or
+    /// idempotency key. A failure is returned as `Err`, so the `result` in the reply is always
+    /// `Ok`. In a session, the reply may belong to another request with the same sequence number.
     pub(crate) async fn call(
         &self,
         context: &Context<'_>,
@@ -63,18 +67,18 @@ impl Store {
         self.gate.submit(context, request, idempotency_key.as_ref()).await
     }
 
-    /// Runs `read` on a thread that may block, in a state in which every slot below `slot` is
-    /// applied. A connection runs one at a time, so it cannot keep the others waiting.
+    /// Runs `read` on a blocking thread, against a state in which every slot below `slot` is
+    /// applied. A connection runs only one scan at a time, so it cannot starve other connections.
     pub(super) async fn scan<T: Send + 'static>(
         &self,
         context: &Context<'_>,
         slot: Slot,
         read: impl FnOnce(&Mvcc, &mvcc::Caller) -> T + Send + 'static,
     ) -> Result<T, Error> {
-        let own = self.scans_of(context.caller.address);
-        let permits = async { (own.acquire_owned().await, self.scans.clone().acquire_owned().await) };
-        let late = |_| Error::read_failed("other listings took all of its time");
-        let permit = timeout_at(context.limit(), permits).await.map_err(late)?;
+        let semaphore = self.scans_of(context.caller.address);
+        let permits = async { (semaphore.acquire_owned().await, self.scans.clone().acquire_owned().await) };
+        let timed_out = |_| Error::read_failed("timed out waiting for other large reads to finish");
+        let permit = timeout_at(context.limit(), permits).await.map_err(timed_out)?;
         let state = self.node.applied_state(context.limit(), slot).await?;
         let caller = context.caller.for_store();
         let scan = spawn_blocking(move || {
@@ -89,13 +93,14 @@ impl Store {
         }
     }
 
+    /// Returns the semaphore that serializes the scans of `connection`.
     fn scans_of(&self, connection: Option<SocketAddr>) -> Arc<Semaphore> {
         let mut all = self.scanning.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|_, own| own.strong_count() > 0);
+        all.retain(|_, semaphore| semaphore.strong_count() > 0);
         all.get(&connection).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let own = Arc::new(Semaphore::new(1));
-            all.insert(connection, Arc::downgrade(&own));
-            own
+            let semaphore = Arc::new(Semaphore::new(1));
+            all.insert(connection, Arc::downgrade(&semaphore));
+            semaphore
         })
     }
 }

@@ -7,7 +7,8 @@ use paxos_model::mvcc::{Caller, KeyRange, Mvcc, Range, Read, Required, Revision}
 use paxos_runtime::node::Consistency;
 
 impl Store {
-    /// The checksum at `revision`, or with 0 at the present one, and the compacted revision.
+    /// Returns the checksum at `revision` (0 means the current revision), and the compacted
+    /// revision.
     pub(crate) async fn checksum(
         &self,
         context: &Context<'_>,
@@ -38,6 +39,6 @@ fn checksum(store: &Mvcc, caller: &Caller, revision: Revision) -> Result<u32, Er
             sum.update(&record.value);
         }
     }
-    // Clients take 0, the checksum of an empty store, for none.
+    // An empty store would have the checksum 0, which clients interpret as "no checksum".
     Ok(sum.finalize().max(1))
 }

@@ -1,4 +1,4 @@
-//! Grants, renews, revokes and shows leases. The runtime expires them.
+//! Grants, renews, revokes and reads leases. `paxos-runtime` expires them.
 
 use super::calls::Store;
 use super::renewals::Delay;
@@ -9,35 +9,38 @@ use std::ops::Range;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a request waits for this node's timers to catch up with the others'.
+/// How long a request waits for this node's lease timers to catch up with those of its peers.
 const CATCH_UP: Duration = Duration::from_secs(3);
-/// Each member sends batches of renewals, and all sync each one. So a batch lasts this long for
-/// each member, up to [`BATCH_TIME_MAX`].
+/// How long a batch of renewals stays open, per member of the cluster, up to [`BATCH_TIME_MAX`].
+/// The time grows with the cluster, because every member sends batches and every member syncs each
+/// of them.
 const BATCH_TIME: Duration = Duration::from_millis(100);
-/// etcd's Go client repeats a renewal that is unanswered for so long.
+/// The longest time that a batch stays open. etcd's Go client resends a renewal after this time
+/// without a response.
 const BATCH_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// The IDs that a node draws for grants. The state machine would count them from the start in a
-/// rebuilt cluster, where a client of the old one would then renew the lease of another. They have
-/// at most 14 digits, which JSON keeps even in Lua.
+/// The range from which a node picks random lease IDs. Sequential IDs from the state machine would
+/// start again in a rebuilt cluster, where a client of the old cluster could then renew another
+/// client's lease. The IDs have at most 14 digits, so even Lua's JSON encoder preserves them.
 const RANDOM_IDS: Range<LeaseId> = 1 << 41..100_000_000_000_000;
 
 /// A lease as one node sees it.
 pub(crate) struct LeaseState {
     /// The time to live, in seconds.
     pub(crate) ttl: i64,
-    /// The whole seconds that are left by this node's timer.
+    /// The remaining time according to this node's timer, in whole seconds.
     pub(crate) remaining: u64,
-    /// Its keys, if they were asked for.
+    /// The keys attached to the lease, if the caller requested them.
     pub(crate) keys: Vec<Bytes>,
 }
 
 impl Store {
-    /// Grants a lease; with the ID 0, one with a random ID. Returns its ID and its TTL.
+    /// Grants a lease, and returns its ID and its TTL. If `id` is 0, picks a random ID.
     pub(crate) async fn grant_lease(
         &self,
         context: &Context<'_>,
-        (id, ttl): (LeaseId, i64),
+        id: LeaseId,
+        ttl: i64,
         idempotency_key: Option<IdempotencyKey<'_>>,
     ) -> Result<AtRevision<(LeaseId, i64)>, Error> {
         let request = Request::Grant { id, ttl };
@@ -53,17 +56,20 @@ impl Store {
         })
     }
 
-    /// What a renewal that arrives now waits for before [`Store::renew_leases`], to share a sync.
+    /// Adds a renewal to the current batch, so that it shares a disk sync with other renewals. Wait
+    /// for the returned delay before calling [`Store::renew_leases`]. Returns `None` if the renewal
+    /// should not wait.
     pub(crate) fn delay_renewal(&self, id: LeaseId, deadline: Instant) -> Option<Delay<'_>> {
         let (ttl, remaining) = self.lease_timers.ttl_and_remaining(id)?;
-        // A lease with its whole TTL was renewed within the last tick: its client renews in a loop.
+        // Do not delay a lease that is close to expiry, or one that still has its full TTL. The
+        // latter was renewed within the last tick, so its client is renewing in a tight loop.
         if remaining == ttl || remaining < self.node.timeouts().extend(ttl / 3) {
             return None;
         }
         let members = self.node.members.all().len();
         let now = Instant::now();
-        let affordable = (ttl / 10).min(deadline.saturating_duration_since(now) / 4);
-        self.renewals.join(id, affordable.min(BATCH_TIME * members as u32).min(BATCH_TIME_MAX), now)
+        let delay_max = (ttl / 10).min(deadline.saturating_duration_since(now) / 4);
+        self.renewals.join(id, delay_max.min(BATCH_TIME * members as u32).min(BATCH_TIME_MAX), now)
     }
 
     /// Renews leases. Returns the TTL of each, or `None` if there is no such lease.
@@ -81,7 +87,7 @@ impl Store {
         })
     }
 
-    /// Ends a lease, and deletes its keys.
+    /// Revokes a lease, and deletes its keys.
     pub(crate) async fn revoke_lease(
         &self,
         context: &Context<'_>,
@@ -91,7 +97,8 @@ impl Store {
         AtRevision::done(self.call(context, Request::Revoke(id), idempotency_key).await?)
     }
 
-    /// A lease, or `None` if there is no such lease. `keys` asks for its keys.
+    /// Returns a lease, or `None` if it does not exist. If `keys` is true, includes the attached
+    /// keys.
     pub(crate) async fn lease(
         &self,
         context: &Context<'_>,
@@ -118,21 +125,22 @@ impl Store {
         })
     }
 
-    /// Whether this node has learned the ages of leases since its start, by the `deadline`. A
-    /// rolling restart must wait for that, or no node would know them in the end.
+    /// Waits, up to `deadline`, for this node to learn the ages of the leases from its peers after
+    /// a restart. Returns true if it has learned them, does not need them, or has given up. A
+    /// rolling restart must wait for this, or eventually no node would know the ages.
     pub(crate) async fn has_learned_lease_ages(&self, deadline: Instant) -> bool {
-        let given_up = *self.ages_awaited_until.get_or_init(|| self.node.deadline_after(CATCH_UP));
-        if Instant::now() >= given_up {
+        let give_up_at = *self.ages_awaited_until.get_or_init(|| self.node.deadline_after(CATCH_UP));
+        if Instant::now() >= give_up_at {
             return true;
         }
         let state = self.gate.state_with_revisions(deadline).await;
         let has_no_leases = state.is_ok_and(|state| state.is_none_or(|state| state.machine.leases().len() == 0));
         has_no_leases
-            || !self.gate.catch_up(&self.lease_timers, given_up.min(deadline)).await
+            || !self.gate.catch_up(&self.lease_timers, give_up_at.min(deadline)).await
             || Instant::now() < deadline
     }
 
-    /// The IDs of all leases, in the order in which they expire.
+    /// Returns the IDs of all leases, in the order in which they expire.
     pub(crate) async fn leases_by_expiry(
         &self,
         context: &Context<'_>,
@@ -144,7 +152,7 @@ impl Store {
         Ok(found)
     }
 
-    /// The IDs of all leases, in order.
+    /// Returns the IDs of all leases, sorted by ID.
     pub(crate) async fn leases(
         &self,
         context: &Context<'_>,

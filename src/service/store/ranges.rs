@@ -1,4 +1,4 @@
-//! Reads ranges of keys at any revision, and compacts.
+//! Reads ranges of keys at any revision, and compacts the history.
 
 use super::answers::{Stored, with_stored};
 use super::calls::Store;
@@ -7,7 +7,7 @@ use paxos_model::mvcc::{Range, RangeResponse, Read, Request, Response, Revision}
 use paxos_runtime::node::Consistency;
 
 impl Store {
-    /// The records of a range.
+    /// Reads the records in a range.
     pub(crate) async fn range(
         &self,
         context: &Context<'_>,

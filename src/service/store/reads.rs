@@ -9,12 +9,13 @@ use paxos_model::mvcc::{Bytes, KeyRange, Mvcc, Read, Record, Required, Response,
 use paxos_model::replica::ballot::Slot;
 use paxos_runtime::node::Consistency;
 
-/// Keys that have a value, in order.
+/// A sorted listing of the keys that have a value.
 #[derive(Clone)]
 pub(crate) struct Keys {
     state: State,
+    /// The part of the range that has not been listed yet.
     rest: KeyRange,
-    /// How many may still be listed.
+    /// How many more keys may be listed.
     limit: u64,
 }
 
@@ -27,7 +28,8 @@ impl Paged for Keys {
         let mut page = Vec::new();
         for (visited, record) in self.state.machine.records(&rest).enumerate() {
             if limit == 0 || visited == PAGE_VISITS {
-                (self.rest.key, self.limit) = (record.key, limit);
+                self.rest.key = record.key;
+                self.limit = limit;
                 break;
             }
             if !record.value.is_empty() {
@@ -39,7 +41,7 @@ impl Paged for Keys {
     }
 }
 
-/// A key as one applied state has it.
+/// A key's record in one applied state.
 #[derive(Clone)]
 pub(crate) struct Found {
     pub(crate) record: Record,
@@ -56,13 +58,13 @@ impl Found {
 }
 
 impl Store {
-    /// The record of a key.
+    /// Authorizes the caller, and reads the record of a key.
     pub(crate) async fn get(&self, context: &Context<'_>, key: &Key, consistency: Consistency) -> Result<Found, Error> {
         self.gate.authorize(context, &Required::Read(key.range()), consistency).await?;
         self.find(context, key, consistency).await
     }
 
-    /// Reads a key for an admitted caller.
+    /// Reads a key for a caller that is already authorized.
     pub(in crate::service) async fn find(
         &self,
         context: &Context<'_>,
@@ -80,12 +82,13 @@ impl Store {
         }
     }
 
-    /// Up to `limit` keys that begin with `prefix` and have a value, from `start` on. Also returns
-    /// their revision, if the store has revisions.
+    /// Lists up to `limit` keys that begin with `prefix` and have a value, starting at `start`.
+    /// Also returns the store's revision, if it has revisions.
     pub(crate) async fn list(
         &self,
         context: &Context<'_>,
-        (prefix, start): (&[u8], &[u8]),
+        prefix: &[u8],
+        start: &[u8],
         limit: u64,
         consistency: Consistency,
     ) -> Result<(Keys, Option<Revision>), Error> {

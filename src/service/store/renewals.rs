@@ -1,8 +1,9 @@
-//! Delays frequent renewals, so that many enter the log together and share a sync.
+//! Batches frequent lease renewals, so that many of them enter the log together and share one disk
+//! sync.
 //!
-//! A delay pays only while further renewals arrive. Clients that wait for an answer before they
-//! send the next renewal would merely be slowed. So a batch ends once arrivals dry up, and no other
-//! begins for a time that grows while that repeats.
+//! A delay helps only while more renewals keep arriving. It would merely slow down clients that
+//! wait for each response before they send the next renewal. So a batch ends early when renewals
+//! stop arriving, and batching then pauses. The pause grows each time this happens in a row.
 
 use paxos_model::mvcc::LeaseId;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,9 +11,10 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-/// Renewals are frequent after so many in close succession.
+/// Batching starts after this many renewals in close succession.
 const STREAK_MIN: u32 = 8;
-/// The pauses after successive batches that dried up, as multiples of the time that each wasted.
+/// How long batching pauses after the first, second, third and later batches in a row that ended
+/// early. Each is a multiple of the time that the batch waited in vain.
 const PAUSES: [u32; 4] = [1, 4, 16, 32];
 
 #[derive(Default)]
@@ -20,10 +22,12 @@ pub(super) struct Renewals(Mutex<Arrivals>);
 
 #[derive(Default)]
 struct Arrivals {
+    /// When the last renewal arrived, and for which lease.
     last: Option<(Instant, LeaseId)>,
+    /// How many renewals have arrived in close succession.
     streak: u32,
     batch: Option<Batch>,
-    /// How many batches in a row have dried up.
+    /// How many batches in a row have ended early because no more renewals arrived.
     dry_batches: usize,
     paused_until: Option<Instant>,
 }
@@ -32,25 +36,30 @@ struct Batch {
     begin: Instant,
     last_joined: Instant,
     end: Instant,
-    /// Dropping it releases the renewals.
+    /// Dropping this sender releases the waiting renewals.
     release: watch::Sender<()>,
 }
 
-/// A renewal's place in a batch.
-pub(crate) struct Delay<'a>(&'a Renewals, watch::Receiver<()>);
+/// A handle with which a renewal waits for its batch to be released.
+pub(crate) struct Delay<'a> {
+    renewals: &'a Renewals,
+    /// This channel closes when the batch is released.
+    release: watch::Receiver<()>,
+}
 
 impl Arrivals {
-    /// Releases the batch if it is due. Otherwise returns when it will be.
+    /// Releases the batch if it is due. Otherwise returns the time at which it will be due.
     fn release_if_due(&mut self, now: Instant) -> Option<Instant> {
         let &Batch { begin, last_joined, end, .. } = self.batch.as_ref()?;
-        let quiet = (end - begin) / 2;
-        let due = end.min(last_joined + quiet);
+        let idle_timeout = (end - begin) / 2;
+        let due = end.min(last_joined + idle_timeout);
         if now < due {
             return Some(due);
         }
         self.batch = None;
-        self.paused_until = (due < end).then(|| due + quiet * PAUSES[self.dry_batches.min(PAUSES.len() - 1)]);
-        self.dry_batches = if due < end { self.dry_batches + 1 } else { 0 };
+        let ended_early = due < end;
+        self.paused_until = ended_early.then(|| due + idle_timeout * PAUSES[self.dry_batches.min(PAUSES.len() - 1)]);
+        self.dry_batches = if ended_early { self.dry_batches + 1 } else { 0 };
         None
     }
 }
@@ -60,7 +69,8 @@ impl Renewals {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes a renewal that may wait for up to `wait_max`. `None` means that it does not wait.
+    /// Records a renewal that may wait for up to `wait_max`. Returns `None` if it should proceed at
+    /// once.
     pub(super) fn join(&self, id: LeaseId, wait_max: Duration, now: Instant) -> Option<Delay<'_>> {
         let mut arrivals = self.lock();
         arrivals.release_if_due(now);
@@ -72,17 +82,18 @@ impl Renewals {
             arrivals.batch = Some(Batch { begin: now, last_joined: now, end, release: watch::Sender::default() });
         }
         let batch = arrivals.batch.as_mut()?;
-        (batch.last_joined, batch.end) = (now, batch.end.min(end));
-        Some(Delay(self, batch.release.subscribe()))
+        batch.last_joined = now;
+        batch.end = batch.end.min(end);
+        Some(Delay { renewals: self, release: batch.release.subscribe() })
     }
 }
 
 impl Delay<'_> {
-    /// Resolves when the batch is released. The future may be dropped and made again.
+    /// Waits until the batch is released. Cancel safe: the future may be dropped and created again.
     pub(crate) async fn wait(&mut self) {
-        while self.1.has_changed().is_ok() {
-            let Some(due) = self.0.lock().release_if_due(Instant::now()) else { return };
-            let _ = timeout_at(due, self.1.changed()).await;
+        while self.release.has_changed().is_ok() {
+            let Some(due) = self.renewals.lock().release_if_due(Instant::now()) else { return };
+            let _ = timeout_at(due, self.release.changed()).await;
         }
     }
 }
@@ -93,9 +104,9 @@ mod tests {
 
     const WAIT_MS: u64 = 300;
 
-    /// For 10 s, a renewal begins every `gap_ms` unless all `clients` wait. Returns the number of
-    /// renewals, the number of syncs, and the longest wait in milliseconds.
-    fn run(gap_ms: u64, clients: usize, leases: i64) -> (i64, u32, u64) {
+    /// Simulates 10 s in which a renewal begins every `gap_ms`, unless all `clients` are waiting.
+    /// Returns the number of renewals, the number of syncs, and the longest wait in milliseconds.
+    fn simulate(gap_ms: u64, clients: usize, leases: i64) -> (i64, u32, u64) {
         let renewals = Renewals::default();
         let start = Instant::now();
         let mut waiting = Vec::new();
@@ -111,23 +122,23 @@ mod tests {
             }
             let before = waiting.len();
             longest = waiting.first().map_or(0, |(since, _)| ms - since).max(longest);
-            waiting.retain(|(_, delay)| delay.as_ref().is_some_and(|delay| delay.1.has_changed().is_ok()));
+            waiting.retain(|(_, delay)| delay.as_ref().is_some_and(|delay| delay.release.has_changed().is_ok()));
             syncs += u32::from(waiting.len() < before);
         }
         (count, syncs, longest)
     }
 
     #[test]
-    fn frequent_renewals_share_a_sync_and_lone_ones_do_not_wait() {
-        assert_eq!(run(10, usize::MAX, 1000), (1000, 41, WAIT_MS));
-        assert_eq!(run(200, usize::MAX, 1000), (50, 50, 0));
-        assert_eq!(run(1, 1, 1), (10_000, 10_000, 0));
+    fn frequent_renewals_share_a_sync_and_infrequent_ones_do_not_wait() {
+        assert_eq!(simulate(10, usize::MAX, 1000), (1000, 41, WAIT_MS));
+        assert_eq!(simulate(200, usize::MAX, 1000), (50, 50, 0));
+        assert_eq!(simulate(1, 1, 1), (10_000, 10_000, 0));
     }
 
     #[test]
     fn clients_that_wait_for_their_answers_keep_their_rate() {
         for clients in [1, 16] {
-            assert!(run(1, clients, 1000).0 > 9000, "{clients} clients");
+            assert!(simulate(1, clients, 1000).0 > 9000, "{clients} clients");
         }
     }
 }

@@ -9,13 +9,14 @@ use paxos_model::replica::message::{Act, Done};
 use paxos_runtime::node::Consistency;
 
 impl Store {
-    /// Opens a session. While permissions are enforced, nobody but the caller can use it. The
-    /// session of a prepared user stays valid when enforcement begins.
+    /// Opens a session. While permissions are enforced, only the caller can use it. If an existing
+    /// user opens a session before enforcement begins, the session stays valid afterwards.
     pub(crate) async fn open_session(&self, context: &Context<'_>) -> Result<SessionName, Error> {
         let users = self.auth.authorize_by_quorum(context, &Required::WriteAny).await?;
         let caller = context.caller.for_store();
         let cluster_id = match self.gate.cluster_id() {
-            // This node may not have published the first entry of its cluster yet.
+            // This node's status may not reflect the cluster's first log entry yet, so read the
+            // cluster ID from a confirmed state.
             None => cluster_id_in(&self.node.confirmed_state(context, Consistency::Linearizable).await?),
             known => known,
         };
@@ -31,6 +32,8 @@ impl Store {
         if let Some(identity) = context.caller.identify(&users)? {
             identity.check_session(Some(session))?;
         }
+        // A session from an earlier cluster is already gone, and its ID may now belong to another
+        // client.
         if !self.gate.has_issued(context, session).await? {
             return Ok(());
         }

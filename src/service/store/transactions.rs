@@ -1,4 +1,5 @@
-//! Transactions. One that may write goes through the log, and any other takes the path of reads.
+//! Transactions and defragmentation. A transaction that may write goes through the log. A read-only
+//! transaction is served like any other read.
 
 use super::answers::{Stored, with_stored};
 use super::calls::Store;
@@ -9,8 +10,8 @@ use paxos_runtime::node::Consistency;
 use tokio::time::Instant;
 
 impl Store {
-    /// Performs a transaction. `consistency` counts only if no branch writes. The session and the
-    /// idempotency key count only if one does.
+    /// Executes a transaction. `consistency` applies only if no branch writes. The session and the
+    /// idempotency key apply only if a branch writes.
     pub(crate) async fn transact(
         &self,
         context: &Context<'_>,
@@ -21,14 +22,16 @@ impl Store {
         let answer = if txn.is_read_only() {
             self.ask(context, Read::Txn(txn), consistency).await?
         } else {
-            let shows_records = txn.all_operations().any(|operation| match operation {
+            let returns_records = txn.all_operations().any(|operation| match operation {
                 Operation::Put(put) => put.previous,
                 Operation::Delete(delete) => delete.previous,
                 other => matches!(other, Operation::Range(_)),
             });
-            let asked = shows_records.then(|| txn.clone());
+            // Keep a copy of the transaction: if the reply omits its records, they are looked up in
+            // the history.
+            let txn_copy = returns_records.then(|| txn.clone());
             let returned = self.call(context, Request::Txn(txn), idempotency_key).await?;
-            if let (Ok(Response::Abridged(response)), Some(txn)) = (&returned.result, asked) {
+            if let (Ok(Response::Abridged(response)), Some(txn)) = (&returned.result, txn_copy) {
                 let revision = returned.revision;
                 let repeated = returned.repeated;
                 let value = response.clone();
@@ -42,8 +45,9 @@ impl Store {
         })
     }
 
-    /// Frees the compacted history now, as far as half of the request's time allows. The leader
-    /// does the rest in the background. The store reuses free pages, so no file is rewritten.
+    /// Frees the compacted history immediately, using up to half of the request's remaining time.
+    /// The leader frees the rest in the background. No file is rewritten, because the store reuses
+    /// free pages.
     pub(crate) async fn defragment(&self, context: &Context<'_>, consistency: Consistency) -> Result<(), Error> {
         self.gate.authorize(context, &Required::Admin, consistency).await?;
         let end = context.deadline - context.deadline.saturating_duration_since(Instant::now()) / 2;

@@ -6,21 +6,23 @@ use paxos_model::mvcc::{Bytes, Caller, KeyRange, Mvcc, Required};
 use paxos_runtime::node::Consistency;
 use std::cmp::Reverse;
 
-/// The most folders and keys that are named.
+/// The maximum number of folders and keys in the report.
 const LARGEST_MAX: usize = 100;
-/// A name is cut this many bytes after the prefix. It then stands for all keys that begin so.
+/// A name is truncated this many bytes after the prefix. It then stands for all keys that begin
+/// with the truncated name.
 const NAME_BYTES_MAX: usize = 512;
 
-/// The present keys below a prefix. The bytes are those of keys and values.
+/// The number and size of the current keys below a prefix. Sizes include both keys and values.
 #[derive(Default)]
 pub(crate) struct Usage {
     pub(crate) keys: u64,
     pub(crate) bytes: u64,
-    /// The largest comes first.
+    /// The largest folders and keys, in descending order of size.
     pub(crate) largest: Vec<Part>,
 }
 
-/// A folder, which ends at the next `/` after the prefix, or a key that is in none.
+/// The size of a folder, or of a key that is not in a folder. A folder's name ends at the first `/`
+/// after the prefix.
 pub(crate) struct Part {
     pub(crate) name: Bytes,
     pub(crate) is_prefix: bool,
@@ -29,7 +31,7 @@ pub(crate) struct Part {
 }
 
 impl Store {
-    /// Visits all keys that begin with `prefix`.
+    /// Computes the usage below `prefix`, by scanning all keys that begin with it.
     pub(crate) async fn usage(
         &self,
         context: &Context<'_>,
@@ -56,7 +58,8 @@ impl Usage {
     }
 }
 
-/// Keys come in order, so a part is complete when the next one begins.
+/// Sums the keys below `prefix`. Keys arrive in order, so a folder is complete when the next one
+/// begins.
 fn usage(store: &Mvcc, prefix: &[u8]) -> Usage {
     let mut usage = Usage::default();
     let keys = KeyRange::prefix(prefix);
@@ -66,9 +69,13 @@ fn usage(store: &Mvcc, prefix: &[u8]) -> Usage {
         let folder = rest.iter().take(NAME_BYTES_MAX).position(|byte| *byte == b'/').map(|slash| slash + 1);
         let cut = folder.or((rest.len() >= NAME_BYTES_MAX).then_some(NAME_BYTES_MAX));
         let name = &record.key[..prefix.len() + cut.unwrap_or(rest.len())];
-        (usage.keys, usage.bytes) = (usage.keys + 1, usage.bytes + bytes);
+        usage.keys += 1;
+        usage.bytes += bytes;
         match usage.largest.last_mut() {
-            Some(part) if *part.name == *name => (part.keys, part.bytes) = (part.keys + 1, part.bytes + bytes),
+            Some(part) if *part.name == *name => {
+                part.keys += 1;
+                part.bytes += bytes;
+            }
             _ => {
                 if usage.largest.len() == 2 * LARGEST_MAX {
                     usage.keep_largest();

@@ -1,4 +1,4 @@
-//! Writes one key, perhaps on a condition.
+//! Writes one key, optionally with a condition.
 
 use super::calls::Store;
 use crate::service::level::revision_in;
@@ -15,9 +15,8 @@ impl Store {
         self.gate.authorize(context, &Required::Write(key.range()), Consistency::Linearizable).await?;
         if val.len() > VALUE_MAX {
             let length = val.len();
-            return Err(
-                Rejection::TooLarge.because(format!("the value is {length} bytes long, and may have {VALUE_MAX}"))
-            );
+            return Err(Rejection::TooLarge
+                .because(format!("the value is {length} bytes long, but the maximum is {VALUE_MAX}")));
         }
         if ver.is_some_and(|ver| ver > VERSION_MAX) {
             return Err(Error::invalid(format!("ver may be at most {VERSION_MAX}")));
@@ -29,10 +28,10 @@ impl Store {
         let Condition { one_of, none_of } = condition.unwrap_or_default();
         let write = mvcc::Write { key: key.bytes().clone(), value: val, ver, lease, one_of, none_of };
         if has_condition(&write) && ver.is_some() {
-            // Versions only rise, so a `ver` that skips none now skips none when it is written.
-            // The box keeps the future of a plain write small.
-            let present = Box::pin(self.find(context, &key, Consistency::Linearizable)).await?;
-            refuse_skipping(&write, &present.record)?;
+            // Versions only increase, so if `ver` skips no version now, it skips none when the
+            // write is applied. Boxing keeps the future of an unconditional write small.
+            let current = Box::pin(self.find(context, &key, Consistency::Linearizable)).await?;
+            refuse_skipping(&write, &current.record)?;
         }
         let returned = self.gate.submit(context, Request::Write(write), idempotency_key.as_ref()).await?;
         let (record, is_conflict) = match &returned.result {

@@ -1,5 +1,6 @@
-//! Hands each applied state to the watchers of ranges, and ends them if the node cannot serve
-//! them. Those of etcd's API outlast a lost quorum and any lag, since few of its clients resume.
+//! Passes each applied state to the range watchers, and ends their watches if the node cannot serve
+//! them. Watches of etcd's API survive a lost quorum and any lag, because few etcd clients resume a
+//! watch.
 
 use super::streams::Streams;
 use crate::service::node::Node;
@@ -11,11 +12,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How often a node with watchers makes sure that it is up to date.
+/// How often a node with watchers confirms, by a read barrier, that it is up to date.
 const CONFIRM_EVERY: Duration = Duration::from_secs(1);
-/// The watches of our own API end if that takes longer than this, and longer than a failover.
+/// Watches of the HTTP API end if that read barrier takes longer than this timeout, and longer than
+/// a failover.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(4);
-/// The pause after a barrier has failed.
+/// The pause before a failed read barrier is retried.
 const BUSY_PAUSE: Duration = Duration::from_millis(10);
 
 /// Runs the dispatcher. It costs nothing while there is no watcher. Never returns.
@@ -34,7 +36,7 @@ pub(super) async fn dispatch(node: Arc<Node>, streams: Arc<Streams>) {
     }
 }
 
-/// Never returns.
+/// Passes every applied state to `streams`. Never returns.
 async fn follow_state(node: &Node, streams: &Streams) {
     let mut states = node.states();
     while let Some(state) = states.next().await {
@@ -44,8 +46,8 @@ async fn follow_state(node: &Node, streams: &Streams) {
     pending().await
 }
 
-/// Returns once a read barrier fails: the node is fenced, removed, cut off or far behind.
-/// Its watchers would otherwise take its silence for a store in which nothing happens.
+/// Waits until a read barrier fails, and returns the reason: the node is fenced, removed, cut off
+/// or far behind. Without this check, clients could not distinguish such a node from an idle store.
 async fn lost_contact(node: &Node, streams: &Streams) -> Error {
     loop {
         sleep(CONFIRM_EVERY).await;
@@ -65,7 +67,7 @@ async fn lost_contact(node: &Node, streams: &Streams) -> Error {
             if Instant::now() >= deadline() {
                 let seconds = since.elapsed().as_secs();
                 return Unavailable::NoLeader.because(format!(
-                    "the node has not caught up with a leader for {seconds} s; resume the watch at another one"
+                    "the node has not caught up with a leader for {seconds} s; resume the watch on another node"
                 ));
             }
         }

@@ -1,5 +1,5 @@
-//! Foresees the compactions that the store does unasked, so that quiet watches are told their
-//! progress before. Otherwise a client would resume at a compacted revision.
+//! Predicts automatic compactions, so that idle watches can be sent a progress notification
+//! beforehand. Otherwise a client that reconnects would resume at a compacted revision.
 //!
 //! Any member may propose such a compaction at any time. So a revision counts as *expiring* once
 //! it is halfway to one of the limits in `docs/reference/limits.md`, "History".
@@ -15,41 +15,47 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
-/// The time between two estimates. A revision stays for a second, unless memory is short.
+/// The minimum time between two estimates. Unless memory is short, a revision is kept for at least
+/// a second.
 const PAUSE: Duration = Duration::from_millis(250);
-/// An estimate visits up to half of the history, and may take one part in so many of a CPU.
+/// Estimates may use at most 1/50 of a CPU. Each one visits up to half of the history.
 const CPU_SHARE: u32 = 50;
-/// How long a revision stays without a retention.
+/// How long a revision is kept if no retention is configured.
 const DEFAULT_AGE: Duration = Duration::from_secs(300);
 
-/// The newest expiring revision. `aging` is one that is at most halfway to its age limit.
+/// Returns the newest expiring revision. `aging` is a revision that is at most halfway to its age
+/// limit.
 fn estimate(node: &Node, state: &State, aging: Revision) -> Revision {
     let store = &state.machine;
-    let kept = node.deployment.serving.kept;
-    let bytes = store.history_bytes();
-    let present = store.revision();
-    let (usage, room) = node.vitals().space();
-    let is_by_default = kept.is_none() && store.history_bytes_max() == BY_AGE;
-    let lacks_space = room.is_some_and(|room| room.is_tight) || is_by_default && bytes > usage.limit / 6;
-    if bytes > 0 && (lacks_space || node.memory().pressure() >= Pressure::Short) {
-        return present;
+    let retention = node.deployment.serving.kept;
+    let history_bytes = store.history_bytes();
+    let current = store.revision();
+    let (usage, free_space) = node.vitals().space();
+    let uses_default_retention = retention.is_none() && store.history_bytes_max() == BY_AGE;
+    let lacks_space = free_space.is_some_and(|free_space| free_space.is_tight)
+        || uses_default_retention && history_bytes > usage.limit / 6;
+    if history_bytes > 0 && (lacks_space || node.memory().pressure() >= Pressure::Short) {
+        return current;
     }
-    let share =
-        store.footprint().history_max(Mvcc::memory_quota(state).unwrap_or(node.memory().quota()), kept.is_some());
-    let limit = share.min(store.history_bytes_max()).min(usage.limit.saturating_sub(store.present_bytes()) / 2);
-    let by_size = if bytes > limit / 2 { store.revision_that_frees(bytes - limit / 2, present) } else { 0 };
-    let by_age = match kept {
-        Some(HistoryRetention::Revisions(count)) => present.saturating_sub_unsigned(count / 2),
-        None if !is_by_default || bytes <= HISTORY_BYTES / 2 => 0,
+    let memory_share =
+        store.footprint().history_max(Mvcc::memory_quota(state).unwrap_or(node.memory().quota()), retention.is_some());
+    let limit = memory_share.min(store.history_bytes_max()).min(usage.limit.saturating_sub(store.present_bytes()) / 2);
+    let by_size =
+        if history_bytes > limit / 2 { store.revision_that_frees(history_bytes - limit / 2, current) } else { 0 };
+    let by_age = match retention {
+        Some(HistoryRetention::Revisions(count)) => current.saturating_sub_unsigned(count / 2),
+        None if !uses_default_retention || history_bytes <= HISTORY_BYTES / 2 => 0,
         Some(HistoryRetention::Time(_)) | None => aging,
     };
-    // Another member may have been short of memory or space.
-    let unforeseen = if store.compacted() > store.compacted_by_client() { store.compacted() - 1 } else { 0 };
-    by_size.max(by_age).max(unforeseen)
+    // Include automatic compactions that were not predicted. Another member may have proposed one
+    // because it was short of memory or disk space.
+    let already_compacted = if store.compacted() > store.compacted_by_client() { store.compacted() - 1 } else { 0 };
+    by_size.max(by_age).max(already_compacted)
 }
 
-/// Keeps `expiring` up to date while it has receivers.
+/// Updates `expiring` periodically while it has receivers.
 pub(super) async fn announce(node: Arc<Node>, expiring: watch::Sender<Revision>) {
+    // With a short interval, the regular progress notifications are enough.
     if node.deployment.progress_interval <= WATCH_PROGRESS {
         return;
     }
@@ -59,14 +65,17 @@ pub(super) async fn announce(node: Arc<Node>, expiring: watch::Sender<Revision>)
         DEFAULT_AGE
     };
     let mut aging = 0;
-    let mut sample = (Instant::now(), 0);
+    let mut sampled_at = Instant::now();
+    let mut sampled_revision = 0;
     loop {
         let begun = Instant::now();
         if expiring.receiver_count() > 0
             && let Ok(state) = node.applied_state(begun + OWN_TIMEOUT, 0).await
         {
-            if begun - sample.0 >= age / 4 {
-                aging = std::mem::replace(&mut sample, (begun, state.machine.revision())).1;
+            if begun - sampled_at >= age / 4 {
+                aging = sampled_revision;
+                sampled_at = begun;
+                sampled_revision = state.machine.revision();
             }
             let node = node.clone();
             let work = move || {

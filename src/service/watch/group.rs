@@ -1,4 +1,4 @@
-//! Watches that share one client's stream, and are polled in turn by one task.
+//! Groups of watches that share one client stream. A single task polls them in turn.
 
 use super::streams::{Events, Notifier, Watcher};
 use super::watches::Watches;
@@ -13,13 +13,15 @@ use tokio::task::coop::consume_budget;
 
 /// [`WatchGroup::poll_all`] stops after this many events.
 const EVENTS_MAX: usize = 4096;
-/// At most so many watches share a poll, since their stream reads no request until all have it.
+/// The maximum number of watches that share the result of one poll. Their stream reads no further
+/// request until the result has been sent to all of them.
 const SHARERS_MAX: usize = 128;
 
-/// The number of a watch, and its next events or why it is over.
+/// A watch's number, with its next events or the error that ended it.
 pub(crate) type Polled = (u64, Result<Events, Error>);
 
-/// Its watches end when it is dropped. The API limits their number.
+/// The watches of one client stream. Dropping the group ends them. The API layer limits their
+/// number.
 pub(crate) struct WatchGroup {
     watches: Watches,
     notifier: Arc<Notifier>,
@@ -33,13 +35,14 @@ impl Watches {
         WatchGroup { watches: self.clone(), notifier: Arc::default(), watchers: BTreeMap::new(), last_polled: 0 }
     }
 
-    /// Passes a read barrier for all watches that the caller has asked for so far.
+    /// Performs one read barrier for all the watches that the caller has requested so far.
     pub(crate) async fn confirm(&self, context: &Context<'_>) -> Result<Confirmed, Error> {
         self.auth.refuse_stranger_if_removed(context, &self.auth.published_permissions(context).await?)?;
         let mut revision = Revision::MAX;
-        // A member that is behind passes the barrier with much later writes, which the watch would
-        // miss. The leader answers a renewal at once, and with its revision.
-        let asking = async {
+        // By the time a lagging member passes the barrier, it may have applied much later writes,
+        // and the watch would miss them. So if the barrier is slow, ask the leader for its
+        // revision. An empty lease renewal serves for that, since the leader answers it at once.
+        let ask_leader = async {
             self.node.until_late().await;
             let renewed = Box::pin(self.store.renew_leases(context, Vec::new(), None)).await;
             revision = renewed.map_or(revision, |renewed| renewed.revision);
@@ -47,13 +50,14 @@ impl Watches {
         };
         let state = tokio::select! {
             state = self.node.confirmed_state(context, Consistency::Linearizable) => state?,
-            never = asking => never,
+            never = ask_leader => never,
         };
         Ok(Confirmed { slot: state.applied, revision: revision.min(state.machine.revision()) })
     }
 }
 
-/// Where a read barrier has passed. It keeps no state, since its stream may be stalled.
+/// The slot and the revision at which a read barrier has passed. It holds no applied state, because
+/// a stalled stream would keep that state in memory.
 #[derive(Clone, Copy)]
 pub(crate) struct Confirmed {
     slot: Slot,
@@ -61,13 +65,14 @@ pub(crate) struct Confirmed {
 }
 
 impl WatchGroup {
-    /// Like [`Watches::watch`] at the moment of `confirmed`, and returns the number of the watch.
-    /// If `start` is compacted, its first poll says so.
+    /// Adds a watch as [`Watches::watch`] would have at the barrier `confirmed`, and returns its
+    /// number. If `start` is compacted, the first poll reports the error.
     pub(crate) async fn add(
         &mut self,
         context: &Context<'_>,
         confirmed: Confirmed,
-        (keys, start): (KeyRange, Revision),
+        keys: KeyRange,
+        start: Revision,
         wants_previous: bool,
     ) -> Result<AtRevision<u64>, Error> {
         let state = self.watches.node.applied_state(context.limit(), confirmed.slot).await?;
@@ -76,7 +81,7 @@ impl WatchGroup {
         let revision = confirmed.revision;
         let start = if start > 0 { start } else { revision + 1 };
         let AtRevision { repeated, value: mut watcher, .. } =
-            self.watches.begin_watch(context, state, (keys, start), Some(self.notifier.clone()))?;
+            self.watches.begin_watch(context, state, keys, start, Some(self.notifier.clone()))?;
         watcher.set_wants_previous(wants_previous);
         let number = watcher.number;
         self.watchers.insert(number, watcher);
@@ -84,18 +89,18 @@ impl WatchGroup {
         Ok(AtRevision { revision, repeated, value: number })
     }
 
-    /// Ends a watch. Returns the revision up to which it has come.
+    /// Ends a watch. Returns the last revision up to which it has delivered all events.
     pub(crate) fn remove(&mut self, number: u64) -> Revision {
         self.watchers.remove(&number).map_or(0, |watcher| watcher.next_revision() - 1)
     }
 
-    /// The next batch of a watch, with or without events.
+    /// Returns the next batch of a watch, which may be empty. Returns `None` for an unknown watch.
     pub(crate) fn poll(&mut self, number: u64) -> Option<Result<Events, Error>> {
         Some(self.watchers.get_mut(&number)?.poll())
     }
 
-    /// The next events or the error of any watch, and the numbers of all watches that get them.
-    /// Nothing is lost if the future is dropped.
+    /// Waits until any watch has events or an error. Returns the numbers of all watches that share
+    /// this result, and the result. Cancel safe: dropping the future loses no events.
     pub(crate) async fn next(&mut self) -> (Vec<u64>, Result<Events, Error>) {
         loop {
             consume_budget().await;
@@ -107,7 +112,8 @@ impl WatchGroup {
                 Err(error) => return (vec![self.last_polled], Err(error)),
             };
             let mut numbers = vec![self.last_polled];
-            // Sharers would pin the state of a very large revision while their client stalls.
+            // A batch that ends within a very large revision is not shared, because the other
+            // watches would keep its state in memory while the client stalls.
             while numbers.len() < SHARERS_MAX
                 && events.batch.rest.is_none()
                 && let Some(number) = self.notifier.notified_after(self.last_polled)
@@ -120,18 +126,19 @@ impl WatchGroup {
         }
     }
 
-    /// Lets the next polls see all that this node has applied, if it says so in time.
+    /// Makes everything that this node has applied visible to the next polls. Does nothing if the
+    /// node loop does not answer by the deadline.
     pub(crate) async fn catch_up(&self, context: &Context<'_>) {
         if let Ok(state) = self.watches.node.applied_state(context.deadline, 0).await {
             self.watches.streams.advance(state);
         }
     }
 
-    /// Polls all watches in one state, and returns the batches with events and the errors. Also
-    /// returns the progress of the stream, if it has any.
+    /// Polls all watches against the same state. Returns the non-empty batches and the errors, and
+    /// the revision that can be reported as the progress of the whole stream, if there is one.
     pub(crate) fn poll_all(&mut self) -> (Vec<Polled>, Option<Revision>) {
         let resumed = self.watches.streams.resume_all(self.watchers.values_mut());
-        let mut news = Vec::new();
+        let mut results = Vec::new();
         let mut events = 0;
         let mut progress = Vec::new();
         for ((number, watcher), poll) in self.watchers.iter_mut().zip(resumed) {
@@ -143,9 +150,9 @@ impl WatchGroup {
             let polled = poll.and_then(|poll| watcher.run(&poll));
             events += polled.as_ref().map_or(0, |it| it.batch.events.len());
             progress.push(polled.as_ref().ok().and_then(|it| it.batch.progress));
-            news.extend(has_news(&polled).then_some((*number, polled)));
+            results.extend(has_news(&polled).then_some((*number, polled)));
         }
-        (news, stream_progress(progress))
+        (results, stream_progress(progress))
     }
 }
 

@@ -20,15 +20,15 @@ use tokio::sync::{Notify, watch};
 /// instead of finishing the slow diff.
 const CHANGES_MAX: usize = 10_000;
 
-/// An entry as one applied state has it.
+/// A key's record in one applied state.
 #[derive(Clone)]
 pub(super) struct Seen {
     pub(super) found: Found,
-    /// Who may see the entry in that state.
+    /// The permissions in that state, against which each waiting caller is authorized.
     pub(super) permissions: PermissionsRecord,
 }
 
-/// The keys that somebody waits for.
+/// The keys that requests are waiting for.
 #[derive(Default)]
 pub(super) struct KeyWatches {
     registry: Mutex<Registry>,
@@ -38,9 +38,9 @@ pub(super) struct KeyWatches {
 
 #[derive(Default)]
 struct Registry {
-    /// Sends the entry of each key whenever it has changed.
+    /// For each watched key, the channel that announces its changes.
     keys: BTreeMap<Bytes, watch::Sender<Option<Seen>>>,
-    /// Keys that were added since the last comparison.
+    /// Keys that were added since the last diff.
     new: Vec<Bytes>,
 }
 
@@ -85,7 +85,7 @@ impl KeyWatches {
         self.registry.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins to watch `key`. Read the entry after this call: then no change is missed.
+    /// Starts watching `key`. Read the key after this call, so that no change is missed.
     pub(super) fn watch(self: &Arc<Self>, key: &Bytes) -> KeyWatch {
         let mut registry = self.registry();
         let changes = match registry.keys.get(key) {
@@ -101,11 +101,11 @@ impl KeyWatches {
         KeyWatch { watches: self.clone(), key: key.clone(), changes }
     }
 
-    /// Wakes those who wait, for as long as the node runs. Never returns.
+    /// Wakes waiting requests when their keys change. Never returns.
     pub(super) async fn run(self: Arc<Self>, node: Arc<Node>) {
         loop {
             self.added.notified().await;
-            // The subscription lasts only while somebody waits.
+            // Subscribe to applied states only while some request is waiting.
             let mut states = node.states();
             let mut latest: Option<State> = None;
             while !self.registry().keys.is_empty() {
@@ -113,7 +113,7 @@ impl KeyWatches {
                     state = states.next() => state,
                     () = self.added.notified(), if latest.is_some() => latest.clone(),
                 };
-                // If the node loop has ended, the requests end by their deadlines.
+                // If the node loop has ended, the waiting requests time out.
                 let Some(state) = state else { return pending().await };
                 self.notify(&state, latest.as_ref().map(|before| &before.machine));
                 latest = Some(state);
@@ -121,7 +121,8 @@ impl KeyWatches {
         }
     }
 
-    /// Sends the entries that differ from `before`, and those of keys that were added since.
+    /// Notifies the watchers of keys that differ from the state `before`, and of keys that were
+    /// added since the last call.
     fn notify(&self, executor: &Executor<Mvcc>, before: Option<&Mvcc>) {
         let machine = &executor.machine;
         let applied = executor.applied;
@@ -129,8 +130,8 @@ impl KeyWatches {
         let changes: Vec<(ItemKey, Option<Item>)> = changes.take(CHANGES_MAX).collect();
         let mut registry = self.registry();
         let mut changed = std::mem::take(&mut registry.new);
-        // If the floor rose, every absent key has another version. Writes that are compacted may
-        // have left no trace.
+        // Wake all watchers if the diff may be incomplete. A higher version floor changes the
+        // version of every absent key, and compacted writes may not appear in the diff.
         let floor_rose = changes.iter().any(|(item_key, _)| *item_key == ItemKey::Floor);
         let are_compacted = before.is_some_and(|before| machine.compacted() > before.revision() + 1);
         if changes.len() == CHANGES_MAX || floor_rose || are_compacted {
@@ -168,12 +169,13 @@ mod tests {
     }
 
     #[test]
-    fn only_those_who_wait_for_a_changed_key_are_woken() {
+    fn only_the_watchers_of_a_changed_key_are_woken() {
         let watches = Arc::new(KeyWatches::default());
         let mut executor = Executor::<Mvcc>::default();
         write(&mut executor, "a", "1");
         let [mut a, mut also_a, mut b, mut c] = ["a", "a", "b", "c"].map(|key| watches.watch(&key.into()));
-        // The first comparison sends every new key: it may have changed after it was read.
+        // The first diff reports every newly watched key, since the key may have changed after it
+        // was read.
         watches.notify(&executor, None);
         assert_eq!(a.changed_since(0).now_or_never().map(|seen| seen.found.record.ver), Some(1));
         assert!(a.changed_since(1).now_or_never().is_none(), "it was read after that change");

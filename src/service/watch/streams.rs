@@ -1,14 +1,15 @@
 //! Watches: streams of the changes of a range of keys.
 //!
-//! A [`Watcher`] has a cursor, and polls the newest state when its client takes more. One
-//! dispatcher keeps that state up to date, and wakes the watchers whose keys have changed. The
-//! model decides what a watcher is shown ([`Poll`]) and whom a change wakes ([`Dispatcher`]).
+//! A [`Watcher`] has a cursor, and polls the newest state whenever its client is ready for more
+//! events. A single dispatcher keeps that state up to date, and wakes the watchers whose keys have
+//! changed. The model decides which events a watcher gets ([`Poll`]) and which watchers a change
+//! wakes ([`Dispatcher`]).
 //!
 //! # Invariants
 //!
-//! - A watcher polls no state that is older than the linearizable read with which it began.
-//! - Every batch, also one without events, comes from a poll, which authorizes the caller.
-//! - Between two batches a watcher holds no state and no events, and nobody waits for it.
+//! - A watcher never polls a state older than the linearizable read that started the watch.
+//! - Every batch, even an empty one, comes from a poll, and every poll authorizes the caller.
+//! - Between batches, a watcher holds neither a state nor events, and blocks no other task.
 
 use crate::service::node::State;
 use crate::service::request::{Caller, Error, Unavailable};
@@ -21,17 +22,18 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep_until};
 
-/// A batch ends with the revision in which it has reached this many bytes.
+/// Once a batch has reached this many bytes, it ends with the revision in progress.
 const BATCH_BYTES: usize = 32 << 10;
 
-/// The events of a batch. Those of a very large revision stay in the store until they are read.
+/// The events of a batch. The events of a very large revision stay in the store, and are read page
+/// by page.
 #[derive(Clone)]
 pub(crate) struct Events {
-    /// It has the first page.
+    /// The batch, with the first page of its events.
     pub(crate) batch: Batch,
-    /// The revision of the store then.
+    /// The store's revision at the time of the poll.
     pub(crate) revision: Revision,
-    /// Has the [`Batch::rest`], if there is one.
+    /// The state from which the remaining pages ([`Batch::rest`]) are read, if there are any.
     state: Option<State>,
 }
 
@@ -52,19 +54,23 @@ impl Paged for Events {
 }
 
 impl Events {
-    /// Lets go of the state. `all` are the events of the pages that were left.
+    /// Replaces the unread pages with `all`, a copy of their events, and releases the state.
     pub(crate) fn replace_pages(&mut self, all: Vec<Event>) {
-        (self.batch.events, self.batch.rest, self.state) = (all, None, None);
+        self.batch.events = all;
+        self.batch.rest = None;
+        self.state = None;
     }
 
-    /// Takes out the events of all revisions but the last, if there are such.
+    /// Removes and returns the events of all revisions except the last. Returns `None` if there are
+    /// no such events.
     pub(crate) fn split_off_earlier(&mut self) -> Option<Events> {
         let Batch { events, rest, .. } = &mut self.batch;
         let last = rest.map_or(events.last()?.record.mod_revision, |rest| rest.revision);
         let count = Some(events.partition_point(|it| it.record.mod_revision < last)).filter(|count| *count > 0)?;
         let mut earlier = self.clone();
         earlier.replace_pages(self.batch.events.drain(..count).collect());
-        (earlier.batch.cursor.next, earlier.batch.progress) = (last, None);
+        earlier.batch.cursor.next = last;
+        earlier.batch.progress = None;
         Some(earlier)
     }
 }
@@ -79,15 +85,15 @@ pub(super) struct Streams {
 
 #[derive(Default)]
 struct Registry {
-    /// It holds a state only while there are watchers.
+    /// Decides which watchers to wake. It holds a state only while there are watchers.
     dispatcher: Dispatcher,
     watchers: BTreeMap<u64, Mailbox>,
-    /// Those that are in no group.
+    /// The numbers of the watchers that do not belong to a group.
     lone: BTreeSet<u64>,
     last_number: u64,
 }
 
-/// Tells a task which of its watchers must poll.
+/// Wakes a task, and records which of its watchers must poll.
 #[derive(Default)]
 pub(super) struct Notifier {
     notified: Mutex<BTreeSet<u64>>,
@@ -100,12 +106,14 @@ impl Notifier {
         self.task.notify_one();
     }
 
-    /// The next notified watcher after `last`.
+    /// Returns the lowest-numbered notified watcher above `last`, without clearing its
+    /// notification.
     pub(super) fn notified_after(&self, last: u64) -> Option<u64> {
         self.notified.lock().unwrap_or_else(PoisonError::into_inner).range(last + 1..).next().copied()
     }
 
-    /// Waits for a notified watcher, and takes the next after `last`, so that all get their turn.
+    /// Waits until a watcher is notified, clears the notification and returns its number. Picks the
+    /// next number after `last` and wraps around, so that no watcher starves.
     pub(super) async fn next_after(&self, last: u64) -> u64 {
         loop {
             {
@@ -120,17 +128,17 @@ impl Notifier {
     }
 }
 
-/// What the dispatcher has for one watcher.
+/// The dispatcher's entry for one watcher.
 #[derive(Default)]
 struct Mailbox {
-    /// Why the watch is over.
+    /// The error that ended the watch, if it has ended.
     ended: Option<Error>,
     notifier: Arc<Notifier>,
 }
 
 impl Registry {
-    /// Notifies the watchers that `state` wakes. Returns the previous state, to be freed outside
-    /// the lock.
+    /// Notifies the watchers that `state` wakes. Returns the previous state, so that the caller can
+    /// free it after releasing the lock.
     fn advance(&mut self, state: &State) -> Option<State> {
         if self.watchers.is_empty() {
             return None;
@@ -144,10 +152,11 @@ impl Registry {
         previous
     }
 
+    /// Prepares a poll of the newest state for a watcher. Fails if the watch has ended.
     fn resume(&mut self, number: u64, caller: mvcc::Caller, cursor: &mut Cursor) -> Result<Poll, Error> {
         match self.dispatcher.resume(number, caller, cursor).zip(self.watchers.get(&number)) {
             Some((poll, mailbox)) => mailbox.ended.clone().map_or(Ok(poll), Err),
-            None => Err(Error::Internal("a watch has no state".into())),
+            None => Err(Error::Internal("the watch has no applied state to read from".into())),
         }
     }
 }
@@ -157,18 +166,19 @@ impl Streams {
         self.registry.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The number of watchers.
+    /// Returns the number of watchers.
     pub(super) fn count(&self) -> usize {
         self.registry().watchers.len()
     }
 
-    /// Adds a watcher that must poll no state older than `state`, and returns its number.
+    /// Registers a watcher and returns its number. The watcher will never poll a state older than
+    /// `state`.
     fn add(&self, state: State, notifier: Arc<Notifier>) -> u64 {
         let mut registry = self.registry();
         registry.last_number += 1;
         let number = registry.last_number;
         registry.watchers.insert(number, Mailbox { notifier, ..Mailbox::default() });
-        let _left_over = registry.advance(&state);
+        let _dropped_after_unlock = registry.advance(&state);
         if registry.watchers.len() == 1 {
             self.are_open.send_replace(true);
         }
@@ -183,17 +193,18 @@ impl Streams {
         registry.lone.remove(&number);
         if registry.watchers.is_empty() {
             self.are_open.send_replace(false);
-            // A group may still hold the number of a watch that has ended.
+            // Keep the counter, so that numbers are not reused: a group may still hold the number
+            // of a watch that has ended.
             let next = Registry { last_number: registry.last_number, ..Registry::default() };
-            let _left_over = std::mem::replace(&mut *registry, next);
+            let _dropped_after_unlock = std::mem::replace(&mut *registry, next);
             drop(registry);
         }
     }
 
-    /// Hands an applied state to the watchers.
+    /// Passes a newly applied state to the watchers.
     pub(super) fn advance(&self, state: State) {
-        let left_over = self.registry().advance(&state);
-        drop(left_over);
+        let previous_state = self.registry().advance(&state);
+        drop(previous_state);
     }
 
     /// Resumes several watchers at once, so that all get the same state.
@@ -203,10 +214,11 @@ impl Streams {
         all.into_iter().map(|(caller, watcher)| registry.resume(watcher.number, caller, &mut watcher.cursor)).collect()
     }
 
-    /// Lets a watcher wait after `poll`. Returns false if it must poll again instead.
+    /// Puts a watcher to sleep after `poll`. Returns false if it must poll again instead.
     fn wait(&self, number: u64, poll: &Poll, cursor: &Cursor) -> bool {
         let mut registry = self.registry();
-        // The notification of its end may have been taken since it was resumed.
+        // The watch may have ended since it was resumed, and that notification may already be
+        // consumed.
         let has_ended = registry.watchers.get(&number).is_some_and(|mailbox| mailbox.ended.is_some());
         !has_ended && registry.dispatcher.wait(number, poll, cursor)
     }
@@ -215,6 +227,8 @@ impl Streams {
         !self.registry().lone.is_empty()
     }
 
+    /// Ends all ungrouped watches with the error `why`. If `ends_groups` is true, also ends the
+    /// watches in groups.
     pub(super) fn end_all(&self, why: &Error, ends_groups: bool) {
         let Registry { watchers, lone, .. } = &mut *self.registry();
         for (number, mailbox) in watchers.iter_mut().filter(|(number, _)| ends_groups || lone.contains(number)) {
@@ -227,22 +241,25 @@ impl Streams {
 /// One watch. It ends when it is dropped.
 pub(crate) struct Watcher {
     streams: Arc<Streams>,
-    /// True once the node is to stop.
+    /// Becomes true when the node begins to shut down.
     stop: watch::Receiver<bool>,
-    /// It is authorized again for each poll, since a certificate may expire or be revoked.
+    /// The caller. Each poll authorizes it again, since a certificate may expire or be revoked.
     caller: Caller,
     pub(super) number: u64,
     cursor: Cursor,
     notifier: Arc<Notifier>,
-    /// `None` in a group, which shares a connection.
+    /// The permit to hold the connection open. `None` in a group, whose watches share a connection.
     _connection: Option<OwnedSemaphorePermit>,
 }
 
 impl Watcher {
-    /// Adds a watcher to `streams` that polls no state older than `state`.
+    /// Creates a watcher and registers it in `streams`. It will never poll a state older than
+    /// `state`.
     pub(super) fn new(
-        (streams, stop): (Arc<Streams>, watch::Receiver<bool>),
-        (state, cursor): (State, Cursor),
+        streams: Arc<Streams>,
+        stop: watch::Receiver<bool>,
+        state: State,
+        cursor: Cursor,
         caller: Caller,
         notifier: Arc<Notifier>,
         connection: Option<OwnedSemaphorePermit>,
@@ -254,23 +271,27 @@ impl Watcher {
         Watcher { streams, stop, caller, number, cursor, notifier, _connection: connection }
     }
 
-    /// All events below this revision were returned, or were not asked for.
+    /// Returns the next revision to deliver. All earlier events were either delivered or not
+    /// requested.
     pub(crate) fn next_revision(&self) -> Revision {
         self.cursor.next
     }
 
-    /// Says whether events have the previous record of their key, which takes time to find.
+    /// Sets whether each event includes the previous record of its key, which takes extra time to
+    /// look up.
     pub(crate) fn set_wants_previous(&mut self, wants_previous: bool) {
         self.cursor.wants_previous = wants_previous;
     }
 
-    /// The next events as soon as there are any, or else a batch without events at `until`. An
-    /// error ends the watch. No event is lost if the future is dropped.
+    /// Waits for the next events. Returns an empty batch if there are none by `until`. An error
+    /// ends the watch. Cancel safe: dropping the future loses no events.
     pub(crate) async fn next(&mut self, until: Instant) -> Result<Events, Error> {
         let mut stop = self.stop.clone();
         loop {
             if *stop.borrow() || stop.has_changed().is_err() {
-                return Err(Unavailable::Stopping.because("the node stops; resume the watch at another one"));
+                return Err(
+                    Unavailable::Stopping.because("the node is shutting down; resume the watch on another node")
+                );
             }
             let events = self.poll()?;
             if !events.batch.events.is_empty() || Instant::now() >= until {
@@ -291,20 +312,21 @@ impl Watcher {
         self.run(&poll)
     }
 
+    /// Prepares a poll of the newest state. Fails if the watch has ended.
     pub(super) fn resume(&mut self) -> Result<Poll, Error> {
         let caller = self.caller.for_store();
         self.streams.registry().resume(self.number, caller, &mut self.cursor)
     }
 
-    /// Runs the poll with which it was resumed. It is notified when there is more to poll.
+    /// Runs a poll that `resume` has prepared. The watcher is notified when there is more to poll.
     pub(super) fn run(&mut self, poll: &Poll) -> Result<Events, Error> {
         let batch = poll.run(BATCH_BYTES)?;
         self.pass(poll, &batch);
         Ok(Events { state: batch.rest.map(|_| poll.state.clone()), revision: poll.state.machine.revision(), batch })
     }
 
-    /// Takes the `batch` of another watcher's `poll` as its own, or returns false. It must have
-    /// been notified.
+    /// Reuses the `batch` of another watcher's `poll` if this watcher's own poll would be
+    /// equivalent. Returns whether it did. Call this only for a watcher that has been notified.
     pub(super) fn share(&mut self, poll: &Poll, batch: &Batch) -> bool {
         let is_same = self.cursor.keys == poll.cursor.keys && self.resume().is_ok_and(|own| own.may_share(poll));
         if is_same {
@@ -314,6 +336,7 @@ impl Watcher {
         is_same
     }
 
+    /// Moves the cursor past `batch`. Notifies the watcher at once if it must poll again.
     fn pass(&mut self, poll: &Poll, batch: &Batch) {
         self.cursor.next = batch.cursor.next;
         if !self.streams.wait(self.number, poll, &self.cursor) {
@@ -336,8 +359,8 @@ mod tests {
     use paxos_model::mvcc::{Call, KeyRange, LEVEL, Mvcc, Request, Write};
     use paxos_model::replica::executor::Executor;
 
-    /// The state after a write of each of `keys`, one in each slot.
-    fn after(keys: &[&str]) -> State {
+    /// Returns the state after writing each of `keys`, one per slot.
+    fn state_after(keys: &[&str]) -> State {
         let mut store = Mvcc::default();
         store.raise_level(LEVEL);
         for key in keys {
@@ -350,7 +373,7 @@ mod tests {
     #[test]
     fn a_change_notifies_only_its_watchers() {
         let streams = Streams::default();
-        let empty = after(&[]);
+        let empty = state_after(&[]);
         let [(a, notifier_a), (b, notifier_b)] = ["a", "b"].map(|key| {
             let notifier = Arc::<Notifier>::default();
             let number = streams.add(empty.clone(), notifier.clone());
@@ -359,7 +382,7 @@ mod tests {
             assert!(streams.wait(number, &poll, &cursor));
             (number, notifier)
         });
-        streams.advance(after(&["a", "c"]));
+        streams.advance(state_after(&["a", "c"]));
         assert_eq!(
             [&notifier_a, &notifier_b].map(|notifier| notifier.next_after(0).now_or_never().is_some()),
             [true, false]

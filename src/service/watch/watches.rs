@@ -1,4 +1,5 @@
-//! Begins watches of ranges and waits for single keys, and limits the connections that they keep.
+//! Starts watches on key ranges and long polls on single keys, and limits the number of connections
+//! that they hold open.
 
 use super::dispatcher::dispatch;
 use super::expiry;
@@ -29,14 +30,16 @@ pub(crate) struct Watches {
     pub(super) streams: Arc<Streams>,
     /// The keys that requests wait for.
     keys: Arc<KeyWatches>,
+    /// The newest revision that may soon be compacted automatically.
     expiring: watch::Sender<Revision>,
     connection_limit: ConnectionLimit,
-    /// One permit for each request that may keep a connection for any time, in all APIs together.
+    /// Permits for requests that hold a connection open indefinitely. All APIs share them.
     connections: Arc<ConnectionPermits>,
 }
 
 impl Watches {
-    /// No request may keep a connection until [`Watches::limit_connections`] allows it.
+    /// Creates the component. Requests cannot hold a connection open until
+    /// [`Watches::limit_connections`] is called.
     pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>, gate: Arc<Gate>, store: Arc<Store>) -> Watches {
         Watches {
             node,
@@ -51,7 +54,8 @@ impl Watches {
         }
     }
 
-    /// Lets requests keep 3/4 of the `limit`, counted over this value and its later clones.
+    /// Allows long-lived requests to use 3/4 of the connection `limit`. The count is shared with
+    /// clones that are made after this call.
     pub(crate) fn limit_connections(&mut self, limit: ConnectionLimit) {
         self.connection_limit = limit;
         self.connections = Arc::new(ConnectionPermits::default());
@@ -65,22 +69,23 @@ impl Watches {
         tasks.spawn(expiry::announce(self.node.clone(), self.expiring.clone()));
     }
 
-    /// The number of watches of ranges.
+    /// Returns the number of open range watches.
     pub(crate) fn count(&self) -> usize {
         self.streams.count()
     }
 
-    /// How often a watch that asks for it is told its progress.
+    /// Returns the interval between progress notifications, for watches that request them.
     pub(crate) fn progress_interval(&self) -> Duration {
         self.node.deployment.progress_interval
     }
 
-    /// Tells of each revision up to which the history may soon be compacted without a request.
+    /// Subscribes to the newest revision that may soon be compacted automatically.
     pub(crate) fn expiring(&self) -> watch::Receiver<Revision> {
         self.expiring.subscribe()
     }
 
-    /// The record of a key once its version is greater than `above`, or else at the deadline.
+    /// Waits until the version of `key` is greater than `above`, and returns its record. At the
+    /// deadline, returns the latest record regardless of its version.
     pub(crate) async fn wait_for_change(
         &self,
         context: &Context<'_>,
@@ -103,12 +108,14 @@ impl Watches {
             self.auth.authorize_against(context, &required, &change.permissions)?;
             found = change.found;
         }
-        // An unchanged key is information, too, and the caller may have been removed meanwhile.
+        // Authorize again: even an unchanged record reveals information, and the user may have been
+        // removed during the wait.
         self.gate.authorize(context, &required, Consistency::Local).await?;
         Ok(found)
     }
 
-    /// Begins to watch `keys` from revision `start` on; with 0, after the present revision.
+    /// Starts a watch on `keys` at revision `start`. If `start` is 0, the watch begins after the
+    /// current revision.
     pub(crate) async fn watch(
         &self,
         context: &Context<'_>,
@@ -120,9 +127,10 @@ impl Watches {
             .await?;
         self.validate(&keys)?;
         let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
-        self.begin_watch(context, state, (keys, start), None)
+        self.begin_watch(context, state, keys, start, None)
     }
 
+    /// Rejects a range that is empty or exceeds the request limits.
     pub(super) fn validate(&self, keys: &KeyRange) -> Result<(), Error> {
         Read::Range(Range::of(keys.clone())).validate_within(self.node.request_limits())?;
         if !keys.contains(&keys.key) {
@@ -131,34 +139,43 @@ impl Watches {
         Ok(())
     }
 
-    /// Begins a watch in a `state` that a read barrier has confirmed. A group shares a notifier.
+    /// Starts a watch in a `state` that a read barrier has confirmed. A watch in a group passes the
+    /// group's notifier, and needs no connection permit of its own.
     pub(super) fn begin_watch(
         &self,
         context: &Context<'_>,
         state: State,
-        (keys, start): (KeyRange, Revision),
-        of_group: Option<Arc<Notifier>>,
+        keys: KeyRange,
+        start: Revision,
+        group_notifier: Option<Arc<Notifier>>,
     ) -> Result<AtRevision<Watcher>, Error> {
         let revision = state.machine.revision();
         let cursor = state.machine.watch(keys, start);
-        // A watch that would end at its first poll is refused.
-        match state.machine.poll_page(&context.caller.for_store(), &cursor, (0, 0)) {
-            Err(mvcc::Error::Compacted(_)) if of_group.is_some() => {}
+        // A trial poll refuses a watch that would fail at once. In a group, a compacted start
+        // revision is reported by the first real poll instead.
+        match state.machine.poll_page(&context.caller.for_store(), &cursor, 0, 0) {
+            Err(mvcc::Error::Compacted(_)) if group_notifier.is_some() => {}
             polled => drop(polled?),
         }
-        let connection = of_group.is_none().then(|| self.keep_connection()).transpose()?;
-        let source = (self.streams.clone(), self.node.stop.clone());
+        let connection = group_notifier.is_none().then(|| self.keep_connection()).transpose()?;
+        let streams = self.streams.clone();
+        let stop = self.node.stop.clone();
         let caller = context.caller.clone();
-        let watcher = Watcher::new(source, (state, cursor), caller, of_group.unwrap_or_default(), connection);
+        let notifier = group_notifier.unwrap_or_default();
+        let watcher = Watcher::new(streams, stop, state, cursor, caller, notifier, connection);
         Ok(AtRevision { revision, repeated: false, value: watcher })
     }
 
-    /// Lets a request keep its connection for any time, unless too few would be left for others.
+    /// Acquires a permit to hold a connection open indefinitely. Fails if too few connections would
+    /// remain for other requests.
     pub(crate) fn keep_connection(&self) -> Result<OwnedSemaphorePermit, Error> {
-        let all = self.connection_limit.current();
-        let most = all - all / 4;
-        let why =
-            || format!("the node has {most} watches, as many as it takes: ask another one, or raise connections_max");
-        self.connections.free_under(most).try_acquire_owned().map_err(|_| Unavailable::Busy.because(why()))
+        let connections_max = self.connection_limit.current();
+        let watches_max = connections_max - connections_max / 4;
+        let why = || {
+            format!(
+                "the node has {watches_max} watches, which is its limit: try another node, or raise connections_max"
+            )
+        };
+        self.connections.free_under(watches_max).try_acquire_owned().map_err(|_| Unavailable::Busy.because(why()))
     }
 }

@@ -1,16 +1,18 @@
-//! What a careless operator does to the disks and members of a cluster under load.
+//! Simulates the mistakes that a careless operator makes with the disks and members of a cluster
+//! under load.
 //!
 //! Clients go on asking every node that runs, also one on an empty disk or on a copy. So a second
 //! cluster or a lost write shows in their history. No accident destroys more than one disk, so
 //! every answered write must survive.
 //!
-//! Nodes 0 and 1 keep their numbers: they are a majority of the configuration file, and could found
-//! a second cluster from it. The third member gets a new number whenever it is replaced.
+//! Nodes 0 and 1 keep their numbers: they are a majority of the configuration file, and could
+//! bootstrap a second cluster from it. The third member gets a new number whenever it is replaced.
 //!
-//! Random kills pause while an accident could not be detected without the node that they may hit.
+//! Random kills are suspended whenever the victim could be the node that is needed to detect the
+//! accident.
 
-use super::moving::{COUNT, Mover, OPERATIONS_MIN, PATIENCE, addresses};
-use super::request::Attempt;
+use super::moving::{COUNT, Mover, NodeAddresses, OPERATIONS_MIN, PATIENCE, addresses};
+use super::request::{Attempt, HttpRequest};
 use paxos_harness::programs::{copy_data, send_signal, suspend, text};
 use paxos_harness::random::Random;
 use serde_json::Value;
@@ -40,8 +42,8 @@ fn told(error: std::io::Error) -> String {
 }
 
 impl Mover<'_> {
-    /// Has the accident of `round`, waits until the cluster is whole again, and returns its name.
-    /// Each kind whose name contains `only` comes once before any comes again.
+    /// Causes the accident for `round`, waits until the cluster has recovered, and returns the
+    /// accident's name. Each kind whose name contains `only` occurs once before any is repeated.
     pub(super) fn have_accident(&mut self, round: usize, only: &str) -> Result<&'static str, String> {
         let mut deck: Vec<_> = KINDS.into_iter().filter(|(name, _)| name.contains(only)).collect();
         let pass = round.checked_div(deck.len()).ok_or(format!("there is no accident {only:?}"))?;
@@ -54,7 +56,7 @@ impl Mover<'_> {
         self.await_whole()?;
         // The first accident, too, needs writes that it could lose.
         self.await_operations(OPERATIONS_MIN)?;
-        self.tell(name);
+        self.print_step(name);
         accident(self).map_err(|why| format!("{name}: {why}"))?;
         self.is_killing = true;
         self.await_whole().map_err(|why| format!("after {name}: {why}"))?;
@@ -78,17 +80,18 @@ impl Mover<'_> {
         self.members()[COUNT - 1]
     }
 
-    /// Asks `node` until `holds` likes its answer.
+    /// Repeats a request to `node` until the answer satisfies `holds`.
     fn await_answer(
         &mut self,
-        (node, request): (usize, (&str, &str)),
+        node: usize,
+        request: HttpRequest<'_>,
         what: &str,
         holds: impl Fn(u16, &Value) -> bool,
     ) -> Result<(u16, Value), String> {
         let end = Instant::now() + PATIENCE;
         loop {
             self.disturb()?;
-            match self.sender.send(self.load.stores[node], (request.0, request.1, ""), &[], 4000) {
+            match self.sender.send(self.load.stores[node], request, &[], 4000) {
                 Attempt::Answer(status, body) if holds(status, &body) => return Ok((status, body)),
                 last if Instant::now() > end => {
                     return Err(format!("node {node} is not {what} within {PATIENCE:?}; its last answer was {last:?}"));
@@ -98,12 +101,13 @@ impl Mover<'_> {
         }
     }
 
-    /// Waits until every node is ready, and knows that all vote with a registered store.
+    /// Waits until every node is ready, and knows that all members are voters with a registered
+    /// disk ID.
     fn await_whole(&mut self) -> Result<(), String> {
         let votes = |member: &Value| member["role"] == "voter" && member["store"].is_string();
         for node in self.members() {
-            self.await_answer((node, ("GET", "/readyz")), "ready", |status, _| status == 200)?;
-            self.await_answer((node, ("GET", "/members")), "one of three voters", |_, body| {
+            self.await_answer(node, HttpRequest::new("GET", "/readyz", ""), "ready", |status, _| status == 200)?;
+            self.await_answer(node, HttpRequest::new("GET", "/members", ""), "one of three voters", |_, body| {
                 let members = body["members"].as_array();
                 body["settled"] == true && members.is_some_and(|all| all.len() == COUNT && all.iter().all(votes))
             })?;
@@ -114,7 +118,7 @@ impl Mover<'_> {
     /// Waits until `node` says that it is fenced or removed, and lets the clients try it.
     fn await_fence(&mut self, node: usize) -> Result<(), String> {
         let is_out = |_, status: &Value| status["fenced"].is_string() || status["removed"] == true;
-        self.await_answer((node, ("GET", "/status")), "fenced", is_out)?;
+        self.await_answer(node, HttpRequest::new("GET", "/status", ""), "fenced", is_out)?;
         self.await_operations(self.load.operations() + OPERATIONS_MIN / 4)
     }
 
@@ -141,8 +145,9 @@ impl Mover<'_> {
         let command = self.add(old, old + 1)?;
         members.iter().for_each(|node| suspend(self.child(*node)));
         // A read waits for a leader, and for longer than an election takes.
-        let read = (old + 1, ("GET", "/kvstore/alone"));
-        let answer = self.join(old + 1, &command).and_then(|()| self.await_answer(read, "running", |_, _| true));
+        let read = HttpRequest::new("GET", "/kvstore/alone", "");
+        let answer =
+            self.join(old + 1, &command).and_then(|()| self.await_answer(old + 1, read, "running", |_, _| true));
         members.iter().for_each(|node| send_signal(self.child(*node), "CONT"));
         match answer? {
             (503, _) => self.leave(&[old]),
@@ -157,7 +162,7 @@ impl Mover<'_> {
         self.is_killing = false;
         let peer = usize::from(wiped == 0);
         for other in self.members().into_iter().filter(|node| *node != wiped) {
-            self.await_answer((other, ("GET", "/readyz")), "ready", |status, _| status == 200)?;
+            self.await_answer(other, HttpRequest::new("GET", "/readyz", ""), "ready", |status, _| status == 200)?;
         }
         let arguments = self.kill(peer)?;
         let mut command = Command::new(&self.settings.node);
@@ -178,7 +183,7 @@ impl Mover<'_> {
         }
         let is_fenced = |_, status: &Value| status["fenced"].is_string();
         for node in both {
-            self.await_answer((node, ("GET", "/status")), "fenced", is_fenced)?;
+            self.await_answer(node, HttpRequest::new("GET", "/status", ""), "fenced", is_fenced)?;
         }
         both.into_iter().try_for_each(|node| self.swap_disk(node))
     }
@@ -203,7 +208,7 @@ impl Mover<'_> {
     }
 
     /// Copies the directory of `node` to `to` while the node is stopped, and waits until both peers
-    /// have met its next run.
+    /// have completed a handshake with its next incarnation.
     fn copy_stopped(&mut self, node: usize, to: &std::path::Path) -> Result<(), String> {
         let arguments = self.kill(node)?;
         copy_data(&self.data(node), to);
@@ -212,7 +217,7 @@ impl Mover<'_> {
         let others: Vec<usize> = self.members().into_iter().filter(|other| *other != node).collect();
         for (asked, removed) in [(others[0], others[1]), (others[1], others[0])] {
             let path = format!("/members/{removed}?dry_run=true");
-            self.await_answer((asked, ("DELETE", &path)), "in contact", |status, _| status == 200)?;
+            self.await_answer(asked, HttpRequest::new("DELETE", &path, ""), "in contact", |status, _| status == 200)?;
         }
         Ok(())
     }
@@ -230,8 +235,8 @@ impl Mover<'_> {
             self.copy_stopped(node, &data)?;
         }
         let ip = self.load.stores[0].ip();
-        let (rpc, http) = addresses(node, ip);
-        let (new_rpc, new_http) = addresses(copy, ip);
+        let NodeAddresses { rpc, http } = addresses(node, ip);
+        let NodeAddresses { rpc: new_rpc, http: new_http } = addresses(copy, ip);
         let moved = |text: &str| {
             let text = text.replace(&format!("data{node}"), &format!("data{copy}"));
             text.replace(&rpc.to_string(), &new_rpc.to_string()).replace(&http.to_string(), &new_http.to_string())
@@ -268,7 +273,7 @@ impl Mover<'_> {
         suspend(self.child(silent));
         let path = format!("/members/{healthy}");
         let is_final = |status, body: &Value| status != 503 || body["code"] == "too_few_voters";
-        let answer = self.await_answer((asked, ("DELETE", &path)), "done with the removal", is_final);
+        let answer = self.await_answer(asked, HttpRequest::new("DELETE", &path, ""), "done with the removal", is_final);
         send_signal(self.child(silent), "CONT");
         match answer? {
             (503, _) => Ok(()),

@@ -1,7 +1,7 @@
 //! The clients of a run with injected faults. Each client sends one request after the other, to any
 //! node, and records the answers.
 
-use super::request::{Attempt, Sender, longer};
+use super::request::{Attempt, HttpRequest, Sender, Timeouts, longer};
 use super::revisions::PREFIX;
 use paxos_harness::judge::history::{
     Act, Cut, Entry, History, Listing, NEVER, Operation, Outcome, Time, Val, text_of, val_of,
@@ -47,35 +47,41 @@ pub(crate) struct Load {
     /// The number of operations in the histories of all clients.
     operations: AtomicUsize,
     pub(crate) gaps: Gaps,
-    /// Answers that no node may give.
+    /// Descriptions of the invalid answers that clients have received.
     pub(crate) faults: Mutex<Vec<String>>,
 }
 
 /// Measures how long no client was answered. Local reads do not count, since a node answers them
-/// without a quorum. The pair holds the time of the latest answer and the longest gap since the
-/// last call of `take`.
+/// without a quorum. All times are in microseconds.
 #[derive(Default)]
-pub(crate) struct Gaps(Mutex<(Time, Time)>);
+pub(crate) struct Gaps(Mutex<GapState>);
+
+#[derive(Default)]
+struct GapState {
+    latest_answer: Time,
+    /// The longest gap since the last call of [`Gaps::take`].
+    longest: Time,
+}
 
 impl Gaps {
-    pub(crate) fn done(&self, now: Time) {
+    pub(crate) fn record_answer(&self, now: Time) {
         let mut gaps = self.0.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
-        gaps.1 = gaps.1.max(now.saturating_sub(gaps.0));
-        gaps.0 = gaps.0.max(now);
+        gaps.longest = gaps.longest.max(now.saturating_sub(gaps.latest_answer));
+        gaps.latest_answer = gaps.latest_answer.max(now);
     }
 
     /// Returns the longest gap between answers since the last call, in microseconds. The time from
     /// the latest answer to `now` also counts as a gap.
     pub(crate) fn take(&self, now: Time) -> Time {
         let mut gaps = self.0.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
-        let longest = gaps.1.max(now.saturating_sub(gaps.0));
-        gaps.1 = 0;
+        let longest = gaps.longest.max(now.saturating_sub(gaps.latest_answer));
+        gaps.longest = 0;
         longest
     }
 
     /// The time of the latest answer.
     pub(crate) fn latest(&self) -> Time {
-        self.0.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).0
+        self.0.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).latest_answer
     }
 }
 
@@ -86,7 +92,7 @@ impl Load {
         Load { stores, serving, began: Instant::now(), seed, token: None, stop, operations, gaps, faults }
     }
 
-    /// A sender who may do everything.
+    /// Returns a sender with the administrator's permissions.
     pub(crate) fn sender(&self) -> Sender {
         Sender::with_token(self.token.as_deref())
     }
@@ -96,7 +102,7 @@ impl Load {
         change(&mut self.serving.lock().unwrap_or_else(|poisoned| poisoned.into_inner()));
     }
 
-    /// Any node that clients ask.
+    /// Picks one of the nodes that clients ask, at random.
     pub(crate) fn any(&self, random: &mut Random) -> usize {
         *random.pick(&self.serving.lock().unwrap_or_else(|poisoned| poisoned.into_inner()))
     }
@@ -154,7 +160,7 @@ pub(crate) fn entry(body: &Value) -> Option<Entry> {
 }
 
 /// Asks `node` for a backup. Returns `None` if it does not arrive whole.
-pub(crate) fn backup(load: &Load, sender: &Sender, node: usize, ms: u64) -> Option<Cut> {
+pub(crate) fn fetch_backup(load: &Load, sender: &Sender, node: usize, ms: u64) -> Option<Cut> {
     let begin = load.now();
     let mut head = None;
     let mut end = None;
@@ -198,9 +204,9 @@ impl Client<'_> {
         while !self.load.stop.load(Ordering::Relaxed) {
             let counted = self.random.below(COUNTED);
             let versioned = self.random.below(VERSIONED);
-            let asks = if self.eager.is_some() && self.random.percent(80) { 750 } else { self.random.below(1000) };
+            let choice = if self.eager.is_some() && self.random.percent(80) { 750 } else { self.random.below(1000) };
             let recorded = self.history.operations();
-            match asks {
+            match choice {
                 0..250 => self.write(format!("counted-{counted}"), false),
                 250..450 => self.write(format!("versioned-{versioned}"), true),
                 450..500 => self.write_pair(),
@@ -255,7 +261,7 @@ impl Client<'_> {
                 _ => return self.load.fault(format!("{val} was written to {key} and answered with {body}")),
             },
             Ok(Some((_, body))) => match entry(&body) {
-                Some(there) if body["key"] == *key => Outcome::Seen(there),
+                Some(current) if body["key"] == *key => Outcome::Seen(current),
                 _ => return self.load.fault(format!("a conflict at {key} shows what nobody wrote: {body}")),
             },
             Ok(None) => Outcome::Unknown,
@@ -285,7 +291,7 @@ impl Client<'_> {
                 return self.load.fault(format!("a pair was written at {ver}, and answered with {body}"));
             }
             Ok(Some((_, body))) => match entry(&body) {
-                Some(there) => Outcome::Seen(there),
+                Some(current) => Outcome::Seen(current),
                 None => return self.load.fault(format!("a conflict at a pair shows what nobody wrote: {body}")),
             },
             Ok(None) => Outcome::Unknown,
@@ -302,7 +308,7 @@ impl Client<'_> {
     fn record(&mut self, key: &str, node: usize, begin: Time, act: Act, outcome: Outcome) {
         let end = if outcome == Outcome::Unknown { NEVER } else { self.load.now() };
         if act != Act::Local && matches!(outcome, Outcome::Applied(_) | Outcome::Seen(_)) {
-            self.load.gaps.done(end);
+            self.load.gaps.record_answer(end);
         }
         self.history.push(key, Operation { node, begin, end, act, outcome });
     }
@@ -322,19 +328,24 @@ impl Client<'_> {
         }
         let until = Instant::now() + AGAIN;
         let mut refused = Err(());
-        let mut hasty = !headers.is_empty() && self.random.percent(15);
+        let mut gives_up_early = !headers.is_empty() && self.random.percent(15);
         loop {
             let node = self.node();
             let ms = self.ms();
             let to = self.load.stores[node];
             // For some writes in a session, the first attempt gets a very short timeout. If it
             // expires, the client retries the write, usually at another node.
-            let wait = match hasty {
+            let wait = match gives_up_early {
                 true => Duration::from_micros(self.random.within(500..8000)),
                 false => longer(ms),
             };
-            hasty = false;
-            match self.sender.send_and_wait(to, (method, path, body), &headers, (ms, wait)) {
+            gives_up_early = false;
+            match self.sender.send_and_wait(
+                to,
+                HttpRequest::new(method, path, body),
+                &headers,
+                Timeouts { server_ms: ms, client: wait },
+            ) {
                 Attempt::Answer(status @ (200 | 409), body) => return (node, Ok(Some((status, body)))),
                 // Status 408: the node hung after reading the request's headers, and timed out on
                 // the body. It has not carried out the request.
@@ -365,7 +376,7 @@ impl Client<'_> {
             let node = self.node();
             let ms = self.ms();
             let Attempt::Answer(200, body) =
-                self.sender.send(self.load.stores[node], ("POST", "/session", ""), &[], ms)
+                self.sender.send(self.load.stores[node], HttpRequest::new("POST", "/session", ""), &[], ms)
             else {
                 return None;
             };
@@ -386,11 +397,11 @@ impl Client<'_> {
         }
         let path = format!("/kvstore/{key}{}", if local { "?consistency=local" } else { "" });
         let begin = self.load.now();
-        match self.sender.send(self.load.stores[node], ("GET", &path, ""), &[], ms) {
+        match self.sender.send(self.load.stores[node], HttpRequest::new("GET", &path, ""), &[], ms) {
             Attempt::Answer(200, body) => match entry(&body).filter(|_| body["key"] == *key) {
-                Some(there) => {
-                    self.versions.insert(key.clone(), there.ver);
-                    self.record(&key, node, begin, if local { Act::Local } else { Act::Read }, Outcome::Seen(there));
+                Some(current) => {
+                    self.versions.insert(key.clone(), current.ver);
+                    self.record(&key, node, begin, if local { Act::Local } else { Act::Read }, Outcome::Seen(current));
                 }
                 None => {
                     self.load.fault(format!("{path} at node {node} shows what nobody wrote: {:.200}", body.to_string()))
@@ -419,7 +430,7 @@ impl Client<'_> {
     fn backup(&mut self) {
         let node = self.node();
         let ms = self.ms();
-        let cut = backup(self.load, &self.sender, node, ms);
+        let cut = fetch_backup(self.load, &self.sender, node, ms);
         self.history.cuts.extend(cut);
     }
 }
@@ -429,7 +440,8 @@ impl Client<'_> {
 pub(crate) fn fill(sender: &Sender, to: SocketAddr, count: u64) -> bool {
     (0..count).all(|number| {
         let body = json!({"val": "f".repeat(30_000), "ver": 1}).to_string();
-        let answer = sender.send(to, ("PUT", &format!("/kvstore/{FILLING}{number:03}"), &body), &[], 5000);
+        let answer =
+            sender.send(to, HttpRequest::new("PUT", &format!("/kvstore/{FILLING}{number:03}"), &body), &[], 5000);
         matches!(answer, Attempt::Answer(200 | 409, _))
     })
 }

@@ -1,9 +1,9 @@
-//! The judgement after all faults have ended: every node must make progress, all nodes must have
-//! the same state and the same log, and `check` must be able to replay their traces.
+//! The final checks, after all faults have ended: every node must make progress, all nodes must
+//! have the same state and the same log, and `check` must be able to replay their traces.
 
-use super::clients::{Load, backup};
+use super::clients::{Load, fetch_backup};
 use super::nodes::Nodes;
-use super::request::Attempt;
+use super::request::{Attempt, HttpRequest};
 use paxos_harness::judge::history::{Cut, History};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -36,7 +36,7 @@ pub(crate) fn progress(load: &Load, nodes: &mut Nodes<'_>) -> Result<u64, String
     let sender = load.sender();
     let begin = load.now();
     for node in 0..nodes.count() {
-        let write = ("PUT", "/kvstore/filling-progress", r#"{"val": "x"}"#);
+        let write = HttpRequest::new("PUT", "/kvstore/filling-progress", r#"{"val": "x"}"#);
         until(&format!("node {node} does no write"), nodes, || {
             matches!(sender.send(load.stores[node], write, &[], 2000), Attempt::Answer(200, _)).then_some(())
         })?;
@@ -51,7 +51,7 @@ pub(crate) fn agreement(load: &Load, nodes: &mut Nodes<'_>, history: &mut Histor
     let sender = load.sender();
     let count = nodes.count();
     let cuts = until("the nodes show no common slot", nodes, || {
-        let cuts: Vec<Cut> = (0..count).map(|node| backup(load, &sender, node, 5000)).collect::<Option<_>>()?;
+        let cuts: Vec<Cut> = (0..count).map(|node| fetch_backup(load, &sender, node, 5000)).collect::<Option<_>>()?;
         cuts.iter().all(|cut| cut.slot == cuts[0].slot).then_some(cuts)
     })?;
     let checksums: Vec<&String> = cuts.iter().map(|cut| &cut.checksum).collect();
@@ -62,7 +62,7 @@ pub(crate) fn agreement(load: &Load, nodes: &mut Nodes<'_>, history: &mut Histor
     Ok(())
 }
 
-/// Kills the nodes and runs the program `check` to replay their traces. Fails if the replay finds a
+/// Kills the nodes and runs the `check` binary to replay their traces. Fails if the replay finds a
 /// violation or the traces are incomplete. Returns the summary line that `check` prints.
 pub(crate) fn replay(nodes: &mut Nodes<'_>, check: &Path) -> Result<String, String> {
     for node in 0..nodes.count() {
@@ -71,21 +71,21 @@ pub(crate) fn replay(nodes: &mut Nodes<'_>, check: &Path) -> Result<String, Stri
     replay_in(&nodes.traces(), check)
 }
 
-/// The same for the traces in a directory, whose nodes have ended.
+/// Replays the traces in a directory, as [`replay`] does. The nodes must have exited.
 pub(crate) fn replay_in(traces: &Path, check: &Path) -> Result<String, String> {
     let output = Command::new(check).arg("replay").arg(traces).output();
     let output = output.map_err(|error| format!("{}: {error}", check.display()))?;
-    let said = String::from_utf8_lossy(&output.stdout);
+    let stdout = String::from_utf8_lossy(&output.stdout);
     let error = String::from_utf8_lossy(&output.stderr);
     if !output.status.success() {
-        return Err(format!("{said}{error}"));
+        return Err(format!("{stdout}{error}"));
     }
     // The output of `check` contains the word "checked" when traces are missing. It has then seen
     // only a part of the run, and could have overlooked a broken rule.
-    if said.contains("checked") {
-        return Err(format!("the traces are not whole: {said}{error}"));
+    if stdout.contains("checked") {
+        return Err(format!("the traces are not whole: {stdout}{error}"));
     }
-    Ok(said.lines().next().unwrap_or_default().to_owned())
+    Ok(stdout.lines().next().unwrap_or_default().to_owned())
 }
 
 /// Checks that the nodes' logs on disk have the same entry in each decided slot. Returns the number

@@ -1,10 +1,10 @@
-//! Carries out a schedule of faults on the nodes and the links between them.
+//! Injects a schedule of faults into the nodes and the links between them.
 
 use super::clients::Load;
 use super::network::Network;
 use super::nodes::Nodes;
 use super::proxy::{State, Weather};
-use super::request::{Attempt, Sender};
+use super::request::{Attempt, HttpRequest, Sender};
 use super::schedule::{Fault, Shape, Step, Who};
 use paxos_harness::random::Random;
 use std::collections::BTreeMap;
@@ -144,7 +144,10 @@ impl<'a> Inflictor<'a> {
     fn set_role(&self, asked: usize, node: usize, role: &str) -> bool {
         let path = format!("/members/{node}");
         let body = format!("{{\"role\": \"{role}\"}}");
-        matches!(self.sender.send(self.load.stores[asked], ("PUT", &path, &body), &[], 1000), Attempt::Answer(200, _))
+        matches!(
+            self.sender.send(self.load.stores[asked], HttpRequest::new("PUT", &path, &body), &[], 1000),
+            Attempt::Answer(200, _)
+        )
     }
 
     /// Restarts nodes that stopped because their disk failed. A node may notice the failure, and
@@ -178,9 +181,9 @@ impl<'a> Inflictor<'a> {
         self.random.below(self.nodes.count() as u64) as usize
     }
 
-    fn of(&self, who: Who, leader: usize) -> Vec<usize> {
+    fn of(&self, target: Who, leader: usize) -> Vec<usize> {
         let count = self.nodes.count();
-        match who {
+        match target {
             Who::Leader => vec![leader],
             Who::Other(places) => vec![(leader + places) % count],
             Who::All => (0..count).collect(),
@@ -190,25 +193,25 @@ impl<'a> Inflictor<'a> {
     fn inflict(&mut self, fault: Fault, leader: usize) -> Result<(), String> {
         self.disks_were_full |= matches!(fault, Fault::FullDisk(_) | Fault::KillAllAtFullDisks);
         match fault {
-            Fault::Kill(who) => {
-                self.of(who, leader).into_iter().try_for_each(|node| self.nodes.kill(node)).map_err(told)
+            Fault::Kill(target) => {
+                self.of(target, leader).into_iter().try_for_each(|node| self.nodes.kill(node)).map_err(told)
             }
-            Fault::Stop(who) => {
-                for node in self.of(who, leader) {
+            Fault::Stop(target) => {
+                for node in self.of(target, leader) {
                     if self.nodes.is_running(node) {
                         self.nodes.terminate(node)?;
                     }
                 }
                 Ok(())
             }
-            Fault::Hang(who) => {
-                self.of(who, leader).into_iter().for_each(|node| self.nodes.hang(node, true));
+            Fault::Hang(target) => {
+                self.of(target, leader).into_iter().for_each(|node| self.nodes.hang(node, true));
                 Ok(())
             }
             Fault::Partition(shape, state) => self.partition(shape, state, leader),
             Fault::Weather(weather) => self.links(|_, _| weather),
-            Fault::SlowDisk(who, us) => {
-                let nodes = self.of(who, leader);
+            Fault::SlowDisk(target, us) => {
+                let nodes = self.of(target, leader);
                 nodes.into_iter().try_for_each(|node| self.nodes.shim(node).delay_us(us)).map_err(told)
             }
             Fault::KillAllAtSlowDisks(us) => {
@@ -224,15 +227,15 @@ impl<'a> Inflictor<'a> {
                 }
                 self.kill_all_soon()
             }
-            Fault::FailingDisk(who) => {
-                for node in self.of(who, leader) {
+            Fault::FailingDisk(target) => {
+                for node in self.of(target, leader) {
                     self.nodes.may_end(node, true);
                     self.nodes.shim(node).syncs_fail(true).map_err(told)?;
                 }
                 Ok(())
             }
-            Fault::FullDisk(who) => {
-                for node in self.of(who, leader) {
+            Fault::FullDisk(target) => {
+                for node in self.of(target, leader) {
                     self.nodes.may_end(node, true);
                     self.nodes.shim(node).full(true).map_err(told)?;
                 }
@@ -240,16 +243,16 @@ impl<'a> Inflictor<'a> {
             }
             Fault::Clocks(ms) => {
                 for node in 0..self.nodes.count() {
-                    let off = if self.random.percent(50) { ms } else { -ms };
-                    self.nodes.shim(node).wall_ms(off).map_err(told)?;
+                    let offset = if self.random.percent(50) { ms } else { -ms };
+                    self.nodes.shim(node).wall_ms(offset).map_err(told)?;
                 }
                 Ok(())
             }
             Fault::KillInTransfer(after_ms) => self.kill_in_transfer(leader, after_ms),
             Fault::DeposedLeader => self.depose_unnoticed(leader),
-            Fault::Demote(who) => {
-                for node in self.of(who, leader) {
-                    // Other faults may keep it from coming about in time.
+            Fault::Demote(target) => {
+                for node in self.of(target, leader) {
+                    // Other faults may prevent the demotion, so the result is ignored.
                     let asked = self.any();
                     self.set_role(asked, node, "learner");
                 }
@@ -306,9 +309,8 @@ impl<'a> Inflictor<'a> {
     }
 
     /// Cuts the leader off and suspends it until the others have decided writes without it. It then
-    /// wakes up with stale state and believes that it still leads. Without the suspension it would
-    /// step down about when its successor is elected, and so would rarely miss a write while it
-    /// leads.
+    /// wakes up with stale state and still acts as the leader. Without the suspension it would step
+    /// down about when its successor is elected, and so would rarely miss a write while it leads.
     fn depose_unnoticed(&mut self, leader: usize) -> Result<(), String> {
         // Otherwise all clients would soon wait for the node that hangs, and nobody would write.
         self.load.serve(|nodes| nodes.retain(|node| *node != leader));

@@ -1,14 +1,14 @@
 //! Runs real nodes with faults: a schedule kills them, stops them, and disturbs their links, disks
 //! and clocks, while clients write, read, watch and hold leases. Afterwards everything that the
-//! clients saw is judged.
+//! clients saw is checked.
 //!
 //! A run has three phases:
 //!
 //! 1. *Faults.* The schedule is carried out step by step. After each step, clients must be answered
 //!    again, and every node must serve.
 //! 2. *Recovery.* All faults end, and every node must do a write in time.
-//! 3. *Judgement.* All nodes must have the same log, and the same state at the same slot. Their
-//!    traces must replay on the model. The clients' history must satisfy every guarantee that
+//! 3. *Checks.* All nodes must have the same log, and the same state at the same slot. Their traces
+//!    must replay on the model. The clients' history must satisfy every guarantee that
 //!    [`paxos_harness::judge`] checks.
 //!
 //! All processes end with the run. All traffic stays on the loopback interface, or between network
@@ -77,11 +77,11 @@ pub struct Settings {
     pub seconds: u64,
     pub nodes: usize,
     pub clients: u64,
-    /// The paths of the programs `node` and `logcat`.
+    /// The paths of the binaries `node` and `logcat`.
     pub node: PathBuf,
     pub logcat: PathBuf,
-    /// The path of the program `check`, which replays the traces of the nodes. Without it, the
-    /// nodes write no traces.
+    /// The path of the binary `check`, which replays the traces of the nodes. Without it, the nodes
+    /// write no traces.
     pub check: Option<PathBuf>,
     /// Whether each node gets a network namespace. Otherwise a proxy on the loopback interface
     /// carries all messages.
@@ -95,8 +95,8 @@ pub struct Settings {
     pub tell: bool,
 }
 
-/// Runs nodes under faults and judges the outcome. Returns an error if the outcome cannot be
-/// judged. If the store violates a guarantee, the result is `Ok`, and the report lists the
+/// Runs nodes under faults and checks the outcome. Returns an error if the outcome cannot be
+/// checked. If the store violates a guarantee, the result is `Ok`, and the report lists the
 /// violation among its failures.
 pub fn run(settings: &Settings) -> Result<Report, String> {
     in_directory(|directory| run_in(settings, directory), Report::failures)
@@ -108,12 +108,12 @@ fn in_directory<R>(
     failures: impl FnOnce(&R) -> Vec<String>,
 ) -> Result<R, String> {
     let directory = tempfile::tempdir().map_err(|error| error.to_string())?;
-    let ran = run(directory.path());
-    let is_good = ran.as_ref().is_ok_and(|report| failures(report).is_empty());
+    let result = run(directory.path());
+    let is_good = result.as_ref().is_ok_and(|report| failures(report).is_empty());
     if !is_good && std::env::var_os("PAXOS_FIRE_KEEP").is_some() {
         eprintln!("the files of the run are kept in {}", directory.keep().display());
     }
-    ran
+    result
 }
 
 fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
@@ -127,7 +127,8 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
         ("store_max_mib", json!(256)),
         ("pipeline", json!(random.within(1..4))),
     ];
-    // Nodes encrypt what they send each other in a quarter of the runs. Datagrams cannot be.
+    // Nodes encrypt what they send each other in a quarter of the runs. Datagrams cannot be
+    // encrypted, so these runs use TCP.
     if settings.seed.is_multiple_of(4) {
         transports.fill("tcp");
         let file = |name: &str| directory.join("tls").join(name);
@@ -148,7 +149,7 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
     while !clients::fill(&sender, load.stores[0], FILLING) {
         nodes.look()?;
         if Instant::now() > end {
-            return Err("the nodes do not begin".into());
+            return Err("the cluster does not accept the first writes".into());
         }
     }
     // Half of the runs have users.
@@ -173,7 +174,7 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
     let (history, ballots, inflicted, lasted) = std::thread::scope(|scope| {
         let load = &load;
         let clients: Vec<_> = (0..settings.clients).map(|number| scope.spawn(move || load.client(number))).collect();
-        let watch = scope.spawn(|| watch(load, &watching));
+        let observer = scope.spawn(|| observe_leaders(load, &watching));
         let mut lasted = load.now();
         let inflicted = workload.during(settings.clients.div_ceil(3), || {
             let inflicted = inflict_all(settings, &steps, &mut inflictor);
@@ -186,13 +187,13 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
             inflicted
         });
         let mut history = History::default();
-        let mut lost = 0;
+        let mut panicked = 0;
         for client in clients {
-            client.join().map_or_else(|_| lost += 1, |seen| history.merge(seen));
+            client.join().map_or_else(|_| panicked += 1, |seen| history.merge(seen));
         }
         watching.store(false, Ordering::Relaxed);
-        let ballots = watch.join().unwrap_or_default();
-        let inflicted = if lost == 0 { inflicted } else { Err(format!("{lost} clients panicked")) };
+        let ballots = observer.join().unwrap_or_default();
+        let inflicted = if panicked == 0 { inflicted } else { Err(format!("{panicked} clients panicked")) };
         (history, ballots, inflicted, lasted)
     });
     let Inflictor { nodes, done, in_transfer, deposed, stopped, disks_were_full, .. } = inflictor;
@@ -202,7 +203,7 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
     report.stopped = stopped;
     report.verdict("after every fault somebody is answered again, and no node ends that should not", inflicted);
     report.end(&load, nodes, &network, settings);
-    report.add_revisions(workload.judge(disks_were_full));
+    report.add_revisions(workload.check(disks_were_full));
     Ok(report)
 }
 
@@ -219,13 +220,13 @@ fn inflict_all(settings: &Settings, steps: &[schedule::Step], inflictor: &mut In
         inflicted = inflictor.step(step);
     }
     // Faults end also after a failure. Otherwise all later verdicts would fail for the same reason.
-    let mended = inflictor.mend();
-    inflicted.and(mended)
+    let repaired = inflictor.mend();
+    inflicted.and(repaired)
 }
 
 /// Asks all nodes again and again whether they lead, until `watching` is false. Returns each ballot
 /// in which some node led.
-fn watch(load: &Load, watching: &AtomicBool) -> BTreeSet<String> {
+fn observe_leaders(load: &Load, watching: &AtomicBool) -> BTreeSet<String> {
     let sender = load.sender();
     let mut ballots = BTreeSet::new();
     while watching.load(Ordering::Relaxed) {

@@ -2,15 +2,15 @@
 //! and nodes are killed. The old nodes are switched off as soon as the cluster needs them no more.
 //!
 //! Half of the moves replace one node after the other, and half replace all at once. Afterwards the
-//! history of the clients is judged, as after any other run with faults.
+//! history of the clients is checked, as after any other run with faults.
 //!
 //! With [`Settings::accidents`], each round is an accident of `accidents.rs` in place of a move.
 
 use super::accidents::RECOVERS;
-use super::clients::{self, Load, backup};
+use super::clients::{self, Load, fetch_backup};
 use super::ending::replay_in;
 use super::network::own_address;
-use super::request::{Attempt, Sender};
+use super::request::{Attempt, HttpRequest, Sender};
 use super::revisions::{Workload, summary};
 use super::{SNAPSHOT_EVERY, TAIL, in_directory};
 use paxos_harness::judge::history::{Cut, History};
@@ -28,8 +28,9 @@ use std::time::{Duration, Instant};
 
 /// The number of nodes that serve at a time.
 pub(super) const COUNT: usize = 3;
-/// The first ports at which nodes listen for peers and for clients.
-const PORTS: (u16, u16) = (20_000, 22_000);
+/// Node `n` listens for peers at `FIRST_RPC_PORT + n`, and for clients at `FIRST_HTTP_PORT + n`.
+const FIRST_RPC_PORT: u16 = 20_000;
+const FIRST_HTTP_PORT: u16 = 22_000;
 /// How long one step of a move may take.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 /// The time between two kills, in milliseconds.
@@ -50,16 +51,16 @@ pub struct Settings {
     /// stores of one node apart, so `check` must then be `None`.
     pub accidents: Option<String>,
     pub clients: u64,
-    /// The path of the program `node`.
+    /// The path of the binary `node`.
     pub node: PathBuf,
-    /// The path of the program `check`, which replays the traces of the nodes. Without it, the
-    /// nodes write no traces.
+    /// The path of the binary `check`, which replays the traces of the nodes. Without it, the nodes
+    /// write no traces.
     pub check: Option<PathBuf>,
     /// Whether each step is printed as it begins.
     pub tell: bool,
 }
 
-/// What came of a run.
+/// The result of a run.
 pub struct Report {
     /// How many times each kind of move or accident took place.
     pub rounds: BTreeMap<&'static str, usize>,
@@ -73,7 +74,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// The promises that were broken, each with an explanation.
+    /// Returns one message for each guarantee that was violated.
     pub fn failures(&self) -> Vec<String> {
         broken(&self.verdicts)
     }
@@ -111,13 +112,19 @@ pub(super) struct Mover<'a> {
     kills: u64,
 }
 
-pub(super) fn addresses(number: usize, ip: IpAddr) -> (SocketAddr, SocketAddr) {
+/// Where a node listens for peers and for clients.
+pub(super) struct NodeAddresses {
+    pub(super) rpc: SocketAddr,
+    pub(super) http: SocketAddr,
+}
+
+pub(super) fn addresses(number: usize, ip: IpAddr) -> NodeAddresses {
     let at = |first: u16| SocketAddr::new(ip, first + number as u16);
-    (at(PORTS.0), at(PORTS.1))
+    NodeAddresses { rpc: at(FIRST_RPC_PORT), http: at(FIRST_HTTP_PORT) }
 }
 
 impl Mover<'_> {
-    pub(super) fn tell(&self, what: &str) {
+    pub(super) fn print_step(&self, what: &str) {
         if self.settings.tell {
             eprintln!("{:7.1} s  {what}", self.load.now() as f64 / 1e6);
         }
@@ -161,7 +168,7 @@ impl Mover<'_> {
         }
         self.next_kill = Instant::now() + Duration::from_millis(self.random.within(KILLS_MS));
         let victim = *self.random.pick(&self.launcher.running());
-        self.tell(&format!("node {victim} is killed"));
+        self.print_step(&format!("node {victim} is killed"));
         let arguments = self.kill(victim)?;
         self.kills += 1;
         self.start(victim, arguments)
@@ -170,7 +177,7 @@ impl Mover<'_> {
     /// Asks one node after the other until one gives an answer that `take` wants.
     pub(super) fn ask<T>(
         &mut self,
-        what: (&str, &str, &str),
+        what: HttpRequest<'_>,
         ms: u64,
         mut take: impl FnMut(Value) -> Option<T>,
     ) -> Result<T, String> {
@@ -200,10 +207,10 @@ impl Mover<'_> {
 
     /// Adds a node in the place of `old`, and returns the command that starts it.
     pub(super) fn add(&mut self, old: usize, new: usize) -> Result<String, String> {
-        let (rpc, http) = addresses(new, self.load.stores[0].ip());
-        self.tell(&format!("node {old} is to be replaced by node {new}"));
+        let NodeAddresses { rpc, http } = addresses(new, self.load.stores[0].ip());
+        self.print_step(&format!("node {old} is to be replaced by node {new}"));
         let body = json!({"rpc": rpc, "http": http, "replaces": old}).to_string();
-        let command = self.ask(("POST", "/members", &body), 2000, |body| {
+        let command = self.ask(HttpRequest::new("POST", "/members", &body), 2000, |body| {
             (body["node"] == new).then(|| body["command"].as_str().map(str::to_owned))
         })?;
         command.ok_or_else(|| "the cluster gives no command for the new node".into())
@@ -222,13 +229,13 @@ impl Mover<'_> {
     pub(super) fn await_removal(&mut self, old: &[usize]) -> Result<(), String> {
         let is_old = |member: &Value| old.iter().any(|number| member["node"] == *number);
         let have_left = |body: Value| body["members"].as_array().filter(|all| !all.iter().any(is_old)).map(drop);
-        self.ask(("GET", "/members", ""), 1000, have_left)
+        self.ask(HttpRequest::new("GET", "/members", ""), 1000, have_left)
     }
 
     /// Switches the nodes in `old` off for good, once none of them is a member.
     pub(super) fn leave(&mut self, old: &[usize]) -> Result<(), String> {
         self.await_removal(old)?;
-        self.tell(&format!("nodes {old:?} are switched off"));
+        self.print_step(&format!("nodes {old:?} are switched off"));
         self.load.serve(|serving| serving.retain(|node| !old.contains(node)));
         for number in old {
             self.kill(*number)?;
@@ -276,7 +283,7 @@ impl Mover<'_> {
                 None => self.move_on(round)?,
             };
             *self.rounds.entry(name).or_default() += 1;
-            // A move may be over before slow clients have done enough to be worth judging.
+            // A move may be over before slow clients have done enough to be worth checking.
             self.await_operations(operations + OPERATIONS_MIN)?;
             longest = longest.max(self.load.gaps.take(self.load.now()));
         }
@@ -289,7 +296,7 @@ impl Mover<'_> {
         let serving = self.launcher.running();
         while Instant::now() < end {
             let cuts: Vec<Cut> =
-                serving.iter().filter_map(|node| backup(self.load, &self.sender, *node, 5000)).collect();
+                serving.iter().filter_map(|node| fetch_backup(self.load, &self.sender, *node, 5000)).collect();
             if cuts.len() == serving.len() && cuts.iter().all(|cut| cut.slot == cuts[0].slot) {
                 let is_same = cuts.iter().all(|cut| cut.checksum == cuts[0].checksum);
                 history.cuts.extend(cuts);
@@ -301,7 +308,8 @@ impl Mover<'_> {
     }
 }
 
-/// Moves a cluster, and judges what clients saw. An error says why that cannot be done.
+/// Moves a cluster, and checks what clients saw. Returns an error if the run could not be
+/// completed.
 pub fn run(settings: &Settings) -> Result<Report, String> {
     in_directory(|directory| run_in(settings, directory), Report::failures)
 }
@@ -311,12 +319,12 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
     let count = COUNT * (settings.times + 1);
     let launcher = Launcher::new(directory);
     let entry = |number: usize| {
-        let (rpc, http) = addresses(number, ip);
+        let NodeAddresses { rpc, http } = addresses(number, ip);
         launcher.entry(number, rpc, http)
     };
     let options = [("snapshot_every", json!(SNAPSHOT_EVERY)), ("tail", json!(TAIL)), ("store_max_mib", json!(256))];
     launcher.configure((0..COUNT).map(entry).collect(), &options).map_err(|error| error.to_string())?;
-    let load = Load::new((0..count).map(|number| addresses(number, ip).1).collect(), settings.seed);
+    let load = Load::new((0..count).map(|number| addresses(number, ip).http).collect(), settings.seed);
     load.serve(|serving| serving.truncate(COUNT));
     let mut mover = Mover {
         settings,
@@ -333,12 +341,12 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
     for number in 0..COUNT {
         mover.start(number, vec!["config.json".into(), number.to_string()])?;
     }
-    mover.ask(("GET", "/readyz", ""), 2000, |_| Some(()))?;
+    mover.ask(HttpRequest::new("GET", "/readyz", ""), 2000, |_| Some(()))?;
     if !clients::fill(&mover.sender, load.stores[0], 20) {
-        return Err("the nodes do not begin".into());
+        return Err("the cluster does not accept the first writes".into());
     }
-    // The time in which a new cluster listens before it founds is no part of a move.
-    load.gaps.done(load.now());
+    // The time that a new cluster spends listening before it bootstraps does not count as a gap.
+    load.gaps.record_answer(load.now());
     mover.next_kill = Instant::now();
     let workload = Workload::new(&load);
     let (mut history, moved) = std::thread::scope(|scope| {
@@ -350,30 +358,30 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
             moved
         });
         let mut history = History::default();
-        let lost =
+        let panicked =
             clients.into_iter().map(|client| client.join().map(|seen| history.merge(seen))).filter(Result::is_err);
-        let lost = lost.count();
-        (history, if lost == 0 { moved } else { Err(format!("{lost} clients panicked")) })
+        let panicked = panicked.count();
+        (history, if panicked == 0 { moved } else { Err(format!("{panicked} clients panicked")) })
     });
     let gap = moved.as_ref().copied().unwrap_or_default();
     let agreed = mover.agree(&mut history);
     let faults = load.faults.lock().map_or_else(|_| vec!["a client panicked".into()], |faults| faults.clone());
-    let sound = if faults.is_empty() { Ok(()) } else { Err(faults.join("\n    ")) };
-    let promise = if settings.accidents.is_some() { RECOVERS } else { "the cluster moves whenever it is asked to" };
+    let validity = if faults.is_empty() { Ok(()) } else { Err(faults.join("\n    ")) };
+    let guarantee = if settings.accidents.is_some() { RECOVERS } else { "the cluster moves whenever it is asked to" };
     let mut verdicts: Vec<Verdict> = vec![
-        (promise, moved.map(drop)),
+        (guarantee, moved.map(drop)),
         ("all nodes have one state at one slot", agreed),
-        ("every answer is one that there may be", sound),
+        ("every answer is valid", validity),
     ];
-    verdicts.extend(judge::judge(&history, true));
-    let (of_revisions, exercised) = workload.judge(false);
+    verdicts.extend(judge::check_history(&history, true));
+    let (of_revisions, exercised) = workload.check(false);
     verdicts.extend(of_revisions);
     let kills = mover.kills;
     let rounds = std::mem::take(&mut mover.rounds);
     drop(mover);
     if let Some(check) = &settings.check {
         let replayed = replay_in(&directory.join(TRACES), check).map(drop);
-        verdicts.push(("all steps, taken again by the checked actor, satisfy its properties", replayed));
+        verdicts.push(("the nodes' traces replay on the model without a violation", replayed));
     }
     Ok(Report { rounds, kills, gap, operations: history.operations(), exercised, verdicts })
 }

@@ -31,9 +31,9 @@ pub struct Namespaces {
 fn run(arguments: &[&str]) -> io::Result<()> {
     let (program, arguments) = arguments.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     let Output { status, stderr, .. } = Command::new(program).args(arguments).output()?;
-    let told =
+    let failure =
         || io::Error::other(format!("{program} {}: {}", arguments.join(" "), String::from_utf8_lossy(&stderr).trim()));
-    if status.success() { Ok(()) } else { Err(told()) }
+    if status.success() { Ok(()) } else { Err(failure()) }
 }
 
 impl Namespaces {
@@ -58,9 +58,9 @@ impl Namespaces {
             run(&["ip", "-n", &space, "link", "set", "eth0", "up"])?;
             run(&["ip", "-n", &space, "link", "set", "lo", "up"])?;
         }
-        spaces.netem = spaces.weather(0, Weather { delay_ms: 1, ..Weather::default() }).is_ok();
+        spaces.netem = spaces.set_netem(0, Weather { delay_ms: 1, ..Weather::default() }).is_ok();
         if spaces.netem {
-            spaces.weather(0, Weather::default())?;
+            spaces.set_netem(0, Weather::default())?;
         }
         Ok(spaces)
     }
@@ -108,7 +108,7 @@ impl Namespaces {
             run(&["ip", "-n", &space, "route", "add", "blackhole", &address])?;
         }
         if self.netem && to == (from + 1) % self.count {
-            self.weather(from, weather)?;
+            self.set_netem(from, weather)?;
         }
         Ok(())
     }
@@ -124,7 +124,7 @@ impl Namespaces {
         Ok(())
     }
 
-    fn weather(&self, node: usize, weather: Weather) -> io::Result<()> {
+    fn set_netem(&self, node: usize, weather: Weather) -> io::Result<()> {
         let space = self.space(node);
         let Weather { delay_ms, loss, duplication, corruption, .. } = weather;
         if [delay_ms, loss, duplication, corruption] == [0; 4] {

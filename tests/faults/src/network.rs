@@ -3,6 +3,7 @@
 
 use super::namespaces::Namespaces;
 use super::proxy::{Proxy, SlowLinks, Tally, Weather};
+use super::shim::Route;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::process::Command;
 use std::sync::Arc;
@@ -66,14 +67,14 @@ impl Network {
     }
 
     /// For each peer of node `from`, its address and that of the proxy's link to it.
-    pub fn routes(&self, from: usize) -> Vec<[SocketAddrV4; 2]> {
+    pub fn routes(&self, from: usize) -> Vec<Route> {
         let Network::Proxy { proxy, addresses } = self else { return Vec::new() };
         let v4 = |address| match address {
             SocketAddr::V4(address) => address,
             SocketAddr::V6(_) => unreachable!("all addresses are on 127.0.0.0/8"),
         };
         let peers = addresses.rpc.iter().enumerate().filter(|(to, _)| *to != from);
-        peers.map(|(to, rpc)| [v4(*rpc), v4(proxy.address(from, to))]).collect()
+        peers.map(|(to, rpc)| Route { peer: v4(*rpc), link: v4(proxy.address(from, to)) }).collect()
     }
 
     /// How many packets the proxy has carried. `None` if there is no proxy.
@@ -95,7 +96,7 @@ impl Network {
         match self {
             Network::Proxy { .. } => Command::new(program),
             Network::Namespaces(spaces) => {
-                // `ip` replaces itself by the program, so signals to this child reach the program.
+                // `ip` replaces itself by the binary, so signals to this child reach the node.
                 let mut command = Command::new("ip");
                 command.args(["netns", "exec", &spaces.space(node)]).arg(program);
                 command
@@ -119,7 +120,7 @@ impl Network {
     }
 
     /// How many packets were carried, and how many were disturbed.
-    pub fn told(&self) -> String {
+    pub fn packet_summary(&self) -> String {
         let Network::Proxy { proxy, .. } = self else { return "not counted: the kernel carried them".into() };
         let tally: &Arc<Tally> = &proxy.tally;
         let counts = [

@@ -1,4 +1,4 @@
-//! The nodes of a run: one child process for each node. All of them end with this process.
+//! The nodes of a fault injection run, each in a child process. All of them end with this process.
 
 use super::network::Network;
 use super::shim::Shim;
@@ -16,6 +16,15 @@ const STOP_TIME: Duration = Duration::from_secs(20);
 
 /// No injected fault may damage a store, so a repair would only hide a bug.
 pub(super) const STORAGE_FLAGS: [&str; 2] = ["--small-journal", "--no-repair"];
+
+/// What the shims of all nodes have counted.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ShimTotals {
+    /// The system calls that an injected disk or clock fault has hit.
+    pub hits: u64,
+    /// The unsynced disk writes that were undone.
+    pub undone: u64,
+}
 
 /// The faults that a node has.
 struct Node {
@@ -79,7 +88,8 @@ impl<'a> Nodes<'a> {
         })
     }
 
-    /// For faults of the journal alone: beside a small one, many commits go to LMDB instead.
+    /// Uses a journal of the default size, for tests of journal faults. With a small journal, many
+    /// commits go to LMDB instead.
     pub fn with_default_journal(self) -> Self {
         Nodes { storage_flags: &[], ..self }
     }
@@ -157,12 +167,14 @@ impl<'a> Nodes<'a> {
         &mut self.nodes[node].shim
     }
 
-    /// Returns two totals over all nodes: the system calls hit by an injected disk or clock fault,
-    /// and the unsynced disk writes that were undone.
-    pub fn shims(&self) -> io::Result<(u64, u64)> {
-        self.nodes
-            .iter()
-            .try_fold((0, 0), |(hits, undone), Node { shim, .. }| Ok((hits + shim.hits()?, undone + shim.undone()?)))
+    /// Returns the totals of the shims' counters over all nodes.
+    pub fn shims(&self) -> io::Result<ShimTotals> {
+        let mut totals = ShimTotals::default();
+        for Node { shim, .. } in &self.nodes {
+            totals.hits += shim.hits()?;
+            totals.undone += shim.undone()?;
+        }
+        Ok(totals)
     }
 
     /// Says whether a node may stop by itself from now on.
@@ -189,7 +201,8 @@ impl<'a> Nodes<'a> {
         self.launcher.log_tail(node)
     }
 
-    /// Returns an error unless the logs tell of a checkpoint, a growth and a wrap-around.
+    /// Returns an error unless the logs report a checkpoint, a growth and a wrap-around of a
+    /// journal.
     pub fn used_ring(&self) -> Result<(), String> {
         let logs: io::Result<Vec<_>> = (0..self.count()).map(|node| fs::read(self.launcher.log(node))).collect();
         let logs = paxos_harness::text(&logs.map_err(|error| error.to_string())?.concat());

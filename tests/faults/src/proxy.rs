@@ -1,6 +1,6 @@
 //! A proxy that carries all messages between the nodes, so that a test can inject network faults.
 //! It has one *link* for each pair of nodes and each direction, and each link listens on its own
-//! address. What node A sends to B's address, `shim.c` leads to the link from A to B.
+//! address. `shim.c` redirects what node A sends to B's address to the link from A to B.
 //!
 //! A link carries both datagrams and connections. Bytes from A to B always use the link from A to
 //! B, whichever node opened the connection. So while that link is down, B hears nothing from A.
@@ -107,7 +107,7 @@ impl Link {
         Some(Duration::from_millis(ms))
     }
 
-    /// How long it takes until the queue has room again, if it is full.
+    /// Returns the time until the queue has free capacity again, if it is full.
     fn congestion(&self) -> Option<Duration> {
         let idle_at = *self.idle_at.lock().unwrap_or_else(PoisonError::into_inner);
         idle_at.checked_duration_since(Instant::now() + QUEUE_TIME)
@@ -338,7 +338,7 @@ async fn carry(from: impl AsyncReadExt + Unpin, mut to: impl AsyncWriteExt + Unp
     }
 }
 
-/// Reads a connection to its end, and passes each piece on as the weather leaves it.
+/// Reads a connection to its end, applies the link's faults to each piece, and passes the piece on.
 async fn disturb(mut from: impl AsyncReadExt + Unpin, to: mpsc::Sender<Piece>, link: &Link) {
     let mut changes = link.weather.clone();
     let mut buffer = vec![0; CHUNK];

@@ -1,11 +1,11 @@
-//! The outcome of a run, as the tools print it.
+//! Collects the result of a fault injection run, and formats it for printing.
 
 use super::Settings;
 use super::clients::Load;
 use super::ending;
 use super::inflict::Done;
 use super::network::Network;
-use super::nodes::Nodes;
+use super::nodes::{Nodes, ShimTotals};
 use paxos_harness::judge::history::{Act, History, Outcome, Time};
 use paxos_harness::judge::revisions::Exercised;
 use paxos_harness::judge::{self, Verdict, broken};
@@ -30,8 +30,8 @@ pub struct Report {
     compared: u64,
     judging: Duration,
     packets: String,
-    /// How many system calls met a fault of the disk or the clock, and how many writes were undone.
-    disks: (u64, u64),
+    /// The totals of the shims' counters.
+    disks: ShimTotals,
     /// What `check` says of the traces that it replayed.
     replayed: String,
     /// What the clients of transactions, watches and leases have exercised.
@@ -78,7 +78,7 @@ impl Report {
         self.exercised = exercised;
     }
 
-    /// Requires that the nodes recover and agree, and judges the history of the clients.
+    /// Requires that the nodes recover and agree, and checks the history of the clients.
     pub(crate) fn end(&mut self, load: &Load, mut nodes: Nodes<'_>, network: &Network, settings: &Settings) {
         let carried = network.carried();
         match ending::progress(load, &mut nodes) {
@@ -99,21 +99,21 @@ impl Report {
         self.verdict("no node panicked", nodes.panics());
         self.verdict("journals grow, wrap around and are checkpointed", nodes.used_ring());
         let faults = load.faults.lock().map_or_else(|_| vec!["a client panicked".into()], |faults| faults.clone());
-        let sound = if faults.is_empty() { Ok(()) } else { Err(faults.join("\n    ")) };
-        self.verdict("every answer is one that there may be", sound);
+        let validity = if faults.is_empty() { Ok(()) } else { Err(faults.join("\n    ")) };
+        self.verdict("every answer is valid", validity);
         let begin = Instant::now();
-        self.verdicts.extend(judge::judge(&self.history, true));
+        self.verdicts.extend(judge::check_history(&self.history, true));
         self.judging = begin.elapsed();
-        self.packets = network.told();
+        self.packets = network.packet_summary();
         self.disks = nodes.shims().unwrap_or_default();
         if let Some(check) = &settings.check {
             let replayed = ending::replay(&mut nodes, check);
             self.replayed = replayed.as_ref().cloned().unwrap_or_default();
-            self.verdict("all steps, taken again by the checked actor, satisfy its properties", replayed.map(drop));
+            self.verdict("the nodes' traces replay on the model without a violation", replayed.map(drop));
         }
     }
 
-    /// The promises that were broken, each with an explanation.
+    /// Returns one message for each guarantee that was violated.
     pub fn failures(&self) -> Vec<String> {
         broken(&self.verdicts)
     }
@@ -163,7 +163,7 @@ impl fmt::Display for Report {
         )?;
         writeln!(f, "revisions   {}", super::revisions::summary(&self.exercised))?;
         writeln!(f, "packets     {}", self.packets)?;
-        let (hits, undone) = self.disks;
+        let ShimTotals { hits, undone } = self.disks;
         writeln!(
             f,
             "disks       {hits} calls met a fault of disk or clock, {undone} writes undone, as they were not synced"

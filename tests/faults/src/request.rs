@@ -1,4 +1,5 @@
-//! Sends single requests, and tells whether an unanswered one may have reached the node.
+//! Sends HTTP requests to nodes. If no answer arrives, reports whether the request may have reached
+//! the node.
 
 use serde_json::Value;
 use std::io::{self, BufRead, BufReader};
@@ -11,6 +12,37 @@ use ureq::http::Request;
 const LONGER: Duration = Duration::from_millis(700);
 /// The largest answer that a client reads, in bytes.
 const ANSWER_MAX: u64 = 64 << 20;
+
+/// An HTTP request, without its address and headers.
+#[derive(Clone, Copy, Debug)]
+pub struct HttpRequest<'a> {
+    method: &'a str,
+    path: &'a str,
+    body: &'a str,
+}
+
+impl<'a> HttpRequest<'a> {
+    pub fn new(method: &'a str, path: &'a str, body: &'a str) -> HttpRequest<'a> {
+        HttpRequest { method, path, body }
+    }
+}
+
+/// The two timeouts of a request.
+#[derive(Clone, Copy, Debug)]
+pub struct Timeouts {
+    /// How long the node may take, in milliseconds.
+    pub server_ms: u64,
+    /// How long the client waits for the answer.
+    pub client: Duration,
+}
+
+/// A node's answer to a request.
+pub(crate) struct HttpResponse {
+    pub(crate) status: u16,
+    /// The value of the header `paxos-revision`.
+    pub(crate) revision: Option<i64>,
+    pub(crate) body: Value,
+}
 
 /// The outcome of one attempt to send a request.
 #[derive(Debug)]
@@ -48,14 +80,13 @@ impl Sender {
         Sender { agent: config.into(), authorization: token.map(|token| format!("Bearer {token}")) }
     }
 
-    /// Sends a request with a server-side timeout of `ms` milliseconds, and waits up to `wait` for
-    /// the answer. `take` gets its status and its revision, and reads its body.
+    /// Sends a request, and passes the status, the revision and the body of the answer to `take`.
     fn run<T>(
         &self,
         to: SocketAddr,
-        (method, path, body): (&str, &str, &str),
+        HttpRequest { method, path, body }: HttpRequest<'_>,
         headers: &[(&str, String)],
-        (ms, wait): (u64, Duration),
+        Timeouts { server_ms: ms, client: wait }: Timeouts,
         take: impl FnOnce(u16, Option<i64>, &mut dyn BufRead) -> io::Result<T>,
     ) -> Result<T, Attempt> {
         let join = if path.contains('?') { '&' } else { '?' };
@@ -79,8 +110,8 @@ impl Sender {
         take(status, revision, &mut BufReader::new(reader)).map_err(|_| Attempt::Lost)
     }
 
-    pub fn send(&self, to: SocketAddr, what: (&str, &str, &str), headers: &[(&str, String)], ms: u64) -> Attempt {
-        self.send_and_wait(to, what, headers, (ms, longer(ms)))
+    pub fn send(&self, to: SocketAddr, what: HttpRequest<'_>, headers: &[(&str, String)], ms: u64) -> Attempt {
+        self.send_and_wait(to, what, headers, Timeouts { server_ms: ms, client: longer(ms) })
     }
 
     /// Like [`Sender::send`], but with an explicit client-side timeout, which may be shorter than
@@ -88,44 +119,51 @@ impl Sender {
     pub fn send_and_wait(
         &self,
         to: SocketAddr,
-        what: (&str, &str, &str),
+        what: HttpRequest<'_>,
         headers: &[(&str, String)],
-        times: (u64, Duration),
+        timeouts: Timeouts,
     ) -> Attempt {
-        let answer = self.exchange(to, what, headers, times);
-        answer.map_or_else(|attempt| attempt, |(status, _, body)| Attempt::Answer(status, body))
+        let answer = self.exchange(to, what, headers, timeouts);
+        answer.map_or_else(|attempt| attempt, |HttpResponse { status, body, .. }| Attempt::Answer(status, body))
     }
 
-    /// Like [`Sender::send_and_wait`]. An answer is its status, its revision and its body.
+    /// Like [`Sender::send_and_wait`], but also returns the revision of the answer.
     pub(crate) fn exchange(
         &self,
         to: SocketAddr,
-        what: (&str, &str, &str),
+        what: HttpRequest<'_>,
         headers: &[(&str, String)],
-        times: (u64, Duration),
-    ) -> Result<(u16, Option<i64>, Value), Attempt> {
-        self.run(to, what, headers, times, |status, revision, from| {
+        timeouts: Timeouts,
+    ) -> Result<HttpResponse, Attempt> {
+        self.run(to, what, headers, timeouts, |status, revision, from| {
             let mut text = String::new();
             from.read_to_string(&mut text)?;
-            Ok((status, revision, serde_json::from_str(&text).unwrap_or(Value::String(text))))
+            let body = serde_json::from_str(&text).unwrap_or(Value::String(text));
+            Ok(HttpResponse { status, revision, body })
         })
     }
 
     /// Calls `line` with the status and each line of the answer to a `GET`, until it returns false,
     /// the answer ends or breaks off, or `wait` has passed.
     pub(crate) fn stream(&self, to: SocketAddr, path: &str, wait: Duration, mut line: impl FnMut(u16, &str) -> bool) {
-        let _ = self.run(to, ("GET", path, ""), &[], (wait.as_millis() as u64, wait), |status, _, from| {
-            let mut text = String::new();
-            // A stream that breaks off may end within a line.
-            while from.read_line(&mut text)? > 0 && (status != 200 || text.ends_with('\n')) && line(status, &text) {
-                text.clear();
-            }
-            Ok(())
-        });
+        let _ = self.run(
+            to,
+            HttpRequest::new("GET", path, ""),
+            &[],
+            Timeouts { server_ms: wait.as_millis() as u64, client: wait },
+            |status, _, from| {
+                let mut text = String::new();
+                // A stream that breaks off may end within a line.
+                while from.read_line(&mut text)? > 0 && (status != 200 || text.ends_with('\n')) && line(status, &text) {
+                    text.clear();
+                }
+                Ok(())
+            },
+        );
     }
 
     pub fn get(&self, to: SocketAddr, path: &str, ms: u64) -> Option<Value> {
-        match self.send(to, ("GET", path, ""), &[], ms) {
+        match self.send(to, HttpRequest::new("GET", path, ""), &[], ms) {
             Attempt::Answer(200, body) => Some(body),
             _ => None,
         }
@@ -134,14 +172,20 @@ impl Sender {
     /// Calls `line` with each line of the answer to a `GET`. Returns whether the status was 200 and
     /// the whole answer arrived.
     pub fn lines(&self, to: SocketAddr, path: &str, ms: u64, mut line: impl FnMut(&str)) -> bool {
-        let taken = self.run(to, ("GET", path, ""), &[], (ms, longer(ms)), |status, _, from| {
-            let mut text = String::new();
-            while status == 200 && from.read_line(&mut text)? > 0 {
-                line(&text);
-                text.clear();
-            }
-            Ok(status)
-        });
+        let taken = self.run(
+            to,
+            HttpRequest::new("GET", path, ""),
+            &[],
+            Timeouts { server_ms: ms, client: longer(ms) },
+            |status, _, from| {
+                let mut text = String::new();
+                while status == 200 && from.read_line(&mut text)? > 0 {
+                    line(&text);
+                    text.clear();
+                }
+                Ok(status)
+            },
+        );
         matches!(taken, Ok(200))
     }
 }

@@ -59,7 +59,7 @@ pub(crate) enum Fault {
     /// this number of milliseconds after that node first answers, to interrupt the transfer.
     KillInTransfer(u64),
     /// The leader is cut off and hangs until its successor has decided writes. It wakes up while it
-    /// is still cut off, so it believes that it leads, and lacks those writes.
+    /// is still cut off, so it still acts as the leader, although it lacks those writes.
     DeposedLeader,
     /// The node stops voting, and only learns.
     Demote(Who),

@@ -25,6 +25,13 @@ const WRITTEN: u64 = 40;
 const ROUTES: u64 = 48;
 const LENGTH: u64 = ROUTES + 8 * 12;
 
+/// Redirects what a node sends to the address `peer` to the proxy's address `link`.
+#[derive(Clone, Copy, Debug)]
+pub struct Route {
+    pub peer: SocketAddrV4,
+    pub link: SocketAddrV4,
+}
+
 pub struct Shim {
     library: PathBuf,
     path: PathBuf,
@@ -40,8 +47,8 @@ impl Shim {
         let mut compiler = Command::new(std::env::var_os("CC").unwrap_or_else(|| "cc".into()));
         let output =
             compiler.args(["-O2", "-shared", "-fPIC", "-o"]).arg(&library).arg(&source).arg("-ldl").output()?;
-        let told = || io::Error::other(format!("shim.c: {}", String::from_utf8_lossy(&output.stderr)));
-        if output.status.success() { Ok(library) } else { Err(told()) }
+        let failure = || io::Error::other(format!("shim.c: {}", String::from_utf8_lossy(&output.stderr)));
+        if output.status.success() { Ok(library) } else { Err(failure()) }
     }
 
     pub fn new(library: &Path, path: &Path) -> io::Result<Shim> {
@@ -54,10 +61,10 @@ impl Shim {
         command.env("LD_PRELOAD", &self.library).env("PAXOS_FIRE_SHIM", &self.path);
     }
 
-    /// Lets what the node sends to the first address of a pair go to the second one.
-    pub fn route(&mut self, routes: &[[SocketAddrV4; 2]]) -> io::Result<()> {
+    /// Installs the routes that lead the node's messages through the proxy.
+    pub fn route(&mut self, routes: &[Route]) -> io::Result<()> {
         let bytes = |address: &SocketAddrV4| address.port().to_be_bytes().into_iter().chain(address.ip().octets());
-        let bytes: Vec<u8> = routes.iter().flatten().flat_map(bytes).collect();
+        let bytes: Vec<u8> = routes.iter().flat_map(|route| [&route.peer, &route.link]).flat_map(bytes).collect();
         assert!(ROUTES + bytes.len() as u64 <= LENGTH, "too many peers");
         self.file.write_all_at(&bytes, ROUTES)
     }
@@ -83,14 +90,14 @@ impl Shim {
         self.file.write_all_at(&u32::from(full).to_ne_bytes(), FULL)
     }
 
-    /// Lets only writes of LMDB's meta pages fail for want of room.
+    /// Makes only the writes of LMDB's meta pages fail for lack of space.
     pub fn meta_full(&mut self) -> io::Result<()> {
         self.file.write_all_at(&2u32.to_ne_bytes(), FULL)
     }
 
     /// Sets how far the wall clock is ahead, in milliseconds.
-    pub fn wall_ms(&mut self, off: i64) -> io::Result<()> {
-        self.file.write_all_at(&off.to_ne_bytes(), WALL_MS)
+    pub fn wall_ms(&mut self, offset: i64) -> io::Result<()> {
+        self.file.write_all_at(&offset.to_ne_bytes(), WALL_MS)
     }
 
     fn read(&self, at: u64) -> io::Result<u64> {

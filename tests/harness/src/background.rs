@@ -1,8 +1,8 @@
 //! Waits for the writes that a new node makes by itself.
 //!
-//! A ready node at feature level 1 may still be registering its addresses and its store: it opens a
-//! temporary session, registers, and ends the session. A test that counts slots, sessions or
-//! requests, injects a disk fault or deletes a store must wait for that first.
+//! A ready node at feature level 1 may still be registering its addresses and its disk ID: it opens
+//! a temporary session, registers, and ends the session. A test that counts slots, sessions or
+//! requests, injects a disk fault or deletes a data directory must wait for that first.
 
 use crate::{Cluster, request, until};
 use serde_json::Value;
@@ -19,7 +19,7 @@ fn until_all_registered_at(address: &str) {
     });
 }
 
-/// Waits until every node is ready, knows the stores of all members, and has no open request.
+/// Waits until every node is ready, knows the disk IDs of all members, and has no open request.
 pub fn until_registered(cluster: &Cluster) {
     for address in &cluster.stores {
         until_all_registered_at(address);
@@ -34,7 +34,7 @@ pub fn until_idle(address: &str) {
     until("the temporary session to end", || (get(address, "/status")?["sizes"]["sessions"] == 1).then_some(()));
 }
 
-/// Waits until `node` has pinned the store of `peer`.
+/// Waits until `node` has saved the disk ID of `peer`.
 pub fn until_known(cluster: &Cluster, node: usize, peer: usize) {
     until("a node to know another", || {
         let known = std::fs::read_to_string(cluster.data(node).join("peers.json")).ok()?;

@@ -1,4 +1,4 @@
-//! Requests to a node over HTTP: well-formed ones, and ones that are sent byte by byte.
+//! Sends HTTP requests to a node, either through an HTTP library or as raw bytes.
 
 use crate::PATIENCE;
 use serde_json::Value;

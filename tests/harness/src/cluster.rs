@@ -1,4 +1,4 @@
-//! A cluster of real nodes: the program `node`, one child process for each node.
+//! A cluster of real nodes. Each node is a child process that runs the `node` binary.
 
 use crate::launcher::Launcher;
 use crate::{Answer, first_line, program, request, send_signal, until};
@@ -11,7 +11,7 @@ use tempfile::TempDir;
 /// Nodes that share one configuration file. Dropping the cluster kills them, and prints their logs
 /// if the test failed.
 pub struct Cluster {
-    /// It comes first, so the nodes are killed before their directory is removed.
+    /// Declared first, so that the nodes are killed before their directory is removed.
     launcher: Launcher,
     /// The working directory of all nodes.
     pub directory: TempDir,
@@ -71,7 +71,8 @@ impl Cluster {
     }
 
     /// Sets up a cluster from `text`, a complete configuration file, with the ports that it names.
-    /// This is for stores whose log has these ports. The caller sees to it that they are free.
+    /// Use this for data directories whose log records these ports. The caller must ensure that the
+    /// ports are free.
     pub fn at_fixed_ports(text: &str) -> Cluster {
         let config: Value = serde_json::from_str(text).expect("the configuration is JSON");
         let nodes = config["nodes"].as_array().expect("it has nodes").iter();
@@ -81,7 +82,7 @@ impl Cluster {
         cluster
     }
 
-    /// An address that is free.
+    /// Reserves a free port, and returns `127.0.0.1:PORT`.
     pub fn address(&mut self) -> String {
         self.launcher.address()
     }
@@ -98,7 +99,8 @@ impl Cluster {
         self.start(node);
     }
 
-    /// Lets a node that was joined have another address for its peers when it starts again.
+    /// Changes the peer address of a node that [`Cluster::join`] started. The change takes effect
+    /// at the node's next start.
     pub fn set_rpc(&mut self, node: usize, address: &str) {
         let arguments = self.joined.get_mut(&node).expect("it was joined");
         let place = arguments.iter().position(|argument| argument == "--rpc").expect("it has an address");
@@ -113,7 +115,8 @@ impl Cluster {
         cluster
     }
 
-    /// Runs `node init`, so that the node does not listen before it founds.
+    /// Runs `node init`, so that the node bootstraps without first listening for an existing
+    /// cluster.
     pub fn init(&self, node: usize) {
         let done = self.node(&["init", &self.config.to_string_lossy(), &node.to_string()]);
         assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
@@ -156,7 +159,7 @@ impl Cluster {
         self.launcher.log(node)
     }
 
-    /// Runs the program `node` with exactly `arguments`, in the directory of the cluster, and waits
+    /// Runs the `node` binary with exactly `arguments`, in the directory of the cluster, and waits
     /// until it ends.
     pub fn node(&self, arguments: &[&str]) -> Output {
         let mut command = Command::new(program("node"));
@@ -181,7 +184,7 @@ impl Cluster {
         self.signal(node, "KILL");
     }
 
-    /// Waits until a node is gone that was killed by a signal, or ends by itself.
+    /// Waits until the process of a node exits, after a signal or by itself.
     pub fn reap(&mut self, node: usize) -> ExitStatus {
         assert!(self.runs(node), "node {node} was not started");
         until("the process to end", || self.launcher.collect(node).expect("a child can be awaited"))
@@ -196,7 +199,7 @@ impl Cluster {
         self.launcher.child(node).expect("the node runs")
     }
 
-    /// The process number of a node.
+    /// Returns the process ID of a node.
     pub fn pid(&self, node: usize) -> u32 {
         self.child(node).id()
     }
@@ -215,8 +218,8 @@ impl Cluster {
         send_signal(self.child(node), signal);
     }
 
-    /// Stops the process of a node without ending it, and waits until all its threads stand still.
-    /// The signal `CONT` lets the node go on.
+    /// Suspends the process of a node, and waits until all its threads have stopped. The signal
+    /// `CONT` resumes it.
     pub fn hang(&self, node: usize) {
         crate::programs::suspend(self.child(node));
     }
@@ -251,7 +254,7 @@ impl Cluster {
         self.ask(node, "PUT", &format!("/kvstore/{key}"), Some(body))
     }
 
-    /// What a node answers at `/status`.
+    /// Returns the body of a node's answer to `GET /status`.
     pub fn status(&self, node: usize) -> Option<Value> {
         self.ask(node, "GET", "/status", None).map(|answer| answer.body)
     }

@@ -1,11 +1,11 @@
 //! Starts real nodes, for all tests and benchmarks that are written in Rust. `tests/launcher.py`
 //! does this for Python.
 //!
-//! A [`Launcher`] owns the ports, the configuration file, the logs and the processes of one cluster.
-//! Its users choose the command line of a node, and decide what an error means.
+//! A [`Launcher`] owns the ports, the configuration file, the logs and the processes of one
+//! cluster. Its users choose the command line of a node, and decide what an error means.
 //!
-//! The benchmark in `benches/` is a workspace of its own, and includes this file as a module. So the
-//! file imports nothing from this crate.
+//! The benchmark in `benches/` is a workspace of its own, and includes this file as a module. So
+//! the file imports nothing from this crate.
 
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -46,21 +46,22 @@ impl Launcher {
         self.directory.join(format!("log{node}"))
     }
 
-    /// Reserves a port of the loopback interface for as long as this launcher lives, and returns
+    /// Reserves a port of the loopback interface until this launcher is dropped, and returns
     /// `127.0.0.1:PORT`.
     ///
-    /// A socket is bound to the port and does not listen. A node can listen there all the same, since
-    /// both sockets have the option `SO_REUSEADDR`. The socket stays bound while the node is down, so
-    /// no other test program takes the port before the node restarts. The port lies below those that
-    /// the system gives to outgoing connections.
+    /// A socket is bound to the port and does not listen. A node can listen there all the same,
+    /// since both sockets have the option `SO_REUSEADDR`. The socket stays bound while the node is
+    /// down, so no other test process takes the port before the node restarts. The port is below
+    /// the system's range of ephemeral ports.
     pub fn address(&mut self) -> String {
         static NEXT: AtomicU32 = AtomicU32::new(0);
-        // Test programs that run side by side begin at different ports, which saves attempts.
+        // Test processes that run concurrently begin at different ports, which saves attempts.
         let first = std::process::id() % 1000 * 16;
         let reserve = |_| {
             let port = u16::try_from(15_000 + (first + NEXT.fetch_add(1, Ordering::Relaxed)) % 16_000).ok()?;
             let socket = TcpSocket::new_v4().ok()?;
-            // This fails where the port has an owner. Only afterwards may a node share it.
+            // The bind fails if the port is in use. `SO_REUSEADDR` is set only afterwards, so that
+            // a node can share the port.
             socket.bind(([127, 0, 0, 1], port).into()).ok()?;
             socket.set_reuseaddr(true).ok()?;
             Some((socket, port))
@@ -92,7 +93,7 @@ impl Launcher {
         Ok(self.children.entry(node).or_insert(child))
     }
 
-    /// The process of a node, from its start until it is killed or its end is collected.
+    /// Returns the process of a node, unless it was killed or its exit status was collected.
     pub fn child(&self, node: usize) -> Option<&Child> {
         self.children.get(&node)
     }

@@ -2,9 +2,9 @@
 //!
 //! - [`Cluster`] runs real nodes as child processes, and sends them requests.
 //! - [`simulation`] runs the nodes' loop with simulated time, network and disks.
-//! - [`replay`] repeats a model checker's counterexample on that loop.
-//! - [`judge`] decides whether clients saw only what the store promises. [`simulation`] and the
-//!   fault injection in `tests/faults` record histories for it.
+//! - [`replay`] replays a model checker's counterexample on that loop.
+//! - [`judge`] checks that clients saw only what the store guarantees. [`simulation`] and the fault
+//!   injection in `tests/faults` record histories for it.
 //!
 //! The binaries in `src/bin` run `simulation` and `replay` for longer than a test does. Their
 //! aliases in `.cargo/config.toml` are `cargo simulate` and `cargo roundtrip`.

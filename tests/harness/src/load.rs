@@ -11,8 +11,8 @@ use std::thread::Scope;
 /// A group of writing clients, and the record of their writes.
 ///
 /// Each client writes to one key of its own, one write after the other, and without a version. Such
-/// a write raises the version of its key by one when it is applied. So the version of a key tells
-/// how many writes were applied to it.
+/// a write raises the version of its key by one when it is applied. So the version of a key is the
+/// number of writes applied to it.
 pub struct Load {
     name: String,
     stop: AtomicBool,
@@ -93,7 +93,7 @@ impl Load {
         self.keys.lock().expect("no client panicked").insert(key, written);
     }
 
-    /// Tells the clients to end after the write that they are waiting for.
+    /// Stops each client after its current write.
     pub fn end(&self) {
         self.stop.store(true, Ordering::Relaxed);
     }

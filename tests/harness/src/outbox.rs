@@ -1,4 +1,4 @@
-//! The messages that a node sent, for tests and measurements that deliver them by themselves.
+//! Captures the messages that a node sends, so that a test or a benchmark can deliver them itself.
 
 use paxos::machine::Hosted;
 use paxos::node::Peers;
@@ -37,7 +37,7 @@ impl<M: Hosted> Outbox<M> {
         self.messages.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
     }
 
-    /// What the node has said about its space with its last messages.
+    /// Returns the report on free space that the node attached to its latest messages.
     pub fn report(&self) -> Report {
         *self.report.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,4 +1,5 @@
-//! The built programs, `node`, `kv`, `logcat` and `check`, as child processes.
+//! Builds and locates the workspace's binaries, such as `node`, `kv` and `check`, and controls
+//! their child processes.
 
 use crate::until;
 use std::io::{BufRead, BufReader};
@@ -6,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output};
 use std::sync::Once;
 
-/// The directory in which Cargo puts built programs, such as `target/debug`.
+/// The directory in which Cargo puts binaries, such as `target/debug`.
 ///
-/// Cargo puts test programs into its subdirectory `deps`, and examples into `examples`.
+/// Cargo puts test binaries into its subdirectory `deps`, and examples into `examples`.
 pub fn directory() -> PathBuf {
     let program = std::env::current_exe().expect("this program has a path");
     let directory = program.parent().expect("a program lies in a directory");
@@ -16,15 +17,15 @@ pub fn directory() -> PathBuf {
     if is_below { directory.parent().unwrap_or(directory) } else { directory }.to_path_buf()
 }
 
-/// The directory of the workspace, with the sources that this program was built from.
+/// The directory of the workspace, with the sources that this binary was built from.
 pub fn workspace() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this crate lies in tests/harness")
 }
 
 /// The path of a binary of the package `paxos`.
 ///
-/// For a command such as `cargo test --test node`, cargo builds no binary of another package. So in
-/// a test this function does, or the test might run an outdated node.
+/// A command such as `cargo test --test node` builds no binary of another package. In a test, this
+/// function therefore builds the binaries first. Otherwise the test might run an outdated node.
 pub fn program(name: &str) -> PathBuf {
     static BUILT: Once = Once::new();
     if is_test() {
@@ -100,7 +101,7 @@ pub fn send_signal(child: &Child, signal: &str) {
     assert!(sent.expect("there is a kill command").success());
 }
 
-/// Stops a child process without ending it, and waits until all its threads stand still.
+/// Suspends a child process, and waits until all its threads have stopped.
 pub fn suspend(child: &Child) {
     send_signal(child, "STOP");
     let threads = format!("/proc/{}/task", child.id());

@@ -1,4 +1,4 @@
-//! Clients that write as fast as a node answers, for programs that measure how long that takes.
+//! Clients that write as fast as a node answers, for benchmarks of throughput and latency.
 
 use serde_json::json;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -25,7 +25,7 @@ fn is_full(node: &Node) -> bool {
     node.handle.status().borrow().full
 }
 
-/// One node of three has no room. `leader` says whether that is the leader.
+/// One node of three has a full store. `leader` says whether that is the leader.
 fn one_of_three_is_full(leader: bool) {
     // The full node cannot save a snapshot, so it can keep up and serve reads only from log
     // entries. A long `tail` makes the other nodes keep those entries.
@@ -34,8 +34,8 @@ fn one_of_three_is_full(leader: bool) {
     let start = |id: usize| network.start(id, 3, options.clone(), GateStore::new(id as u64));
     let nodes: Vec<Node> = (0..3).map(start).collect();
     assert_eq!(nodes[0].put("k", "1"), 1);
-    let led: usize = until("a leader", || nodes[0].handle.status().borrow().leader).into();
-    let full = if leader { led } else { (led + 1) % 3 };
+    let leader_id: usize = until("a leader", || nodes[0].handle.status().borrow().leader).into();
+    let full = if leader { leader_id } else { (leader_id + 1) % 3 };
     let other = &nodes[(full + 1) % 3];
     let full = &nodes[full];
     full.control.set_full(Some(Full::Log));
@@ -47,7 +47,7 @@ fn one_of_three_is_full(leader: bool) {
     assert_eq!(full.answer(put("k", "6"), TIMEOUT_MS), ClientAnswer::Full);
     assert_eq!(delete(full, "k"), 6, "the others store it");
     full.control.set_full(None);
-    assert_eq!(until("room", || version(&full.answer(put("k", "7"), TIMEOUT_MS))), 7);
+    assert_eq!(until("free space", || version(&full.answer(put("k", "7"), TIMEOUT_MS))), 7);
     until("the store to have all entries", || {
         // The full node has learned entries without saving them. It saves them with its next vote.
         other.put("beside", "x");
@@ -59,12 +59,12 @@ fn one_of_three_is_full(leader: bool) {
 }
 
 #[test]
-fn a_full_follower_reads_on_and_the_cluster_goes_on() {
+fn a_full_follower_serves_reads_and_the_cluster_keeps_writing() {
     one_of_three_is_full(false);
 }
 
 #[test]
-fn a_full_leader_reads_on_and_the_cluster_goes_on() {
+fn a_full_leader_serves_reads_and_the_cluster_keeps_writing() {
     one_of_three_is_full(true);
 }
 
@@ -74,24 +74,24 @@ fn a_node_alone_loses_nothing_when_it_is_full_and_writes_again_when_it_is_not() 
     let node = Network::default().start(0, 1, quick(), store);
     assert_eq!(node.put("k", "a"), 1);
     node.control.set_full(Some(Full::Log));
-    // The node accepts this request before it finds the store full. So the client is told that the
+    // The node accepts this request before it finds the store full. So the client learns that the
     // outcome is unknown, although the write is in fact dropped.
     assert_eq!(version(&node.answer(put("k", "b"), TIMEOUT_MS)), None);
     until("the store to be full", || is_full(&node).then_some(()));
     assert_eq!(node.answer(put("k", "c"), TIMEOUT_MS), ClientAnswer::Full);
     node.control.set_full(None);
     assert_eq!(
-        until("room", || version(&node.answer(put("k", "d"), TIMEOUT_MS))),
+        until("free space", || version(&node.answer(put("k", "d"), TIMEOUT_MS))),
         2,
         "the dropped write is not applied"
     );
     assert_eq!(node.read("k"), ("d".into(), 2));
-    until("the node to report room", || (!is_full(&node)).then_some(()));
+    until("the node to report free space", || (!is_full(&node)).then_some(()));
     node.stop().expect("the node ends without an error");
 }
 
 #[test]
-fn a_disk_without_any_room_is_left_alone_until_there_is_some() {
+fn commits_are_not_retried_on_a_completely_full_disk_until_space_is_free() {
     let nodes = Network::default().cluster(3);
     assert_eq!(nodes[0].put("k", "a"), 1);
     nodes[2].control.set_full(Some(Full::All));
@@ -105,24 +105,24 @@ fn a_disk_without_any_room_is_left_alone_until_there_is_some() {
     }
     assert!(nodes[2].control.begun_now() <= tried + 2, "the full disk is not tried again and again");
     nodes[2].control.set_full(None);
-    assert_eq!(until("room", || version(&nodes[2].answer(put("k", "c"), TIMEOUT_MS))), 41);
+    assert_eq!(until("free space", || version(&nodes[2].answer(put("k", "c"), TIMEOUT_MS))), 41);
     for node in nodes {
         node.stop().expect("the node ends without an error");
     }
 }
 
 #[test]
-fn a_node_that_is_stopped_when_its_full_store_is_due_for_a_look_ends() {
+fn a_full_node_stops_cleanly_while_its_free_space_check_is_overdue() {
     let node = Network::default().start(0, 1, quick(), GateStore::new(0));
     assert_eq!(node.put("k", "a"), 1);
     node.control.set_full(Some(Full::Log));
     node.control.allow(node.control.begun_now());
     let lost = node.ask(put("k", "b"), 60_000);
-    // Release commits one at a time, until the commit with the new entry fails for lack of room.
+    // Release commits one at a time, until the commit with the new entry fails for lack of space.
     // The node's next commit saves only metadata, such as the promised ballot. The test blocks that
     // commit until the node's periodic check for free space is overdue, and then stops the node.
     // The node must still end without an error.
-    until("no room", || {
+    until("the store to be full", || {
         node.control.allow_one();
         is_full(&node).then_some(())
     });
@@ -138,7 +138,7 @@ fn a_node_that_is_stopped_when_its_full_store_is_due_for_a_look_ends() {
 }
 
 #[test]
-fn values_are_refused_while_there_is_still_room_for_deletes() {
+fn a_nearly_full_store_refuses_values_but_accepts_deletes() {
     let store = GateStore::new(0);
     let node = Network::default().start(0, 1, quick(), store);
     assert_eq!(node.put("k", "a"), 1);
@@ -177,7 +177,7 @@ fn with_options(options: Options, network: &Network, id: usize, count: usize, pa
 }
 
 #[test]
-fn a_small_store_on_disk_refuses_values_takes_deletes_and_goes_on_with_more_room() {
+fn a_full_lmdb_store_accepts_deletes_and_accepts_values_again_after_it_is_enlarged() {
     let directory = tempfile::tempdir().unwrap();
     let node = on_disk(&Network::default(), 0, 1, directory.path(), MIB);
     let value = "v".repeat(20_000);
@@ -211,7 +211,7 @@ fn a_small_store_on_disk_refuses_values_takes_deletes_and_goes_on_with_more_room
 }
 
 #[test]
-fn a_small_store_on_disk_among_larger_ones_reads_on_at_its_very_end_and_catches_up_with_more_room() {
+fn a_node_with_a_smaller_store_serves_reads_when_full_and_catches_up_after_it_is_enlarged() {
     let directories: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
     let network = Network::default();
     let size = |id: usize| if id == 2 { MIB } else { 64 * MIB };
@@ -244,7 +244,7 @@ fn a_small_store_on_disk_among_larger_ones_reads_on_at_its_very_end_and_catches_
 }
 
 #[test]
-fn requests_that_bring_no_values_are_never_refused_for_want_of_room() {
+fn a_full_store_does_not_refuse_requests_without_values() {
     let store = GateStore::new(0);
     let node = Network::default().start(0, 1, quick(), store);
     node.put("k", "a");
@@ -274,7 +274,7 @@ impl Drop for Disk {
 }
 
 #[test]
-fn on_a_full_disk_a_node_reads_on_and_writes_again_when_there_is_room() {
+fn a_node_on_a_full_file_system_serves_reads_and_writes_again_once_space_is_free() {
     let disk = Disk(tempfile::tempdir().unwrap());
     if !disk.run("mount", &["-t", "tmpfs", "-o", "size=12m", "tmpfs"]) {
         let _ = writeln!(std::io::stderr(), "SKIPPED: no file system can be mounted here");
@@ -310,7 +310,7 @@ fn on_a_full_disk_a_node_reads_on_and_writes_again_when_there_is_room() {
     let deleted = delete(&node, "k0");
     assert!(deleted >= 2 && delete(&node, "k0") > deleted, "deletes are taken");
     assert!(disk.run("mount", &["-o", "remount,size=24m"]));
-    assert_eq!(until("room", || version(&node.answer(put("more", "v"), 3000))), 1);
+    assert_eq!(until("free space", || version(&node.answer(put("more", "v"), 3000))), 1);
     reads_all(&node, 1..keys);
     node.stop().expect("the node ends without an error");
     let node = on_disk(&Network::default(), 0, 1, &path, 64 * MIB);

@@ -41,7 +41,7 @@ fn a_request_is_answered_by_its_deadline_though_the_disk_hangs() {
 }
 
 #[test]
-fn what_is_not_taken_in_while_the_disk_hangs_is_refused_at_its_deadline_and_never_done() {
+fn requests_still_queued_behind_a_hung_disk_are_refused_at_their_deadline_and_never_applied() {
     let node = hanging();
     let value = "v".repeat(1 << 20);
     let mut answers = Vec::new();
@@ -129,14 +129,14 @@ fn a_node_whose_disk_hangs_can_be_stopped() {
 }
 
 #[test]
-fn more_large_writes_at_once_than_fit_into_a_message_are_all_done() {
+fn concurrent_writes_that_together_exceed_the_message_size_all_succeed() {
     let network = Network::default();
     let start = |id| network.start(id, 3, Options::default(), GateStore::new(id as u64));
     let nodes = [start(0), start(1), start(2)];
     // There is no leader yet. All requests that arrive before there is one are proposed together.
     let value = "v".repeat(1 << 20);
     let write = |number: usize| nodes[number % 3].handle.request(put(&format!("k{number}"), &value), 60_000);
-    let answers: Vec<_> = (0..100).map(|number| write(number).expect("the queue has room")).collect();
+    let answers: Vec<_> = (0..100).map(|number| write(number).expect("the queue is not full")).collect();
     for answer in answers {
         let answer = answered(answer);
         assert_eq!(super::network::version(&answer), Some(1), "{answer:?}");
@@ -147,7 +147,7 @@ fn more_large_writes_at_once_than_fit_into_a_message_are_all_done() {
 }
 
 #[test]
-fn all_are_answered_when_a_node_stops() {
+fn every_waiting_request_is_answered_when_a_node_stops() {
     for round in 0..5 {
         let nodes = Network::default().cluster(3);
         nodes[0].put("k", "a");
@@ -164,7 +164,7 @@ fn all_are_answered_when_a_node_stops() {
 }
 
 #[test]
-fn all_are_answered_when_a_node_begins_anew() {
+fn every_waiting_request_is_answered_when_the_store_becomes_full() {
     let node = Network::default().start(0, 1, quick(), GateStore::new(0));
     node.put("k", "a");
     node.control.set_full(Some(Full::Log));
@@ -173,6 +173,6 @@ fn all_are_answered_when_a_node_begins_anew() {
         assert!(matches!(answered(answer), ClientAnswer::Interrupted | ClientAnswer::Full));
     }
     node.control.set_full(None);
-    assert_eq!(until("room", || super::network::version(&node.answer(put("k", "c"), TIMEOUT_MS))), 2);
+    assert_eq!(until("free space", || super::network::version(&node.answer(put("k", "c"), TIMEOUT_MS))), 2);
     node.stop().expect("the node ends without an error");
 }

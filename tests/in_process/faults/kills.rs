@@ -12,17 +12,17 @@ use paxos_model::replica::message::{Act, Done, OperationId, SessionId, Uncertain
 const WRITES: u64 = 6;
 
 /// Sends the write numbered `sequence` in `session` to one node after the other, until a node
-/// acknowledges it. Before each attempt it calls `mend`, which restarts a dead node. Returns the
-/// version written.
+/// acknowledges it. Before each attempt it calls `restart_dead`, which restarts a dead node.
+/// Returns the version written.
 fn write_once(
     nodes: &mut [Option<Node>],
     session: SessionId,
     sequence: u64,
-    mend: &mut dyn FnMut(&mut [Option<Node>]),
+    restart_dead: &mut dyn FnMut(&mut [Option<Node>]),
 ) -> u64 {
     let mut at = sequence as usize;
     until("a write", || {
-        mend(nodes);
+        restart_dead(nodes);
         at += 1;
         let node = nodes[at % nodes.len()].as_ref()?;
         let id = OperationId { session, sequence };
@@ -40,10 +40,10 @@ fn write_once(
     })
 }
 
-fn open_session(nodes: &mut [Option<Node>], mend: &mut dyn FnMut(&mut [Option<Node>])) -> SessionId {
+fn open_session(nodes: &mut [Option<Node>], restart_dead: &mut dyn FnMut(&mut [Option<Node>])) -> SessionId {
     let mut at = 0;
     until("a session", || {
-        mend(nodes);
+        restart_dead(nodes);
         at += 1;
         let node = nodes[at % nodes.len()].as_ref()?;
         let request = Request::Write { session: None, act: Act::OpenSession };
@@ -63,7 +63,7 @@ fn killed_at(victim: usize, number: u64, death: Death) -> bool {
     control.die_at(number, death);
     let mut nodes: Vec<Option<Node>> =
         (0..3).map(|id| Some(network.start(id, 3, quick(), stores[id].clone()))).collect();
-    let mut mend = |nodes: &mut [Option<Node>]| {
+    let mut restart_dead = |nodes: &mut [Option<Node>]| {
         // The node that is started in its place has another control, and does not die.
         let first = |node: &Node| node.control.is_dead() && (death == Death::In || node.thread.is_finished());
         if nodes[victim].as_ref().is_some_and(first)
@@ -76,9 +76,9 @@ fn killed_at(victim: usize, number: u64, death: Death) -> bool {
             nodes[victim] = Some(network.start(victim, 3, quick(), stores[victim].reopened()));
         }
     };
-    let session = open_session(&mut nodes, &mut mend);
+    let session = open_session(&mut nodes, &mut restart_dead);
     for sequence in 1..=WRITES {
-        let ver = write_once(&mut nodes, session, sequence, &mut mend);
+        let ver = write_once(&mut nodes, session, sequence, &mut restart_dead);
         assert_eq!(ver, sequence, "{victim} died {death:?} commit {number}: lost, or applied twice");
     }
     for node in nodes.iter().flatten() {
@@ -131,7 +131,7 @@ fn nothing_is_lost_or_done_twice_when_a_node_dies_after_any_commit() {
 }
 
 #[test]
-fn all_die_at_once_and_go_on() {
+fn no_write_is_lost_or_applied_twice_when_all_nodes_die_at_once() {
     for number in 1..=9 {
         let network = Network::default();
         let stores: Vec<GateStore> = (0..3).map(GateStore::new).collect();

@@ -30,7 +30,8 @@ pub(crate) struct Sent {
     pub(crate) committed: Option<Stored>,
 }
 
-/// The nodes that are up. Each has a number that tells it from earlier processes of the same node.
+/// The running nodes. Each has an incarnation number that distinguishes it from earlier processes
+/// of the same node.
 #[derive(Clone, Default)]
 pub(crate) struct Network(Arc<Mutex<Ends>>);
 
@@ -40,7 +41,7 @@ struct Ends {
     lives: u64,
 }
 
-/// What a node sends by. It belongs to one process of the node.
+/// The connection through which one incarnation of a node sends its messages.
 struct Line {
     id: usize,
     life: u64,
@@ -162,7 +163,7 @@ impl Node {
 
     /// Begins a request.
     pub(crate) fn ask(&self, request: Request, timeout_ms: u32) -> oneshot::Receiver<ClientAnswer> {
-        self.handle.request(request, timeout_ms).expect("the queue has room")
+        self.handle.request(request, timeout_ms).expect("the queue is not full")
     }
 
     /// Sends a request, and waits for the answer.

@@ -1,5 +1,6 @@
-//! Durable before visible: no message and no answer leaves a node before the save that it needs is
-//! on the disk. The test controls the store, and so can try every order of commits and messages.
+//! Tests the rule "durable before visible": no message and no answer leaves a node before the save
+//! that it needs is on the disk. The test controls the store, and so can try every order of commits
+//! and messages.
 
 use super::network::{Network, Node, Sent, answered, put, quick, still, version, write};
 use super::store::GateStore;
@@ -64,12 +65,13 @@ fn expected(store: &GateStore, inputs: &[(usize, Msg)]) -> (Vec<Expected>, Vec<S
 
 /// Checks that the node sent the same messages as the replica alone, in the same order, and none
 /// before the save that it needs.
-fn judge(seen: &[Sent], steps: &[Expected], saves: &[Stored]) -> Result<(), String> {
-    let may: Vec<_> = steps.iter().flat_map(|step| step.messages.iter().map(|message| (message, step.needs))).collect();
-    if seen.len() != may.len() {
-        return Err(format!("{} messages instead of {}", seen.len(), may.len()));
+fn check_order(seen: &[Sent], steps: &[Expected], saves: &[Stored]) -> Result<(), String> {
+    let expected_messages: Vec<_> =
+        steps.iter().flat_map(|step| step.messages.iter().map(|message| (message, step.needs))).collect();
+    if seen.len() != expected_messages.len() {
+        return Err(format!("{} messages instead of {}", seen.len(), expected_messages.len()));
     }
-    for (place, (sent, ((dst, message), needs))) in seen.iter().zip(may).enumerate() {
+    for (place, (sent, ((dst, message), needs))) in seen.iter().zip(expected_messages).enumerate() {
         if (sent.dst, &sent.message) != (*dst, message) {
             return Err(format!("message {place} is {:?} and not {message:?}", sent.message));
         }
@@ -122,7 +124,7 @@ fn run_script(seed: u64) {
     node.control.allow_all();
     let count = steps.iter().map(|step| step.messages.len()).sum::<usize>();
     let seen = until("all messages", || Some(node.sent()).filter(|sent| sent.len() >= count));
-    judge(&seen, &steps, &saves).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+    check_order(&seen, &steps, &saves).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
     let committed = node.control.committed();
     node.stop().expect("the node ends without an error");
     // The replica may advance its decided slot in memory without asking for a save. The node's loop
@@ -132,7 +134,7 @@ fn run_script(seed: u64) {
 }
 
 #[test]
-fn in_no_order_of_commits_does_a_message_leave_before_what_it_needs() {
+fn no_message_leaves_before_its_save_is_durable_in_any_order_of_commits() {
     (0..150).for_each(run_script);
 }
 
@@ -152,7 +154,7 @@ fn held_at_its_first_vote() -> Node {
 }
 
 #[test]
-fn what_precedes_a_save_leaves_as_soon_as_the_batch_before_is_durable() {
+fn messages_wait_only_for_earlier_saves_and_not_for_later_ones() {
     let node = held_at_its_first_vote();
     assert!(node.sent().is_empty(), "{:?}", node.sent());
     node.control.allow(1);
@@ -170,9 +172,9 @@ fn what_precedes_a_save_leaves_as_soon_as_the_batch_before_is_durable() {
 }
 
 #[test]
-fn a_vote_that_leaves_too_early_is_seen() {
+fn the_check_detects_a_vote_that_leaves_before_its_save() {
     // This shows that the tests above can fail. Here the store reports a commit as done before it
-    // is durable, and `judge` must notice that the vote was sent too early.
+    // is durable, and `check_order` must notice that the vote was sent too early.
     let store = GateStore::new(0);
     store.control.allow(0);
     store.control.report_early();
@@ -182,7 +184,7 @@ fn a_vote_that_leaves_too_early_is_seen() {
     let node = Network::default().start(0, 3, still(), store);
     node.take(1, inputs[0].1.clone());
     let seen = node.sends("the vote", |sent| matches!(sent.message, Message::Accepted { .. }));
-    let why = judge(&seen, &steps, &saves).expect_err("the judge sees it");
+    let why = check_order(&seen, &steps, &saves).expect_err("the check detects the early vote");
     assert!(why.contains("Accepted"), "{why}");
     control.allow_all();
     node.stop().expect("the node ends without an error");
@@ -285,7 +287,7 @@ fn answered_after_its_save(early: bool) -> bool {
 }
 
 #[test]
-fn a_reply_follows_the_save_of_the_write_and_one_that_does_not_is_seen() {
+fn a_reply_waits_for_the_save_and_an_early_reply_is_detected() {
     assert!(answered_after_its_save(false));
-    assert!(!answered_after_its_save(true), "the must-fail twin");
+    assert!(!answered_after_its_save(true), "the test detects a store that reports early");
 }

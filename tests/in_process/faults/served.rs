@@ -1,4 +1,4 @@
-//! Tests a whole node, including its HTTP interface, while its disk hangs. Clients must be told in
+//! Tests a whole node, including its HTTP interface, while its disk hangs. Clients must learn in
 //! time whether their requests may have been carried out, and it must be possible to stop the node.
 
 use super::store::GateStore;
@@ -51,7 +51,7 @@ impl Served {
 }
 
 #[test]
-fn clients_hear_in_time_what_a_hung_disk_means_and_the_node_stops() {
+fn with_a_hung_disk_requests_fail_in_time_and_the_node_can_be_stopped() {
     let served = Served::start();
     let put = |timeout: u32| served.ask("PUT", &format!("/kvstore/k?timeout_ms={timeout}"), r#"{"val": "a"}"#);
     assert_eq!(put(10_000).0, 200);
@@ -66,7 +66,7 @@ fn clients_hear_in_time_what_a_hung_disk_means_and_the_node_stops() {
     // fails, although it needs no commit.
     let (status, body) = served.ask("GET", "/kvstore/k?timeout_ms=200", "");
     assert!(status == 503 || status == 504, "{status}: {body}");
-    assert_eq!(served.ask("GET", "/healthz", "").0, 200, "the process lives");
+    assert_eq!(served.ask("GET", "/healthz", "").0, 200, "the process is alive");
 
     served.store.control.allow_all();
     assert_eq!(put(10_000).0, 200, "the node goes on as soon as the disk does");

@@ -1,4 +1,4 @@
-//! A store that a test controls. It can hold back commits, be full, or die, and it tells what was
+//! A store that a test controls. It can hold back commits, be full, or die, and it reports what was
 //! committed.
 
 use paxos::Stored;
@@ -20,17 +20,17 @@ pub(crate) enum Death {
     After,
 }
 
-/// What the store has no room for.
+/// What the store has no space for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Full {
-    /// No room for further log entries or a snapshot. Other saves, such as promises, still succeed,
-    /// because a store reserves room for them.
+    /// No space for further log entries or a snapshot. Other saves, such as promises, still
+    /// succeed, because a store reserves space for them.
     Log,
-    /// No room for anything, because other files have filled the disk.
+    /// No space for anything, because other files have filled the disk.
     All,
 }
 
-/// The orders of the test, and what has happened to the store.
+/// The test's instructions to the store, and what has happened to the store.
 #[derive(Debug, Default)]
 struct State {
     begun: u64,
@@ -103,7 +103,7 @@ impl Control {
         self.change(|state| state.allowed = None);
     }
 
-    /// Has the store die at commit `number`, counted from 1.
+    /// Makes the store die at commit `number`, counted from 1.
     pub(crate) fn die_at(&self, number: u64, death: Death) {
         self.change(|state| state.death = Some((number, death)));
     }
@@ -118,17 +118,17 @@ impl Control {
         self.read(|state| state.dead)
     }
 
-    /// Sets what the store has no room for.
+    /// Sets what the store has no space for.
     pub(crate) fn set_full(&self, full: Option<Full>) {
         self.change(|state| state.full = full);
     }
 
-    /// Sets how much room the store reports as used.
+    /// Sets how much space the store reports as used.
     pub(crate) fn set_usage(&self, usage: Usage) {
         self.change(|state| state.usage = Some(usage));
     }
 
-    /// Has the store report commits as done before they are.
+    /// Makes the store report commits as done before they are durable.
     pub(crate) fn report_early(&self) {
         self.change(|state| state.early = true);
     }
@@ -159,7 +159,8 @@ impl Control {
     }
 }
 
-/// A store with a control. Its data lies in memory and outlives the node.
+/// A store that a test steers through its [`Control`]. Its data is kept in memory and outlives the
+/// node.
 #[derive(Clone, Debug)]
 pub(crate) struct GateStore {
     pub(crate) inner: MemoryStore,

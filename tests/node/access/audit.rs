@@ -1,4 +1,4 @@
-//! The audit trail.
+//! Tests the audit trail: the log lines that record administrative actions and denied requests.
 
 use super::users::Client;
 use crate::monitoring::metrics::sample;
@@ -11,8 +11,8 @@ fn logged(level: u32) -> Cluster {
     cluster
 }
 
-/// The fields of its lines, once the log has the text `last`.
-fn trail(cluster: &Cluster, last: &str) -> Vec<Value> {
+/// Waits until the log of node 0 contains `last`, and returns the fields of each audit line.
+fn audit_trail(cluster: &Cluster, last: &str) -> Vec<Value> {
     let log = until(last, || {
         std::fs::read_to_string(cluster.log(0)).ok().filter(|log| log.contains(last) && log.ends_with('\n'))
     });
@@ -26,21 +26,21 @@ fn in_short(trail: &[Value]) -> Vec<String> {
 }
 
 #[test]
-fn it_says_who_has_administered_and_shows_no_secret() {
+fn the_audit_trail_records_administrative_actions_without_secrets() {
     for level in [1, 2] {
         let mut cluster = logged(level);
         let learner = json!({"rpc": cluster.address(), "http": cluster.address(), "role": "learner"}).to_string();
         let admin = Client::admin(&cluster);
         let ann = admin.user("ann", "admin");
-        ann.done("POST", "/restore", r#"{"entries": [{"key": "secret", "val": "secret", "ver": 1}]}"#);
-        ann.done("PUT", "/kvstore/k", r#"{"val": "secret"}"#);
-        ann.done("PUT", "/config", r#"{"window": 16}"#);
-        ann.done("POST", "/members?dry_run=true", &learner);
-        ann.done("POST", "/members", &learner);
-        admin.done("GET", "/backup", "");
+        ann.expect_ok("POST", "/restore", r#"{"entries": [{"key": "secret", "val": "secret", "ver": 1}]}"#);
+        ann.expect_ok("PUT", "/kvstore/k", r#"{"val": "secret"}"#);
+        ann.expect_ok("PUT", "/config", r#"{"window": 16}"#);
+        ann.expect_ok("POST", "/members?dry_run=true", &learner);
+        ann.expect_ok("POST", "/members", &learner);
+        admin.expect_ok("GET", "/backup", "");
         assert_eq!(admin.ask("DELETE", &format!("/users/{}", ann.token), "").status, 404);
-        ann.done("DELETE", "/users/ann", "");
-        let trail = trail(&cluster, "remove ann");
+        ann.expect_ok("DELETE", "/users/ann", "");
+        let trail = audit_trail(&cluster, "remove ann");
         let wanted = [
             "admin, change users",
             "ann, restore",
@@ -57,7 +57,7 @@ fn it_says_who_has_administered_and_shows_no_secret() {
 }
 
 #[test]
-fn denials_of_both_apis_are_counted_and_a_flood_hides_nobody_else() {
+fn denials_of_both_apis_are_counted_and_a_flood_does_not_hide_other_users_in_the_log() {
     let mut cluster = logged(2);
     let admin = Client::admin(&cluster);
     let stranger = Client::anonymous(&cluster);
@@ -67,15 +67,15 @@ fn denials_of_both_apis_are_counted_and_a_flood_hides_nobody_else() {
     }
     assert_eq!(shop.ask("PUT", "/kvstore/secret", r#"{"val": "secret"}"#).status, 403);
     assert_eq!(shop.ask("POST", "/v3/kv/range", r#"{"key": "YQ=="}"#).status, 403);
-    let metrics = admin.done("GET", "/metrics", "");
-    let of = |name: &str| sample(metrics.as_str().expect("text"), name);
+    let metrics = admin.expect_ok("GET", "/metrics", "");
+    let metric = |name: &str| sample(metrics.as_str().expect("text"), name);
     for (kind, denied) in [("operator", 50.0), ("put", 1.0), ("etcd", 1.0)] {
-        let count = |outcome| of(&format!(r#"paxos_http_requests_total{{kind="{kind}",outcome="{outcome}"}}"#));
+        let count = |outcome| metric(&format!(r#"paxos_http_requests_total{{kind="{kind}",outcome="{outcome}"}}"#));
         assert_eq!(["denied", "malformed"].map(count), [Some(denied), Some(0.0)], "{kind}");
     }
-    assert_eq!(of("paxos_http_denied_total"), Some(52.0));
+    assert_eq!(metric("paxos_http_denied_total"), Some(52.0));
     cluster.terminate(0);
-    let trail = trail(&cluster, r#""denied","left_out":47"#);
+    let trail = audit_trail(&cluster, r#""denied","left_out":47"#);
     let wanted = [
         "-, GET /diagnosis",
         "-, GET /status",

@@ -1,8 +1,9 @@
-//! A request is authorized against the state that answers it, whatever the node knew before.
+//! Tests that a request is authorized against the same state from which it is answered, even if the
+//! node still had an outdated user table when the request arrived.
 
 use super::security::{ask, node};
 use crate::levels::raised;
-use paxos_harness::{Cluster, until};
+use paxos_harness::{Answer, Cluster, until};
 use serde_json::{Value, json};
 
 fn url(cluster: &Cluster, node: usize, path: &str) -> String {
@@ -10,15 +11,15 @@ fn url(cluster: &Cluster, node: usize, path: &str) -> String {
 }
 
 #[test]
-fn a_caller_without_a_token_gets_nothing_at_the_moment_that_the_first_token_counts() {
+fn an_anonymous_caller_is_denied_even_while_the_first_token_takes_effect() {
     let cluster = raised(&[]);
     let guest = url(&cluster, 0, "/users/guest");
     let users = url(&cluster, 0, "/users");
     node(&cluster, &["token", "config.json", "0"]);
     until("the token to count", || {
-        let (status, body) = ask(&guest, "PUT", "", r#"{"rights": ["admin"]}"#);
+        let Answer { status, body } = ask(&guest, "PUT", "", r#"{"rights": ["admin"]}"#);
         assert_ne!(status, 200, "{body}");
-        let (_, listed) = ask(&users, "GET", "", "");
+        let listed = ask(&users, "GET", "", "").body;
         assert_ne!(listed["needs_rights"], true, "{listed}");
         (status == 401).then_some(())
     });
@@ -26,13 +27,13 @@ fn a_caller_without_a_token_gets_nothing_at_the_moment_that_the_first_token_coun
 
 /// Sends local reads to node `late` while it starts and the others hang, so that each arrives
 /// before the node has caught up. Returns the answers.
-fn first_answers(cluster: &Cluster, late: usize, token: &str, admin: &str) -> Vec<(u16, Value)> {
+fn first_answers(cluster: &Cluster, late: usize, token: &str, admin: &str) -> Vec<Answer> {
     let paths = ["/kvstore/secret?", "/kvstore/?", "/kvstore/secret?wait_ver_gt=0&"];
     let urls = paths.map(|path| url(cluster, late, &format!("{path}consistency=local&timeout_ms=60000")));
     std::thread::scope(|scope| {
         let reads: Vec<_> = urls.iter().map(|url| scope.spawn(|| ask(url, "GET", token, ""))).collect();
         until("the reads to wait for a quorum", || {
-            let (_, status) = ask(&url(cluster, late, "/status"), "GET", admin, "");
+            let status = ask(&url(cluster, late, "/status"), "GET", admin, "").body;
             let refused = reads.iter().filter(|read| read.is_finished()).count();
             (status["sizes"]["requests"] == paths.len() - refused).then_some(())
         });
@@ -42,16 +43,17 @@ fn first_answers(cluster: &Cluster, late: usize, token: &str, admin: &str) -> Ve
 }
 
 #[test]
-fn a_node_that_starts_shows_keys_by_the_users_of_the_state_that_it_catches_up_to() {
+fn a_starting_node_authorizes_reads_against_the_state_after_its_catch_up() {
     let mut cluster = raised(&[]);
     let admin = node(&cluster, &["token", "config.json", "0"]);
     let done = |cluster: &Cluster, method: &str, path: &str, body: Value| {
         let body = if body.is_null() { String::new() } else { body.to_string() };
-        until(path, || Some(ask(&url(cluster, 0, path), method, &admin, &body)).filter(|answer| answer.0 == 200)).1
+        until(path, || Some(ask(&url(cluster, 0, path), method, &admin, &body)).filter(|answer| answer.status == 200))
+            .body
     };
     let shop = done(&cluster, "PUT", "/users/shop", json!({"rights": ["read:"], "token": "new"}));
     let shop = shop["token"].as_str().expect("a token");
-    // With later votes, node 2 saves that the user was made.
+    // Node 2 saves that the user's creation is decided only when it votes on later writes.
     for _ in 0..3 {
         ask(&url(&cluster, 2, "/kvstore/other"), "PUT", &admin, r#"{"val": "v"}"#);
     }
@@ -62,7 +64,7 @@ fn a_node_that_starts_shows_keys_by_the_users_of_the_state_that_it_catches_up_to
 
     (0..2).for_each(|node| cluster.hang(node));
     cluster.start(2);
-    for (status, body) in first_answers(&cluster, 2, shop, &admin) {
+    for Answer { status, body } in first_answers(&cluster, 2, shop, &admin) {
         assert_eq!(status, 401, "a removed user at a node that was down: {body}");
     }
 
@@ -70,7 +72,7 @@ fn a_node_that_starts_shows_keys_by_the_users_of_the_state_that_it_catches_up_to
     let added = done(&cluster, "POST", "/members", json!({"rpc": rpc, "http": http}));
     (0..3).for_each(|node| cluster.hang(node));
     cluster.join(added["command"].as_str().expect("a command"));
-    for (status, body) in first_answers(&cluster, 3, "", &admin) {
+    for Answer { status, body } in first_answers(&cluster, 3, "", &admin) {
         assert_eq!(status, 401, "no token at a node that joins: {body}");
     }
 }
@@ -81,8 +83,10 @@ fn a_conflict_shows_no_entry_to_a_user_who_was_removed_while_the_write_waited() 
         let cluster = raised(&[("initial_feature_level", json!(level))]);
         let admin = node(&cluster, &["token", "config.json", "0"]);
         let done = |node: usize, method: &str, path: &str, body: &str| {
-            until(path, || Some(ask(&url(&cluster, node, path), method, &admin, body)).filter(|answer| answer.0 == 200))
-                .1
+            until(path, || {
+                Some(ask(&url(&cluster, node, path), method, &admin, body)).filter(|answer| answer.status == 200)
+            })
+            .body
         };
         let shop = done(0, "PUT", "/users/shop", r#"{"rights": ["write:"], "token": "new"}"#);
         let shop = shop["token"].as_str().expect("a token");
@@ -97,7 +101,7 @@ fn a_conflict_shows_no_entry_to_a_user_who_was_removed_while_the_write_waited() 
         done(2, "GET", "/readyz", "");
         (0..2).for_each(|node| cluster.hang(node));
         let target = url(&cluster, 2, "/kvstore/k?timeout_ms=60000");
-        let (status, body) = std::thread::scope(|scope| {
+        let Answer { status, body } = std::thread::scope(|scope| {
             let write = scope.spawn(|| ask(&target, "PUT", shop, r#"{"val": "v", "ver": 0}"#));
             until("the write to wait", || (done(2, "GET", "/status", "")["sizes"]["requests"] != 0).then_some(()));
             cluster.hang(2);

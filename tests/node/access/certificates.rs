@@ -1,4 +1,4 @@
-//! What running nodes and `kv` make of certificates that they must refuse.
+//! Tests how running nodes and `kv` refuse revoked or unsuitable certificates.
 
 use super::security::{node, tls};
 use paxos_harness::{Cluster, program, text, until};
@@ -6,7 +6,8 @@ use serde_json::Value;
 use std::fs;
 use std::process::Command;
 
-/// What `kv` prints when it asks one node over `https://`, as `Err` if it fails.
+/// Runs `kv` against one node over `https://`. Returns its standard output, or its standard error
+/// as `Err` if it fails.
 fn kv(cluster: &Cluster, at: usize, arguments: &[&str]) -> Result<String, String> {
     let mut kv = Command::new(program("kv"));
     kv.current_dir(cluster.directory.path()).env("PAXOS_CA", "tls/ca.pem");
@@ -15,17 +16,17 @@ fn kv(cluster: &Cluster, at: usize, arguments: &[&str]) -> Result<String, String
 }
 
 #[test]
-fn a_revoked_node_gets_nothing_more() {
+fn a_node_with_a_revoked_certificate_receives_no_more_data() {
     for peers in ["required", "optional"] {
         let mut options = tls(peers, "required");
         options["revoked"] = "tls/revoked{node}.pem".into();
         let mut cluster = Cluster::new(3, &[("tls", options)]);
         node(&cluster, &["certs", "config.json"]);
         let files = cluster.directory.path().join("tls");
-        let give_list =
+        let copy_revocation_list =
             |to: usize| fs::copy(files.join("revoked.pem"), files.join(format!("revoked{to}.pem"))).unwrap();
         for number in 0..3 {
-            give_list(number);
+            copy_revocation_list(number);
             cluster.start(number);
         }
         let log = |number| fs::read_to_string(cluster.log(number)).unwrap();
@@ -35,7 +36,7 @@ fn a_revoked_node_gets_nothing_more() {
 
         node(&cluster, &["certs", "config.json", "--revoke", "tls/node2.pem"]);
         for number in 0..2 {
-            give_list(number);
+            copy_revocation_list(number);
             cluster.signal(number, "HUP");
             let status = || kv(&cluster, number, &["--cert=tls/node2.pem", "--cert-key=tls/node2.key", "get", "early"]);
             let is_refused = |why: &str| why.contains("it was revoked");
@@ -63,7 +64,7 @@ fn a_revoked_node_gets_nothing_more() {
             continue;
         }
         until("node 2 to be told", || log(2).contains("it was revoked").then_some(()));
-        let until_told = |what: &str, holds: fn(&Value) -> bool| {
+        let until_members_show = |what: &str, holds: fn(&Value) -> bool| {
             until(what, || {
                 let mut curl = Command::new("curl");
                 curl.args(["--noproxy", "*", "--cacert"]).arg(files.join("ca.pem"));
@@ -71,11 +72,11 @@ fn a_revoked_node_gets_nothing_more() {
                 holds(&serde_json::from_slice::<Value>(&output.stdout).ok()?["members"]).then_some(())
             });
         };
-        until_told("only node 1 to be asked", |members| {
+        until_members_show("only node 1 to be asked", |members| {
             members[1]["status"].is_object() && members[2]["error"].to_string().contains("it was revoked")
         });
         cluster.signal(2, "STOP");
-        until_told("the time limit", |members| members[2]["error"] == "no answer within 2 s");
+        until_members_show("the time limit", |members| members[2]["error"] == "no answer within 2 s");
         cluster.kill(2);
         let stored = stored(cluster.data(2));
         assert!(stored.contains("early") && !stored.contains("secret"), "{stored}");
@@ -83,19 +84,19 @@ fn a_revoked_node_gets_nothing_more() {
 }
 
 #[test]
-fn kv_says_in_words_why_a_handshake_fails() {
+fn kv_explains_why_a_tls_handshake_fails() {
     let mut plain = Cluster::new(1, &[]);
     node(&plain, &["certs", "config.json"]);
     plain.start(0);
-    let is_told = |cluster: &Cluster, arguments: &[&str], words: &str| {
+    let until_error_contains = |cluster: &Cluster, arguments: &[&str], words: &str| {
         until(words, || kv(cluster, 0, arguments).err().filter(|why| why.contains(words)));
     };
-    is_told(&plain, &["get", "k"], "use http:// in place of https://");
+    until_error_contains(&plain, &["get", "k"], "use http:// in place of https://");
 
     let mut options = tls("off", "required");
     (options["certificate"], options["key"]) = ("tls/ca.pem".into(), "tls/ca.key".into());
     let mut self_signed = Cluster::new(1, &[("tls", options)]);
     node(&self_signed, &["certs", "config.json"]);
     self_signed.start(0);
-    is_told(&self_signed, &["get", "k"], "the certificate of a CA (CA:TRUE)");
+    until_error_contains(&self_signed, &["get", "k"], "the certificate of a CA (CA:TRUE)");
 }

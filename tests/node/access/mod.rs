@@ -1,4 +1,4 @@
-//! Who may connect, read and write: TLS, users, permissions and the audit trail.
+//! Tests access control: TLS, users, permissions and the audit trail.
 
 pub(crate) mod audit;
 pub(crate) mod authorization;

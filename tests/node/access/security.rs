@@ -1,13 +1,13 @@
-//! Clusters with encrypted connections, and users with rights.
+//! Tests clusters that use TLS, and the permissions that each HTTP route requires.
 
 use paxos::http::ROUTES;
 use paxos_harness::load::Load;
-use paxos_harness::{Cluster, program, text, until};
+use paxos_harness::{Answer, Cluster, program, text, until};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The options for TLS of all nodes, with the files that `node certs` makes.
+/// Returns the `tls` section of a configuration, which names the files that `node certs` creates.
 pub(crate) fn tls(peers: &str, clients: &str) -> Value {
     json!({
         "certificate": "tls/node{node}.pem", "key": "tls/node{node}.key", "ca": "tls/ca.pem",
@@ -29,28 +29,36 @@ pub(crate) fn certify(cluster: &Cluster) {
     node(cluster, &["certs", "config.json", "--revoke", "tls/user-gone.pem"]);
 }
 
-/// `kv` at one node of a cluster, with a token if there is one.
+/// Runs `kv` against a cluster. An empty token means that no token is sent.
 struct Kv<'a> {
     cluster: &'a Cluster,
     scheme: &'a str,
     token: &'a str,
-    more: &'a [&'a str],
+    extra_arguments: &'a [&'a str],
+}
+
+/// The result of one run of `kv`.
+struct KvResult {
+    /// The exit status, or -1 if a signal ended the process.
+    status: i32,
+    /// The standard output, followed by the standard error.
+    output: String,
 }
 
 impl Kv<'_> {
     /// Runs `kv`, and returns its exit status and what it prints.
-    fn run(&self, arguments: &[&str]) -> (i32, String) {
+    fn run(&self, arguments: &[&str]) -> KvResult {
         let mut kv = Command::new(program("kv"));
         kv.current_dir(self.cluster.directory.path()).env("PAXOS_TOKEN", self.token).env("PAXOS_CA", "tls/ca.pem");
         for address in &self.cluster.stores {
             kv.arg(format!("--endpoint={}://{address}", self.scheme));
         }
-        let output = kv.args(self.more).args(arguments).output().expect("kv is built");
-        (output.status.code().unwrap_or(-1), text(&output.stdout) + &text(&output.stderr))
+        let output = kv.args(self.extra_arguments).args(arguments).output().expect("kv is built");
+        KvResult { status: output.status.code().unwrap_or(-1), output: text(&output.stdout) + &text(&output.stderr) }
     }
 
-    fn done(&self, arguments: &[&str]) -> Value {
-        let (status, printed) = self.run(arguments);
+    fn expect_ok(&self, arguments: &[&str]) -> Value {
+        let KvResult { status, output: printed } = self.run(arguments);
         assert_eq!(status, 0, "{arguments:?}: {printed}");
         serde_json::from_str(printed.lines().next().unwrap_or_default()).unwrap_or_default()
     }
@@ -62,41 +70,41 @@ fn an_encrypted_cluster_serves_its_users_while_all_authorities_are_replaced() {
     certify(&cluster);
     let token = node(&cluster, &["token", "config.json", "1"]);
     (0..3).for_each(|node| cluster.start(node));
-    let admin = Kv { cluster: &cluster, scheme: "https", token: &token, more: &[] };
-    until("the token to count", || admin.run(&["user", "list"]).1.contains("admin").then_some(()));
-    assert_eq!(admin.done(&["put", "k", "v"])["ver"], 1);
+    let admin = Kv { cluster: &cluster, scheme: "https", token: &token, extra_arguments: &[] };
+    until("the token to count", || admin.run(&["user", "list"]).output.contains("admin").then_some(()));
+    assert_eq!(admin.expect_ok(&["put", "k", "v"])["ver"], 1);
 
-    // Whoever is not encrypted, has no token or believes somebody else gets nothing.
+    // A client is refused if it uses no TLS, has no token, or trusts a different CA.
     let plain = Kv { scheme: "http", ..admin };
-    assert!(plain.run(&["get", "k"]).1.contains("begin the address with https://"));
+    assert!(plain.run(&["get", "k"]).output.contains("begin the address with https://"));
     let nobody = Kv { token: "", ..admin };
-    assert!(nobody.run(&["get", "k"]).1.contains("needs a token"));
-    let stranger = Kv { more: &["--ca=/etc/ssl/certs/ca-certificates.crt"], ..admin };
+    assert!(nobody.run(&["get", "k"]).output.contains("needs a token"));
+    let stranger = Kv { extra_arguments: &["--ca=/etc/ssl/certs/ca-certificates.crt"], ..admin };
     if Path::new("/etc/ssl/certs/ca-certificates.crt").exists() {
-        assert_eq!(stranger.run(&["get", "k"]).0, 1);
+        assert_eq!(stranger.run(&["get", "k"]).status, 1);
     }
 
-    // Certificates stand for their users, and that of a node for no user.
-    admin.done(&["user", "set", "ada", "write:", "--certificate-only"]);
-    // A certificate that is given counts, and not the token of the environment.
-    let ada = Kv { more: &["--cert=tls/user-ada.pem", "--cert-key=tls/user-ada.key"], ..admin };
-    assert_eq!(ada.done(&["put", "k", "w"])["ver"], 2);
-    assert!(ada.run(&["user", "list"]).1.contains("ada has no right to administer"));
-    let of_node = Kv { more: &["--cert=tls/node0.pem", "--cert-key=tls/node0.key"], ..nobody };
-    assert!(of_node.run(&["get", "k"]).1.contains("has no right to read"));
-    of_node.done(&["status"]);
-    let swapped = Kv { more: &["--cert=tls/user-ada.pem", "--cert-key=tls/node0.key"], ..nobody };
-    assert!(swapped.run(&["get", "k"]).1.contains("does not belong to the certificate"));
-    let gone = Kv { more: &["--cert=tls/user-gone.pem", "--cert-key=tls/user-gone.key"], ..nobody };
-    assert_ne!(gone.run(&["get", "k"]).0, 0);
+    // A user's certificate authenticates that user. A node's certificate authenticates no user.
+    admin.expect_ok(&["user", "set", "ada", "write:", "--certificate-only"]);
+    // A certificate on the command line takes precedence over the token in the environment.
+    let ada = Kv { extra_arguments: &["--cert=tls/user-ada.pem", "--cert-key=tls/user-ada.key"], ..admin };
+    assert_eq!(ada.expect_ok(&["put", "k", "w"])["ver"], 2);
+    assert!(ada.run(&["user", "list"]).output.contains("ada has no right to administer"));
+    let of_node = Kv { extra_arguments: &["--cert=tls/node0.pem", "--cert-key=tls/node0.key"], ..nobody };
+    assert!(of_node.run(&["get", "k"]).output.contains("has no right to read"));
+    of_node.expect_ok(&["status"]);
+    let swapped = Kv { extra_arguments: &["--cert=tls/user-ada.pem", "--cert-key=tls/node0.key"], ..nobody };
+    assert!(swapped.run(&["get", "k"]).output.contains("does not belong to the certificate"));
+    let gone = Kv { extra_arguments: &["--cert=tls/user-gone.pem", "--cert-key=tls/user-gone.key"], ..nobody };
+    assert_ne!(gone.run(&["get", "k"]).status, 0);
 
-    // Each node gets its new certificate in its own time, and every write goes on.
-    let read_again = || (0..3).for_each(|node| cluster.signal(node, "HUP"));
+    // Each node reloads its certificate at a different moment, and no write fails meanwhile.
+    let reload_certificates = || (0..3).for_each(|node| cluster.signal(node, "HUP"));
     for change in [&["--new-authority"][..], &["--renew"], &["--forget-old-authority"]] {
         node(&cluster, &[&["certs", "config.json"], change].concat());
-        read_again();
+        reload_certificates();
         for round in 0..10 {
-            ada.done(&["put", "k", &format!("{change:?} {round}")]);
+            ada.expect_ok(&["put", "k", &format!("{change:?} {round}")]);
         }
     }
     for number in 0..3 {
@@ -122,13 +130,13 @@ fn a_running_cluster_changes_to_encrypted_connections_and_back() {
         for node in 0..3 {
             std::thread::scope(|scope| {
                 load.begin(scope, &cluster, 2);
-                let go_on = || {
+                let until_more_writes = || {
                     let before = load.acknowledged();
                     until("writes to go on", || (load.acknowledged() > before + 20).then_some(()));
                 };
-                go_on();
+                until_more_writes();
                 cluster.signal(node, "TERM");
-                go_on();
+                until_more_writes();
                 load.end();
             });
             assert!(cluster.reap(node).success());
@@ -136,68 +144,74 @@ fn a_running_cluster_changes_to_encrypted_connections_and_back() {
             until("the node to be ready", || {
                 cluster.ask(node, "GET", "/readyz", None).filter(|answer| answer.status == 200)
             });
-            // Clients change when they like.
+            // Clients can switch to TLS as soon as the node offers it.
             let encrypted = format!("--endpoint=https://{}", cluster.stores[node]);
-            let kv = Kv { cluster: &cluster, scheme: "http", token: "", more: &[&encrypted] };
-            assert_eq!(kv.run(&["status"]).0 == 0, mode.is_some());
+            let kv = Kv { cluster: &cluster, scheme: "http", token: "", extra_arguments: &[&encrypted] };
+            assert_eq!(kv.run(&["status"]).status == 0, mode.is_some());
         }
     }
     load.judge(&cluster, 0);
 }
 
-/// Nodes ask each other over HTTP, whatever rights users have.
+/// Nodes query each other over HTTP, which must also work while permissions are enforced.
 #[test]
 fn a_lost_disk_is_replaced_in_a_cluster_with_users() {
     let mut cluster = crate::levels::raised(&[]);
     let token = node(&cluster, &["token", "config.json", "1"]);
-    let admin = Kv { cluster: &cluster, scheme: "http", token: &token, more: &[] };
-    until("the token to count", || admin.run(&["user", "list"]).1.contains("admin").then_some(()));
+    let admin = Kv { cluster: &cluster, scheme: "http", token: &token, extra_arguments: &[] };
+    until("the token to count", || admin.run(&["user", "list"]).output.contains("admin").then_some(()));
     for number in 0..10 {
-        admin.done(&["put", "k", &number.to_string()]);
+        admin.expect_ok(&["put", "k", &number.to_string()]);
     }
     cluster.kill(2);
     std::fs::remove_dir_all(cluster.data(2)).expect("its disk is gone");
     for number in ["0", "1"] {
         assert!(cluster.terminate(number.parse().unwrap()).success());
-        assert!(node(&cluster, &["replace", "config.json", number, "2"]).contains("will take the next store"));
+        assert!(node(&cluster, &["replace", "config.json", number, "2"]).contains("will accept the next store"));
         cluster.start(number.parse().unwrap());
         let url = format!("http://{}/readyz", cluster.stores[number.parse::<usize>().unwrap()]);
-        until("the node to be ready", || (ask(&url, "GET", &token, "").0 == 200).then_some(()));
+        until("the node to be ready", || (ask(&url, "GET", &token, "").status == 200).then_some(()));
     }
     cluster.start(2);
-    // What the new node writes is no repetition of what the old one wrote.
+    // The new node's writes must not be mistaken for retries of the old node's writes.
     let url = format!("http://{}", cluster.stores[2]);
-    until("the new node to be ready", || (ask(&format!("{url}/readyz"), "GET", &token, "").0 == 200).then_some(()));
+    until("the new node to be ready", || {
+        (ask(&format!("{url}/readyz"), "GET", &token, "").status == 200).then_some(())
+    });
     for number in 0..3 {
         let written = ask(&format!("{url}/kvstore/new{number}"), "PUT", &token, r#"{"val": "v"}"#);
-        assert_eq!((written.0, &written.1["val"]), (200, &json!("v")));
+        assert_eq!((written.status, &written.body["val"]), (200, &json!("v")));
     }
-    let store = ask(&format!("{url}/status"), "GET", &token, "").1["store"].clone();
+    let store = ask(&format!("{url}/status"), "GET", &token, "").body["store"].clone();
     until("the log to name the new store", || {
-        (ask(&format!("{url}/members"), "GET", &token, "").1["members"][2]["store"] == store).then_some(())
+        (ask(&format!("{url}/members"), "GET", &token, "").body["members"][2]["store"] == store).then_some(())
     });
 }
 
 /// Sends a request with a token, and returns the status and the body.
-pub(crate) fn ask(url: &str, method: &str, token: &str, body: &str) -> (u16, Value) {
+pub(crate) fn ask(url: &str, method: &str, token: &str, body: &str) -> Answer {
     let agent: ureq::Agent = ureq::Agent::config_builder().http_status_as_error(false).build().into();
     let request = ureq::http::Request::builder().method(method).uri(url);
     let request = if token.is_empty() { request } else { request.header("authorization", format!("Bearer {token}")) };
     let mut response = agent.run(request.body(body.to_owned()).unwrap()).expect("an answer");
     let text = response.body_mut().read_to_string().unwrap_or_default();
-    (response.status().as_u16(), serde_json::from_str(&text).unwrap_or(Value::String(text)))
+    Answer { status: response.status().as_u16(), body: serde_json::from_str(&text).unwrap_or(Value::String(text)) }
 }
 
 #[test]
-fn each_route_answers_those_who_have_the_right_to_it() {
+fn each_route_requires_its_permission() {
     let mut cluster = Cluster::started(1, &[]);
     let url = format!("http://{}", cluster.stores[0]);
-    assert_eq!(ask(&format!("{url}/kvstore/a/1"), "PUT", "", r#"{"val": "secret"}"#).0, 200, "nobody needs rights yet");
-    assert_eq!(ask(&format!("{url}/users/x"), "PUT", "", r#"{"rights": ["admin"]}"#).0, 403);
+    assert_eq!(
+        ask(&format!("{url}/kvstore/a/1"), "PUT", "", r#"{"val": "secret"}"#).status,
+        200,
+        "nobody needs rights yet"
+    );
+    assert_eq!(ask(&format!("{url}/users/x"), "PUT", "", r#"{"rights": ["admin"]}"#).status, 403);
     let admin = node(&cluster, &["token", "config.json", "0"]);
-    until("the token to count", || (ask(&format!("{url}/kvstore/a/1"), "GET", "", "").0 == 401).then_some(()));
+    until("the token to count", || (ask(&format!("{url}/kvstore/a/1"), "GET", "", "").status == 401).then_some(()));
     let token = |name: &str, right: &str| {
-        let (status, body) =
+        let Answer { status, body } =
             ask(&format!("{url}/users/{name}"), "PUT", &admin, &json!({"rights": [right]}).to_string());
         assert_eq!(status, 200, "{body}");
         body["token"].as_str().expect("a token").to_owned()
@@ -206,14 +220,14 @@ fn each_route_answers_those_who_have_the_right_to_it() {
     let writer = token("writer", "write:a/");
     let watcher = token("watcher", "health");
 
-    // What is answered with something else than "no": anonymous, reader, writer, watcher.
-    let others_see = |path: &str, method: &str| match (path, method) {
+    // Whether each caller is authorized, in this order: anonymous, reader, writer, watcher.
+    let expected_access = |path: &str, method: &str| match (path, method) {
         ("/healthz" | "/readyz" | "/livez" | "/health" | "/version" | "/" | "/console/{name}", _) => [true; 4],
         ("/readyz/{check}" | "/livez/{check}", _) => [true; 4],
         ("/metrics" | "/status" | "/diagnosis" | "/config" | "/members", "GET") => [false, false, false, true],
         ("/kvstore/{key}", "GET") => [false, true, true, false],
         ("/kvstore/{key}", _) | ("/session" | "/session/{id}", _) => [false, false, true, false],
-        // Every user is told what is wrong with these requests, which name no keys.
+        // These requests name no keys, so every user gets a validation error instead of a denial.
         ("/range" | "/txn" | "/watch" | "/leases" | "/leases/{id}" | "/compact", _) => [false, true, true, true],
         ("/whoami", _) => [false, true, true, true],
         _ => [false; 4],
@@ -224,19 +238,20 @@ fn each_route_answers_those_who_have_the_right_to_it() {
             let path = path.replace("{name}", "nobody");
             let body = if *method == "GET" || *method == "DELETE" { "" } else { r#"{"val": "x"}"# };
             let seen = ["", &reader, &writer, &watcher].map(|token| {
-                let (status, body) = ask(&format!("{url}{path}"), method, token, body);
+                let Answer { status, body } = ask(&format!("{url}{path}"), method, token, body);
                 let is_refused = matches!(body["code"].as_str(), Some("unauthorized" | "forbidden"));
                 assert!(!is_refused || !body.to_string().contains("secret"), "{body}");
                 assert_eq!(status == 401, is_refused && token.is_empty(), "{method} {path}: {body}");
                 !is_refused
             });
-            assert_eq!(seen, others_see(route.path, method), "{method} {}", route.path);
+            assert_eq!(seen, expected_access(route.path, method), "{method} {}", route.path);
         }
     }
 
     // Listings, waits, backups and restores touch many keys.
-    let may =
-        |method: &str, path: &str, token: &str, body: &str| ask(&format!("{url}{path}"), method, token, body).0 != 403;
+    let may = |method: &str, path: &str, token: &str, body: &str| {
+        ask(&format!("{url}{path}"), method, token, body).status != 403
+    };
     for (path, reads) in [
         ("/kvstore/?prefix=a/", true),
         ("/kvstore/?prefix=a/1", true),
@@ -258,33 +273,35 @@ fn each_route_answers_those_who_have_the_right_to_it() {
     assert!(!may("POST", "/restore", &writer, &entries(&["a/2", "b"])));
     assert!(!may("POST", "/restore", &writer, r#"{"floor": 5}"#));
 
-    // The session of another user, and a token that is void.
+    // A user cannot end another user's session, and a replaced token is no longer valid.
     let other = token("other", "write:");
-    let (_, opened) = ask(&format!("{url}/session"), "POST", &writer, "");
+    let opened = ask(&format!("{url}/session"), "POST", &writer, "").body;
     let session = opened["session"].as_str().expect("a session").to_owned();
-    assert_eq!(ask(&format!("{url}/session/{session}"), "DELETE", &other, "").1["code"], "session_lost");
-    assert_eq!(ask(&format!("{url}/session/{session}"), "DELETE", &writer, "").0, 200);
-    let renewed = ask(&format!("{url}/users/other"), "PUT", &admin, r#"{"rights": ["write:"], "token": "new"}"#).1;
-    assert_eq!(ask(&format!("{url}/kvstore/b"), "GET", &other, "").0, 401);
-    assert_eq!(ask(&format!("{url}/kvstore/b"), "GET", renewed["token"].as_str().unwrap(), "").0, 200);
+    assert_eq!(ask(&format!("{url}/session/{session}"), "DELETE", &other, "").body["code"], "session_lost");
+    assert_eq!(ask(&format!("{url}/session/{session}"), "DELETE", &writer, "").status, 200);
+    let renewed = ask(&format!("{url}/users/other"), "PUT", &admin, r#"{"rights": ["write:"], "token": "new"}"#).body;
+    assert_eq!(ask(&format!("{url}/kvstore/b"), "GET", &other, "").status, 401);
+    assert_eq!(ask(&format!("{url}/kvstore/b"), "GET", renewed["token"].as_str().unwrap(), "").status, 200);
 
-    // A lost token is replaced at the node. The rights outlast a restart, and are in no backup.
+    // `node token` replaces a lost token. Permissions survive a restart, and this backup omits
+    // them.
     let later = node(&cluster, &["token", "config.json", "0"]);
-    until("the old token to be void", || (ask(&format!("{url}/users"), "GET", &admin, "").0 == 401).then_some(()));
+    until("the old token to be void", || (ask(&format!("{url}/users"), "GET", &admin, "").status == 401).then_some(()));
     assert!(cluster.terminate(0).success());
     cluster.start(0);
-    let users =
-        until("the node to answer", || Some(ask(&format!("{url}/users"), "GET", &later, "")).filter(|a| a.0 == 200));
-    assert_eq!(users.1["users"].as_array().map(Vec::len), Some(5), "{users:?}");
-    assert!(!users.1.to_string().contains("pxs_"));
-    let (_, backup) = ask(&format!("{url}/backup"), "GET", &later, "");
+    let users = until("the node to answer", || {
+        Some(ask(&format!("{url}/users"), "GET", &later, "")).filter(|answer| answer.status == 200)
+    });
+    assert_eq!(users.body["users"].as_array().map(Vec::len), Some(5), "{users:?}");
+    assert!(!users.body.to_string().contains("pxs_"));
+    let backup = ask(&format!("{url}/backup"), "GET", &later, "").body;
     assert!(backup.to_string().contains("a/2") && !backup.to_string().contains("read:a/"), "{backup}");
-    assert_eq!(ask(&format!("{url}/users"), "DELETE", &later, "").0, 200);
-    assert_eq!(ask(&format!("{url}/kvstore/a/1"), "GET", "", "").0, 200, "nobody needs rights any more");
+    assert_eq!(ask(&format!("{url}/users"), "DELETE", &later, "").status, 200);
+    assert_eq!(ask(&format!("{url}/kvstore/a/1"), "GET", "", "").status, 200, "nobody needs rights any more");
 }
 
 #[test]
-fn other_hosts_are_served_without_encryption_only_if_somebody_says_so() {
+fn serving_other_hosts_without_tls_requires_an_explicit_choice() {
     let cluster = Cluster::new(1, &[]);
     let directory: PathBuf = cluster.directory.path().into();
     let run = |config: Value, arguments: &[&str]| {
@@ -296,10 +313,10 @@ fn other_hosts_are_served_without_encryption_only_if_somebody_says_so() {
     let node = |http: &str| json!({"nodes": [{"data": "config.json", "rpc": "0.0.0.0:0", http: "0.0.0.0:0"}]});
     let refused = run(node("http"), &[]);
     assert!(refused.contains("--insecure") && !refused.contains("INSECURE"), "{refused}");
-    let mut on_its_way = node("http");
-    on_its_way["tls"] = tls("optional", "optional");
-    for (config, arguments) in [(node("http"), &["--insecure"][..]), (node("store"), &[]), (on_its_way, &[])] {
-        let told = run(config, arguments);
-        assert!(told.contains("INSECURE") && told.contains("config.json"), "{told}");
+    let mut migrating_to_tls = node("http");
+    migrating_to_tls["tls"] = tls("optional", "optional");
+    for (config, arguments) in [(node("http"), &["--insecure"][..]), (node("store"), &[]), (migrating_to_tls, &[])] {
+        let warning = run(config, arguments);
+        assert!(warning.contains("INSECURE") && warning.contains("config.json"), "{warning}");
     }
 }

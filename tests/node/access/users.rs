@@ -1,4 +1,4 @@
-//! What changes of the users mean for tokens, sessions, idempotency keys and probes.
+//! Tests how changes to users affect tokens, sessions, idempotency keys and probes.
 
 use super::security::node;
 use crate::levels::raised;
@@ -17,14 +17,15 @@ impl<'a> Client<'a> {
         Client { cluster, token: String::new() }
     }
 
-    /// The first administrator, once its token counts.
+    /// Creates the first administrator, and waits until its token takes effect.
     pub(crate) fn admin(cluster: &'a Cluster) -> Client<'a> {
         let admin = Client { cluster, token: node(cluster, &["token", "config.json", "0"]) };
         until("the token to count", || (admin.ask("GET", "/users", "").body["needs_rights"] == true).then_some(()));
         admin
     }
 
-    /// Allows much time, unless `path` has parameters.
+    /// Sends a request with extra `headers`. Adds a 60 s timeout, unless `path` already has a
+    /// query.
     pub(crate) fn ask_with(&self, method: &str, path: &str, mut headers: Value, body: &str) -> Answer {
         if !self.token.is_empty() {
             headers["authorization"] = format!("Bearer {}", self.token).into();
@@ -37,16 +38,20 @@ impl<'a> Client<'a> {
         self.ask_with(method, path, json!({}), body)
     }
 
-    pub(crate) fn done(&self, method: &str, path: &str, body: &str) -> Value {
+    pub(crate) fn expect_ok(&self, method: &str, path: &str, body: &str) -> Value {
         let Answer { status, body } = self.ask(method, path, body);
         assert_eq!(status, 200, "{method} {path}: {body}");
         body
     }
 
-    /// Makes a user, or gives it another token and this permission.
+    /// Creates or updates a user with this permission and a new token. Returns a client for the
+    /// user.
     pub(crate) fn user(&self, name: &str, permission: &str) -> Client<'a> {
-        let made =
-            self.done("PUT", &format!("/users/{name}"), &json!({"rights": [permission], "token": "new"}).to_string());
+        let made = self.expect_ok(
+            "PUT",
+            &format!("/users/{name}"),
+            &json!({"rights": [permission], "token": "new"}).to_string(),
+        );
         Client { cluster: self.cluster, token: made["token"].as_str().expect("a token").to_owned() }
     }
 
@@ -74,7 +79,7 @@ fn a_write_is_done_once_across_the_first_token_and_the_removal_of_all_users() {
         assert_eq!([admin.write_once("before", "v"), admin.write_once("before", "v")], [1, 1]);
         assert_eq!(admin.write_once("before", "the write of another client"), 2);
         assert_eq!(admin.write_once("with users", "v"), 3);
-        admin.done("DELETE", "/users", "");
+        admin.expect_ok("DELETE", "/users", "");
         assert_eq!(admin.write_once("with users", "v"), 3);
         assert_eq!(anonymous.write_once("with users", "v"), 4, "that is another client");
     }
@@ -86,7 +91,7 @@ fn sessions_and_idempotency_keys_outlast_a_token_but_not_their_user() {
         let cluster = Cluster::started(1, &[("initial_feature_level", json!(level))]);
         let admin = Client::admin(&cluster);
         let shop = admin.user("shop", "write:");
-        let session = shop.done("POST", "/session", "");
+        let session = shop.expect_ok("POST", "/session", "");
         let secret = r#"{"val": "secret"}"#;
         assert_eq!(shop.first_in(&session, "PUT", "/kvstore/a", secret).status, 200);
         assert_eq!(shop.write_once("key", "v"), 1);
@@ -102,7 +107,7 @@ fn sessions_and_idempotency_keys_outlast_a_token_but_not_their_user() {
         assert_eq!(other_write(&shop).status, 403);
         assert_eq!(shop.write_once("key", "v"), 1);
 
-        admin.done("DELETE", "/users/shop", "");
+        admin.expect_ok("DELETE", "/users/shop", "");
         let namesake = admin.user("shop", "write:");
         assert_eq!(other_write(&namesake).body["code"], "session_lost");
         assert_eq!(namesake.write_once("key", "v"), 2);
@@ -115,7 +120,7 @@ fn the_last_administrator_who_can_authenticate_stays() {
         let cluster = Cluster::started(1, &[("initial_feature_level", json!(level))]);
         let admin = Client::admin(&cluster);
         let without_token = r#"{"rights": ["admin"], "token": "none"}"#;
-        admin.done("PUT", "/users/no-way-in", without_token);
+        admin.expect_ok("PUT", "/users/no-way-in", without_token);
         for (method, body) in [("PUT", without_token), ("PUT", r#"{"rights": ["write:"]}"#), ("DELETE", "")] {
             let refused = admin.ask(method, "/users/admin", body);
             assert!(
@@ -123,16 +128,17 @@ fn the_last_administrator_who_can_authenticate_stays() {
                 "{refused:?}"
             );
         }
-        admin.user("second", "admin").done("DELETE", "/users/admin", "");
+        admin.user("second", "admin").expect_ok("DELETE", "/users/admin", "");
     }
 }
 
 #[test]
-fn short_of_time_or_of_a_quorum_nothing_is_revoked_or_administered_and_probes_learn_little() {
+fn without_enough_time_or_a_quorum_admin_requests_are_refused_and_probes_get_no_details() {
     let cluster = raised(&[("initial_feature_level", json!(1))]);
     let admin = Client::admin(&cluster);
     let probe = Client::anonymous(&cluster);
-    // Less time than the caches of other nodes last. A token comes with every outcome that counts.
+    // 500 ms is shorter than the lifetime of the other nodes' auth caches. The response must
+    // contain a token whenever the user may have been created.
     let shop = until("a user to be made in half a second", || {
         let name = format!("/users/shop-{}", rand::random::<u64>());
         let made = admin.ask("PUT", &format!("{name}?timeout_ms=500"), r#"{"rights": []}"#);
@@ -147,7 +153,8 @@ fn short_of_time_or_of_a_quorum_nothing_is_revoked_or_administered_and_probes_le
     let session = until("a session", || Some(admin.ask("POST", "/session", "")).filter(|it| it.status == 200)).body;
     until("readiness", || (probe.ask("GET", "/readyz", "").body == json!({"ready": true})).then_some(()));
 
-    // The auth cache is fresh, as in a node that was suspended. What it proposed would get 504.
+    // The auth cache is still fresh, as in a node that was suspended. If the node proposed any of
+    // these requests, the status would be 504.
     (1..3).for_each(|node| cluster.hang(node));
     for (method, path, body) in [
         ("POST", "/session", ""),
@@ -165,8 +172,8 @@ fn short_of_time_or_of_a_quorum_nothing_is_revoked_or_administered_and_probes_le
     }
     let not_ready = |client: &Client<'_>| client.ask("GET", "/readyz?timeout_ms=100", "");
     assert_eq!(not_ready(&probe), Answer { status: 503, body: json!({"error": "not ready", "code": "not_ready"}) });
-    let told = until("the reason", || Some(not_ready(&admin)).filter(|answer| answer.status == 503));
-    assert!(told.body["error"].as_str().is_some_and(|why| why.starts_with("not ready: ")), "{told:?}");
+    let response = until("the reason", || Some(not_ready(&admin)).filter(|answer| answer.status == 503));
+    assert!(response.body["error"].as_str().is_some_and(|why| why.starts_with("not ready: ")), "{response:?}");
 }
 
 #[test]
@@ -178,12 +185,12 @@ fn users_are_prepared_and_tokens_rotated_without_an_outage() {
         (admin.ask("GET", "/users", "").body["users"][0]["has_token"] == true).then_some(())
     });
     let shop = admin.user("shop", "write:k");
-    assert_eq!(anonymous.done("GET", "/users", "")["needs_rights"], false);
+    assert_eq!(anonymous.expect_ok("GET", "/users", "")["needs_rights"], false);
     assert_eq!(anonymous.write_once("open", "v"), 1);
     let enforce =
         |client: &Client<'_>, on: bool| client.ask("PUT", "/users", &json!({"enforce": on}).to_string()).status;
     assert_eq!([enforce(&anonymous, true), enforce(&shop, true)], [401, 403], "only an administrator changes users");
-    let session = shop.done("POST", "/session", "");
+    let session = shop.expect_ok("POST", "/session", "");
     let in_session = |client: &Client<'_>| client.first_in(&session, "PUT", "/kvstore/k", r#"{"val": "v"}"#);
     let first = in_session(&shop);
 
@@ -192,12 +199,12 @@ fn users_are_prepared_and_tokens_rotated_without_an_outage() {
     assert_eq!([reads(&anonymous), reads(&shop)], [401, 200]);
     assert_eq!((first.status, in_session(&shop)), (200, first.clone()));
 
-    let added = admin.done("PUT", "/users/shop", r#"{"token": "add"}"#);
+    let added = admin.expect_ok("PUT", "/users/shop", r#"{"token": "add"}"#);
     let rotated = Client { cluster: &cluster, token: added["token"].as_str().expect("a token").to_owned() };
     assert_eq!([reads(&shop), reads(&rotated)], [200, 200]);
     let listed = json!({"user": "shop", "rights": ["write:k"], "has_token": true, "tokens": 2});
-    assert_eq!(admin.done("GET", "/users", "")["users"][1], listed);
-    assert!(admin.done("PUT", "/users/shop", r#"{"token": "drop_old"}"#)["token"].is_null());
+    assert_eq!(admin.expect_ok("GET", "/users", "")["users"][1], listed);
+    assert!(admin.expect_ok("PUT", "/users/shop", r#"{"token": "drop_old"}"#)["token"].is_null());
     assert_eq!([reads(&shop), reads(&rotated)], [401, 200]);
     assert_eq!(in_session(&rotated), first);
     assert_eq!(admin.ask("PUT", "/users/nobody", r#"{"token": "add"}"#).status, 404);
@@ -205,7 +212,7 @@ fn users_are_prepared_and_tokens_rotated_without_an_outage() {
 }
 
 #[test]
-fn a_change_of_users_holds_at_every_node_as_soon_as_it_is_answered() {
+fn a_user_change_applies_at_every_node_once_it_is_acknowledged() {
     let cluster = raised(&[]);
     let admin = Client::admin(&cluster);
     let ask = |node, method: &str, client: &Client<'_>| {

@@ -1,4 +1,4 @@
-//! The advice of a node that is fenced, or does not start.
+//! Follows the advice that a node prints when it is fenced or refuses to start.
 
 use super::hosts::Binary::{self, Etcd, Node};
 use super::hosts::{Hosts, quoted, remedy};
@@ -35,7 +35,7 @@ fn an_empty_disk_is_replaced() {
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn an_empty_disk_keeps_its_number_at_level_0_and_beside_one_voter() {
+fn a_node_with_an_empty_disk_keeps_its_number_at_level_0_or_with_two_voters() {
     let (mut hosts, why) = with_an_empty_disk(Node, 3, &[("initial_feature_level", json!(0))]);
     hosts.put(0, "probe", "1");
     assert!(hosts.refused(quoted(&why, REPLACE)[0]).contains("run the `node replace` commands"));
@@ -48,15 +48,15 @@ fn an_empty_disk_keeps_its_number_at_level_0_and_beside_one_voter() {
 }
 
 #[test]
-fn a_new_cluster_is_founded_beside_a_forgotten_node() {
+fn a_new_cluster_is_bootstrapped_although_a_forgotten_node_still_runs() {
     let mut hosts = Hosts::new(Node, 3, &[]);
-    hosts.found("trial");
+    hosts.bootstrap("trial");
     hosts.swap_disks(0..2, "trial");
     hosts.start(0..2);
     for host in 0..2 {
         let why =
             until("the other's keys", || Some(hosts.fence("OtherStore", host)).filter(|why| why.contains("2 keys")));
-        hosts.follow(host, &why, "Only if you are founding a new cluster");
+        hosts.follow(host, &why, "Only if you are bootstrapping a new cluster");
     }
     hosts.put(0, "owner", "real");
     hosts.stop([2]);
@@ -73,11 +73,11 @@ fn a_new_node_is_initialized() {
     hosts.serve_the_data([0]);
 }
 
-/// Takes a snapshot of each of these machines, which restarts afterwards.
-fn take_snapshots(hosts: &mut Hosts, of: &[usize]) {
-    of.iter().for_each(|n| hosts.stop([*n]));
-    of.iter().for_each(|n| drop(hosts.run(&format!("cp -a data{n} snapshot{n}"))));
-    hosts.start(of.iter().copied());
+/// Stops the given hosts, copies the disk of each to `snapshotN`, and restarts them.
+fn take_snapshots(hosts: &mut Hosts, stopped_hosts: &[usize]) {
+    stopped_hosts.iter().for_each(|n| hosts.stop([*n]));
+    stopped_hosts.iter().for_each(|n| drop(hosts.run(&format!("cp -a data{n} snapshot{n}"))));
+    hosts.start(stopped_hosts.iter().copied());
     for host in 0..3 {
         hosts.put(host, "probe", "1");
         let connected = || hosts.cluster.ask(host, "GET", "/status?vitals=true", None).map(|it| it.body);
@@ -143,7 +143,7 @@ fn a_removed_node_comes_back() {
 fn a_damaged_node_that_gets_no_repair_is_replaced() {
     for binary in [Node, Etcd] {
         let mut hosts = Hosts::serving(binary, 3, &[]);
-        // Peers repair no old copy.
+        // Peers refuse to repair an outdated copy of a disk.
         take_snapshots(&mut hosts, &[1]);
         hosts.swap_disks([1], "snapshot");
         hosts.run("find data1 -name journal -delete");
@@ -160,8 +160,8 @@ fn a_damaged_node_that_gets_no_repair_is_replaced() {
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn the_nodes_of_a_recovered_cluster_join_its_successor_or_go_on_without_it() {
-    // `etcd/swap.rs` keeps an old cluster of `paxos-etcd`.
+fn after_a_recovery_the_old_nodes_join_the_new_cluster_or_keep_the_old_one() {
+    // `etcd/swap.rs` tests the remaining case, in which the old cluster of `paxos-etcd` is kept.
     for (binary, keeps_old) in [(Node, false), (Node, true), (Etcd, false)] {
         let mut hosts = Hosts::serving(binary, 3, &[]);
         hosts.stop(0..3);
@@ -183,10 +183,10 @@ fn the_nodes_of_a_recovered_cluster_join_its_successor_or_go_on_without_it() {
 fn a_cluster_at_level_0_that_an_older_disk_has_fenced_keeps_its_data() {
     for older_level in [0, 3] {
         let mut hosts = Hosts::new(Node, 3, &[("initial_feature_level", json!(older_level))]);
-        hosts.found("trial");
+        hosts.bootstrap("trial");
         hosts.swap_disks(0..3, "trial");
         hosts.run("sed -i 's/level\":3/level\":0/' config.json");
-        hosts.found("real");
+        hosts.bootstrap("real");
         hosts.swap_disks([2], "trial");
         hosts.start([2]);
         let fence = |n| if older_level == 0 { hosts.fence("OtherStore", n) } else { hosts.fence("SecondCluster", n) };
@@ -204,7 +204,7 @@ fn a_cluster_at_level_0_that_an_older_disk_has_fenced_keeps_its_data() {
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn a_wiped_member_that_takes_itself_for_the_first_replaces_no_other() {
+fn a_wiped_member_that_bootstraps_alone_does_not_displace_its_old_cluster() {
     let mut hosts = Hosts::serving(Etcd, 3, &[]);
     hosts.stop(0..3);
     hosts.swap_disks([2], "lost");
@@ -227,7 +227,7 @@ fn a_member_that_was_restored_again_joins_the_first_restore() {
     let blob = |line| STANDARD.decode(serde_json::from_str::<Value>(line).ok()?["result"]["blob"].as_str()?).ok();
     let lines = hosts.run(&format!("curl -sf -d {{}} {url}"));
     let snapshot: Vec<u8> = lines.lines().filter_map(blob).flatten().collect();
-    // What a first start makes of the directory of `etcdutl snapshot restore`.
+    // Recreates the files that a first start leaves in a directory from `etcdutl snapshot restore`.
     let restore = |hosts: &mut Hosts, n: usize| {
         hosts.stop([n]);
         hosts.run(&format!(

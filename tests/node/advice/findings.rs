@@ -1,4 +1,4 @@
-//! The advice of `kv doctor`.
+//! Follows the remedies that `kv doctor` prints with its findings.
 
 use super::hosts::Binary::{self, Etcd, Node};
 use super::hosts::{Hosts, quoted, remedy};
@@ -7,13 +7,20 @@ use paxos_harness::programs::copy_data;
 use paxos_harness::until;
 use serde_json::{Value, json};
 
-/// Hosts 0 and 1 serve as the cluster of `majority`, and host 2 has a disk of that of `minority`.
-/// Returns the advice for the cluster in which the printed commands find the real data.
-fn with_two_clusters(binary: Binary, [majority, minority]: [&str; 2]) -> (Hosts, String) {
+/// The value of the key `owner` in each of two clusters.
+struct Owners {
+    majority: &'static str,
+    minority: &'static str,
+}
+
+/// Sets up two clusters, whose key `owner` has the values `majority` and `minority`. Hosts 0 and 1
+/// serve the first, and host 2 has a disk of the second. Returns the advice for the cluster in
+/// which the printed commands find the real data.
+fn with_two_clusters(binary: Binary, Owners { majority, minority }: Owners) -> (Hosts, String) {
     let mut hosts = Hosts::new(binary, 3, &[]);
-    hosts.found(minority);
+    hosts.bootstrap(minority);
     hosts.swap_disks(0..3, "other");
-    hosts.found(majority);
+    hosts.bootstrap(majority);
     hosts.put(0, "third", "key");
     hosts.swap_disks([2], "other");
     hosts.start([2]);
@@ -35,13 +42,13 @@ fn with_two_clusters(binary: Binary, [majority, minority]: [&str; 2]) -> (Hosts,
 }
 
 fn a_foreign_disk_is_replaced(binary: Binary) {
-    let (mut hosts, advice) = with_two_clusters(binary, ["real", "trial"]);
+    let (mut hosts, advice) = with_two_clusters(binary, Owners { majority: "real", minority: "trial" });
     hosts.follow(2, &advice, "start node 2 on this cluster's disk, or if that is lost");
     hosts.serve_the_data(0..3);
 }
 
 fn the_data_of_a_minority_is_recovered(binary: Binary) {
-    let (mut hosts, advice) = with_two_clusters(binary, ["empty", "real"]);
+    let (mut hosts, advice) = with_two_clusters(binary, Owners { majority: "empty", minority: "real" });
     let recovered = hosts.recover(quoted(&advice, "only if most of these are lost")[0]);
     hosts.serve_the_data(recovered);
 }
@@ -78,13 +85,13 @@ fn stopped_nodes_are_started_and_a_lost_majority_is_recovered() {
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn voters_that_run_and_do_not_hear_each_other_get_the_right_certificates() {
+fn voters_that_cannot_connect_to_each_other_get_advice_about_certificates() {
     let mut fields = [("tls", tls("required", "optional"))];
     fields[0].1.as_object_mut().unwrap().remove("client_ca");
     let mut hosts = Hosts::new(Node, 2, &fields);
     let other = Hosts::new(Node, 2, &fields);
     [&hosts, &other].into_iter().for_each(|it| certify(&it.cluster));
-    hosts.found("real");
+    hosts.bootstrap("real");
     hosts.stop([1]);
     let other = other.cluster.directory.path().display();
     hosts.run(&format!("cp -r {other}/tls wrong && sed 's|tls/|wrong/|g' config.json > wrong.json"));
@@ -110,7 +117,7 @@ fn another_member_is_asked_if_only_a_fenced_node_answers() {
 }
 
 #[test]
-fn a_client_gets_the_endpoints_of_one_cluster() {
+fn a_client_with_endpoints_of_two_clusters_is_advised_to_use_only_one() {
     let mut hosts = Hosts::serving(Node, 1, &[]);
     let other = Hosts::serving(Node, 1, &[]);
     let own = hosts.cluster.stores[0].clone();
@@ -121,7 +128,7 @@ fn a_client_gets_the_endpoints_of_one_cluster() {
 }
 
 #[test]
-fn a_copy_that_leads_is_stopped() {
+fn a_cloned_node_that_also_leads_is_reported_and_stopped() {
     let mut hosts = Hosts::serving(Node, 1, &[]);
     let mut copy = Hosts::new(Node, 1, &[]);
     hosts.stop([0]);
@@ -151,7 +158,7 @@ fn a_node_with_damaged_files_is_backed_up_and_restarted() {
 }
 
 #[test]
-fn a_restore_is_resumed_or_given_up() {
+fn an_interrupted_restore_is_resumed_or_abandoned() {
     let mut hosts = Hosts::serving(Node, 1, &[]);
     let beginning: Value = serde_json::from_str(&hosts.run("kv backup FILE >&2 && sed -n 2p FILE")).unwrap();
     let interrupt = |hosts: &Hosts| {
@@ -169,12 +176,13 @@ fn a_restore_is_resumed_or_given_up() {
     hosts.serve_the_data([0]);
 }
 
-/// One member with this `flag`, and the number of large keys that it has taken.
+/// Starts one member with `flag`, and writes large values until it refuses one. Also returns the
+/// number of values that it accepted.
 fn filled(flag: &str) -> (Hosts, usize) {
     let mut hosts = Hosts::new(Etcd, 1, &[]);
     let value = "v".repeat(500_000);
     hosts.units[0] += flag;
-    hosts.found("real");
+    hosts.bootstrap("real");
     let is_refused = |key: &usize| hosts.cluster.put(0, &key.to_string(), &value, None).unwrap().status == 503;
     let count = (0..200).find(is_refused).unwrap();
     (hosts, count)
@@ -208,11 +216,11 @@ fn a_full_node_gets_a_higher_limit_or_fewer_keys() {
 }
 
 #[test]
-fn a_certificate_is_renewed_and_then_demanded() {
+fn an_expiring_certificate_is_renewed_and_client_certificates_are_then_required() {
     let mut hosts = Hosts::new(Node, 1, &[("tls", tls("required", "optional"))]);
     certify(&hosts.cluster);
     hosts.run("node certs config.json --renew --days 1");
-    hosts.found("real");
+    hosts.bootstrap("real");
     hosts.run(quoted(remedy(&hosts.finding("certificate", 0, "critical")), "If you have tls/ca.key")[0]);
     let found = hosts.finding("admits_everybody", 0, "with TLS on every port");
     hosts.run("sed -i s/optional/required/ config.json");
@@ -225,7 +233,7 @@ fn a_certificate_is_renewed_and_then_demanded() {
 }
 
 #[test]
-fn a_forgotten_node_is_named_and_the_cluster_beside_it_is_not_condemned() {
+fn a_stray_node_of_another_cluster_is_reported_without_blaming_the_serving_cluster() {
     let mut hosts = Hosts::serving(Node, 1, &[]);
     let mut trial = Hosts::serving(Node, 2, &[]);
     trial.stop(0..2);

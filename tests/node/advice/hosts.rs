@@ -1,4 +1,5 @@
-//! Hosts that run `node` or `paxos-etcd`, and an operator who does what messages say.
+//! Test helpers: hosts that run `node` or `paxos-etcd`, and methods that act as an operator who
+//! follows the advice in a message.
 
 use super::FENCES;
 use crate::identity::until_whole;
@@ -17,13 +18,13 @@ pub(super) enum Binary {
 /// Host N has its disk in the directory `dataN`.
 pub(super) struct Hosts {
     pub(super) cluster: Cluster,
-    /// The addresses for peers.
+    /// The address at which each host listens for peers.
     pub(super) peers: Vec<String>,
     /// The command that starts each host's node.
     pub(super) units: Vec<String>,
 }
 
-/// What is in backquotes, from the words `from` to the end of their sentence.
+/// Returns the texts in backquotes between the words `from` and the end of their sentence.
 #[track_caller]
 pub(super) fn quoted<'a>(message: &'a str, from: &str) -> Vec<&'a str> {
     let (_, rest) = message.split_once(from).unwrap_or_else(|| panic!("{from:?} is not in: {message}"));
@@ -55,25 +56,25 @@ impl Hosts {
         Hosts { units: (0..count).map(unit).collect(), cluster, peers }
     }
 
-    /// A cluster that has the real data.
+    /// Starts a cluster with the data that must survive: the key `owner` with the value "real".
     pub(super) fn serving(binary: Binary, count: usize, fields: &[(&str, Value)]) -> Hosts {
         let mut hosts = Hosts::new(binary, count, fields);
         if binary == Binary::Node {
             (0..count).for_each(|host| hosts.cluster.init(host));
         }
-        hosts.found("real");
+        hosts.bootstrap("real");
         hosts
     }
 
     /// Starts all hosts, and writes the key `owner`.
-    pub(super) fn found(&mut self, owner: &str) {
+    pub(super) fn bootstrap(&mut self, owner: &str) {
         let all = 0..self.units.len();
         self.start(all.clone());
         all.clone().for_each(|host| self.put(host, "owner", owner));
         if self.cluster.status(0).unwrap()["level"]["present"] != 0 {
             until_whole(&self.cluster, all.len());
         }
-        // With a later vote, each node saves that the owner is decided.
+        // Each node saves that the write of `owner` is decided only when it votes on a later write.
         all.for_each(|host| self.put(host, "probe", "1"));
     }
 
@@ -168,7 +169,8 @@ impl Hosts {
         self.start([host]);
     }
 
-    /// The same for the steps that keep the number of `host`: a move, and a command for each peer.
+    /// Like `follow`, but for advice in which `host` keeps its node number. Runs the
+    /// first command at `host`, and one of the remaining commands at each peer.
     pub(super) fn follow_at_each(&mut self, host: usize, message: &str, from: &str) {
         let order = [host].into_iter().chain((0..self.units.len()).filter(|peer| *peer != host));
         for (at, command) in order.zip(quoted(message, from)) {
@@ -198,8 +200,8 @@ impl Hosts {
         hosts
     }
 
-    /// Requires that the hosts vote, have the real data and take writes, and that nothing is
-    /// critical.
+    /// Asserts that the hosts vote, have the real data and accept writes, and that `kv doctor`
+    /// reports no critical finding.
     pub(super) fn serve_the_data(&self, hosts: impl IntoIterator<Item = usize>) {
         let hosts = Vec::from_iter(hosts);
         for host in hosts.iter().copied() {

@@ -1,5 +1,6 @@
-//! Advice is tested by following it. Each test brings about a fence or a critical finding, runs the
-//! commands in its message, and ends with a cluster that serves the data.
+//! Tests the advice in messages by following it. Each test causes a node to be fenced or
+//! `kv doctor` to report a critical finding, runs the commands in the message, and ends with a
+//! cluster that serves the data.
 
 mod fences;
 mod findings;
@@ -8,10 +9,11 @@ mod hosts;
 use paxos_harness::programs::workspace;
 use std::fs;
 
-/// Each fence, and words of its message. The last three are no variants of `Fence`.
+/// The name of each reason for fencing, and a fragment of its message. The last three are not
+/// variants of `Fence`.
 const FENCES: [(&str, &str); 9] = [
     ("OtherStore", "knows another store under its number"),
-    ("SecondCluster", "founded a second cluster"),
+    ("SecondCluster", "bootstrapped a second cluster"),
     ("Copy", "runs on a copy"),
     ("Removed", "was removed"),
     ("Damaged", "its store is damaged"),
@@ -21,7 +23,7 @@ const FENCES: [(&str, &str); 9] = [
     ("restored", "waits with its restored snapshot"),
 ];
 
-/// The files of a directory, without white space.
+/// Returns the contents of all files in a directory, concatenated and without white space.
 fn source(directory: &str) -> String {
     let files = fs::read_dir(workspace().join(directory)).unwrap().map(|file| file.unwrap().path());
     files.filter_map(|file| fs::read_to_string(file).ok()).collect::<String>().split_whitespace().collect()
@@ -36,7 +38,7 @@ fn each_fence_and_each_critical_finding_has_a_test() {
     let names = lines.filter_map(|line| line.trim().split(|it: char| !it.is_alphanumeric()).next());
     let variants: Vec<&str> = names.filter(|name| name.starts_with(char::is_uppercase)).collect();
     let doctor = doctor.replace("Severity::Note,code:", "");
-    // A finding is made from a kind, or written out with its code.
+    // In the source, a finding's code follows either its severity or the field name `code`.
     let starts = ["(Critical,\"", ",code:\""].into_iter().flat_map(|start| doctor.split(start).skip(1));
     let codes: Vec<&str> = starts.filter_map(|rest| rest.split('"').next()).collect();
     assert!(variants.contains(&"Removed") && codes.contains(&"certificate"), "{variants:?} {codes:?}");

@@ -1,4 +1,4 @@
-//! A restore takes as few requests as the feature level of the cluster allows.
+//! Tests that a restore uses as few requests as the cluster's feature level allows.
 
 use super::{entries, path, write_entries};
 use crate::kv::proxy::{Way, is_write, way};

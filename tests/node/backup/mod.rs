@@ -20,20 +20,20 @@ const MANY: u64 = 3000;
 fn write_entries(cluster: &Cluster, entries: &[Value]) {
     for part in entries.chunks(32) {
         let body = json!({"entries": part});
-        let told = until("a write", || {
-            cluster.ask(0, "POST", "/restore", Some(body.clone())).filter(|told| told.status == 200)
+        let answer = until("a write", || {
+            cluster.ask(0, "POST", "/restore", Some(body.clone())).filter(|answer| answer.status == 200)
         });
-        assert_eq!(told.body["restored"], part.len(), "{told:?}");
+        assert_eq!(answer.body["restored"], part.len(), "{answer:?}");
     }
 }
 
-/// All lines of a backup.
+/// Returns all lines of a backup.
 fn lines(file: &Path) -> Vec<Value> {
     let text = fs::read_to_string(file).expect("a backup");
     text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
 }
 
-/// The lines of a backup's keys.
+/// Returns the lines of a backup that describe keys.
 fn entries(file: &Path) -> Vec<Value> {
     lines(file).into_iter().filter(|line| line["ver"].is_u64()).collect()
 }
@@ -80,7 +80,8 @@ fn a_restored_backup_of_format_2_answers_as_the_original_does() {
     answers_as_the_original_does(2);
 }
 
-/// Each feature level has the format with its number.
+/// Backs up a cluster and restores it into another. Both run at the feature level whose number is
+/// `format`, and so use that backup format.
 fn answers_as_the_original_does(format: u64) {
     let level = ("initial_feature_level", json!(format));
     let from = Cluster::started(3, &[("tombstones_max", json!(100)), ("cluster", json!("from")), level.clone()]);
@@ -89,16 +90,16 @@ fn answers_as_the_original_does(format: u64) {
     let file = directory.path().join("file");
     let (status, out, err) = kv(&["127.0.0.1:1".into(), from.stores[2].clone()], &["backup", path(&file)]);
     assert_eq!((status, err.as_str()), (0, ""), "the second endpoint is asked");
-    let told: Value = serde_json::from_str(&out).expect("JSON");
-    let there = lines(&file);
-    let head = &there[0];
-    let end = &there[there.len() - 1];
+    let answer: Value = serde_json::from_str(&out).expect("JSON");
+    let backup_lines = lines(&file);
+    let head = &backup_lines[0];
+    let end = &backup_lines[backup_lines.len() - 1];
     assert_eq!((&head["format"], &head["cluster"]), (&json!(format), &json!("from")));
     let mut summary = json!({"cluster": "from", "slot": head["slot"], "entries": end["entries"]});
     if format == 2 {
         summary["users"] = "none".into();
     }
-    assert_eq!(told, summary);
+    assert_eq!(answer, summary);
     assert_eq!(entries(&file).len() as u64, MANY - 200);
     assert_eq!(head["floor"], 5000 + 1990);
 
@@ -133,16 +134,18 @@ fn answers_as_the_original_does(format: u64) {
     if format == 1 {
         write_entries(&to, &first);
     } else {
-        for body in [json!({"begin": {"revision": there[1]["revision"]}}), json!({"records": first})] {
-            until("a write", || to.ask(0, "POST", "/restore", Some(body.clone())).filter(|told| told.status == 200));
+        for body in [json!({"begin": {"revision": backup_lines[1]["revision"]}}), json!({"records": first})] {
+            until("a write", || {
+                to.ask(0, "POST", "/restore", Some(body.clone())).filter(|answer| answer.status == 200)
+            });
         }
     }
     refused(&to, &[path(&file)], 1, "not empty");
     let (status, out, err) = kv(&to.stores, &["restore", "--resume", path(&file)]);
     assert!(status == 0 && if format == 1 { err.contains("open to everybody") } else { err.is_empty() }, "{err}");
-    let told: Value = serde_json::from_str(&out).expect("JSON");
+    let answer: Value = serde_json::from_str(&out).expect("JSON");
     let floor = &head["floor"];
-    assert_eq!(told, json!({"cluster": "from", "restored": MANY - 900, "present": 700, "floor": floor}));
+    assert_eq!(answer, json!({"cluster": "from", "restored": MANY - 900, "present": 700, "floor": floor}));
 
     assert_eq!(backup(&to, &bad), entries(&file));
     for key in ["absent", "key%20%220%22", "key%20%2217%22", "key%20%222990%22"] {
@@ -159,7 +162,7 @@ fn answers_as_the_original_does(format: u64) {
 }
 
 #[test]
-fn a_backup_shows_one_moment_while_others_write() {
+fn a_backup_is_a_consistent_snapshot_while_clients_write() {
     let mut cluster = Cluster::started(3, &[]);
     write_entries(
         &cluster,
@@ -178,8 +181,8 @@ fn a_backup_shows_one_moment_while_others_write() {
                 for key in ["z", "a"] {
                     let node = number as usize % 3;
                     until("a write", || {
-                        let told = cluster.put(node, key, &number.to_string(), Some(number))?;
-                        matches!(told.status, 200 | 409).then_some(())
+                        let answer = cluster.put(node, key, &number.to_string(), Some(number))?;
+                        matches!(answer.status, 200 | 409).then_some(())
                     });
                 }
                 done.store(number, Ordering::Relaxed);
@@ -215,7 +218,8 @@ fn a_backup_shows_one_moment_while_others_write() {
     });
 }
 
-/// Plays a node that begins to send a backup with these bytes, and breaks the connection.
+/// Starts a fake node that sends `bytes` as the beginning of a backup, and then closes the
+/// connection. Returns its address.
 fn breaks_off(bytes: &[u8]) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
@@ -230,13 +234,13 @@ fn breaks_off(bytes: &[u8]) -> String {
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn who_reads_a_backup_slowly_holds_up_nobody_but_further_backups() {
+fn a_slow_backup_reader_blocks_only_further_backups() {
     let mut from = Cluster::started(1, &[]);
     let large =
         |number: usize| json!([{"key": format!("{number}"), "val": number.to_string().repeat(1 << 19), "ver": 7}]);
     for number in 10..40 {
         let body = json!({"entries": large(number)});
-        until("a write", || from.ask(0, "POST", "/restore", Some(body.clone())).filter(|told| told.status == 200));
+        until("a write", || from.ask(0, "POST", "/restore", Some(body.clone())).filter(|answer| answer.status == 200));
     }
     let address = from.stores[0].clone();
     let begin = || {
@@ -253,14 +257,14 @@ fn who_reads_a_backup_slowly_holds_up_nobody_but_further_backups() {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("file");
     let (status, _, err) = kv(&from.stores, &["backup", path(&file)]);
-    assert!(status == 1 && err.contains("as many as there may be") && !file.exists(), "{status} {err}");
+    assert!(status == 1 && err.contains("which is the maximum") && !file.exists(), "{status} {err}");
     for number in 8u64..40 {
         assert_eq!(from.put(0, "10", "short", Some(number)).expect("an answer").status, 200);
     }
     drop(slow);
     until("a place", || (kv(&from.stores, &["backup", path(&file)]).0 == 0).then_some(()));
 
-    // `kv` does not keep a backup that broke off.
+    // `kv` does not keep an incomplete backup.
     let part = fs::read(&file).expect("a backup");
     for length in [0, 40, part.len() / 2] {
         let (status, _, err) = kv(&[breaks_off(&part[..length])], &["backup", "--force", path(&file)]);
@@ -281,7 +285,7 @@ fn who_reads_a_backup_slowly_holds_up_nobody_but_further_backups() {
 }
 
 #[test]
-fn a_restore_takes_only_what_a_store_can_have() {
+fn a_restore_rejects_invalid_entries() {
     let cluster = Cluster::started(1, &[]);
     let restore = |body: Value| until("an answer", || cluster.ask(0, "POST", "/restore", Some(body.clone())));
     let entry = |key: &str, val: &str, ver: u64| json!({"key": key, "val": val, "ver": ver});
@@ -301,8 +305,8 @@ fn a_restore_takes_only_what_a_store_can_have() {
         json!({"entries": [{"key": "k", "val": "v"}]}),
         json!({"entries": [entry("k", "v", 1)], "floor": 1}),
     ] {
-        let told = restore(bad.clone());
-        assert!(told.status == 400 && told.body["error"].is_string(), "{bad:.80}: {told:?}");
+        let answer = restore(bad.clone());
+        assert!(answer.status == 400 && answer.body["error"].is_string(), "{bad:.80}: {answer:?}");
     }
     for key in ["k", "l"] {
         assert_eq!(until("an answer", || cluster.get(0, key)).body["ver"], 0, "none of these requests was carried out");
@@ -313,7 +317,7 @@ fn a_restore_takes_only_what_a_store_can_have() {
     let many: Vec<Value> = (0..4097).map(|key| entry(&key.to_string(), "v", 1)).collect();
     assert_eq!(restore(json!({"entries": many})).status, 413);
     assert_eq!(restore(json!({"entries": []})).status, 200);
-    until("a write", || cluster.put(0, "k", "v", Some(5)).filter(|told| told.status == 200));
+    until("a write", || cluster.put(0, "k", "v", Some(5)).filter(|answer| answer.status == 200));
     assert_eq!(restore(json!({"entries": [entry("k", "v", 5)]})).body, json!({"restored": 0, "present": 1}));
     // One entry conflicts, so the others are not written either.
     assert_eq!(restore(json!({"entries": [entry("m", "v", 1), entry("k", "w", 5), entry("l", "", 3)]})).status, 409);

@@ -1,46 +1,47 @@
-//! `kv restore --resume` goes on with an interrupted restore, and never overwrites a client's
-//! write.
+//! Tests that `kv restore --resume` continues an interrupted restore, and never overwrites a
+//! client's write.
 
-use super::whole::{Caller, at_level, file_of, first_token};
+use super::whole::{Caller, at_level, create_first_admin, file_of};
 use paxos_harness::Cluster;
 use serde_json::{Value, json};
 
 fn put(cluster: &Cluster, key: &str, val: &str) {
-    Caller(cluster, "").done("PUT", &format!("/kvstore/{key}"), json!({"val": val}));
+    Caller::new(cluster, "").expect_ok("PUT", &format!("/kvstore/{key}"), json!({"val": val}));
 }
 
-/// A cluster whose keys `a` and `b` have version 5, and the lines of its backup.
+/// Returns a cluster whose keys `a` and `b` have version 5, and the lines of its backup.
 fn backed_up(level: u64) -> (Cluster, Vec<Value>) {
     let from = at_level(level);
     for key in ["a", "b"] {
-        Caller(&from, "").done("PUT", &format!("/kvstore/{key}"), json!({"val": "old", "ver": 5}));
+        Caller::new(&from, "").expect_ok("PUT", &format!("/kvstore/{key}"), json!({"val": "old", "ver": 5}));
     }
-    let lines = Caller(&from, "").backup();
+    let lines = Caller::new(&from, "").backup();
     (from, lines)
 }
 
-/// A cluster in which the restore of `lines` was interrupted after the key `a`.
+/// Returns a cluster in which the restore of `lines` was interrupted after the key `a`.
 fn interrupted(level: u64, lines: &[Value]) -> Cluster {
     let to = at_level(level);
     let revision = lines[1]["revision"].as_i64();
     if level == 2 {
-        Caller(&to, "").done("POST", "/restore", json!({"begin": {"revision": revision.unwrap_or(0)}}));
+        Caller::new(&to, "").expect_ok("POST", "/restore", json!({"begin": {"revision": revision.unwrap_or(0)}}));
     }
     let part = if revision.is_some() { json!({"records": [lines[2]]}) } else { json!({"entries": [lines[1]]}) };
-    Caller(&to, "").done("POST", "/restore", part);
+    Caller::new(&to, "").expect_ok("POST", "/restore", part);
     to
 }
 
-/// Resumes, and expects `status` and a cluster that is as before, with the same revision.
+/// Runs `kv restore --resume`. Asserts that it exits with `status`, and changes neither the data
+/// nor the revision. Returns its standard error.
 fn assert_changes_nothing(caller: &Caller, file: &str, status: i32) -> String {
     let state = || {
         let lines = caller.backup();
         (lines[0]["floor"].clone(), lines[1..lines.len() - 1].to_vec())
     };
     let before = state();
-    let said = caller.kv(&["restore", "--resume", file], status);
+    let output = caller.kv(&["restore", "--resume", file], status);
     assert_eq!(state(), before);
-    said
+    output
 }
 
 #[test]
@@ -49,8 +50,8 @@ fn a_resume_is_refused_once_a_client_has_written() {
     for (from_level, to_level) in [(0, 0), (1, 1), (1, 2), (2, 2)] {
         let (from, lines) = backed_up(from_level);
         let refused = |to: &Cluster, key: &str| {
-            let said = assert_changes_nothing(&Caller(to, ""), &file_of(&from), 1);
-            assert!(said.contains(&format!("key \"{key}\" is not as in the backup")), "{said}");
+            let output = assert_changes_nothing(&Caller::new(to, ""), &file_of(&from), 1);
+            assert!(output.contains(&format!("key \"{key}\" differs from the backup")), "{output}");
         };
         let never_begun = at_level(to_level);
         put(&never_begun, "other", "new");
@@ -63,8 +64,8 @@ fn a_resume_is_refused_once_a_client_has_written() {
         }
 
         let unused = interrupted(to_level, &lines);
-        Caller(&unused, "").kv(&["restore", "--resume", &file_of(&from)], 0);
-        assert_eq!(Caller(&unused, "").done("GET", "/kvstore/b", Value::Null)["val"], "old");
+        Caller::new(&unused, "").kv(&["restore", "--resume", &file_of(&from)], 0);
+        assert_eq!(Caller::new(&unused, "").expect_ok("GET", "/kvstore/b", Value::Null)["val"], "old");
         put(&unused, "c", "new");
         refused(&unused, "c");
     }
@@ -75,8 +76,8 @@ fn a_resume_with_another_backup_is_refused() {
     let (from, lines) = backed_up(2);
     let to = interrupted(2, &lines);
     put(&from, "a", "later");
-    Caller(&from, "").backup();
-    assert_changes_nothing(&Caller(&to, ""), &file_of(&from), 1);
+    Caller::new(&from, "").backup();
+    assert_changes_nothing(&Caller::new(&to, ""), &file_of(&from), 1);
 }
 
 #[test]
@@ -84,77 +85,77 @@ fn a_resume_brings_back_no_key_whose_tombstone_was_collected() {
     let (from, lines) = backed_up(2);
     let to = interrupted(2, &lines);
     // This is all that remains of a client's put and delete of `b`.
-    Caller(&to, "").done("POST", "/restore", json!({"floor": 2}));
-    assert_changes_nothing(&Caller(&to, ""), &file_of(&from), 1);
+    Caller::new(&to, "").expect_ok("POST", "/restore", json!({"floor": 2}));
+    assert_changes_nothing(&Caller::new(&to, ""), &file_of(&from), 1);
 }
 
 #[test]
-fn a_resume_goes_on_after_a_restored_lease_has_ended() {
+fn a_resume_continues_after_a_restored_lease_has_ended() {
     let from = at_level(2);
     let to = at_level(2);
-    Caller(&from, "").done("PUT", "/kvstore/a?ttl=3600", json!({"val": "old"}));
-    Caller(&from, "").done("PUT", "/kvstore/b?ttl=3600", json!({"val": "old"}));
-    let lines = Caller(&from, "").backup();
-    let caller = Caller(&to, "");
+    Caller::new(&from, "").expect_ok("PUT", "/kvstore/a?ttl=3600", json!({"val": "old"}));
+    Caller::new(&from, "").expect_ok("PUT", "/kvstore/b?ttl=3600", json!({"val": "old"}));
+    let lines = Caller::new(&from, "").backup();
+    let caller = Caller::new(&to, "");
     let a = &lines[4];
     for part in [json!({"begin": {"revision": 3}}), json!({"leases": lines[2..4]}), json!({"records": [a]})] {
-        caller.done("POST", "/restore", part);
+        caller.expect_ok("POST", "/restore", part);
     }
     caller.kv(&["lease", "revoke", &a["lease"].to_string()], 0);
     caller.kv(&["restore", "--resume", &file_of(&from)], 0);
-    assert_eq!(caller.done("GET", "/kvstore/", Value::Null), json!(["b"]));
+    assert_eq!(caller.expect_ok("GET", "/kvstore/", Value::Null), json!(["b"]));
 }
 
 #[test]
 fn a_resume_of_a_complete_restore_brings_back_no_user_and_no_setting() {
     let from = at_level(2);
     let to = at_level(2);
-    let token = first_token(&from, &[]);
-    Caller(&from, &token).add_user("former", "write:");
-    Caller(&from, &token).done("PUT", "/kvstore/a", json!({"val": "old"}));
-    Caller(&from, &token).backup();
-    Caller(&to, "").kv(&["restore", &file_of(&from)], 0);
-    let admin = Caller(&to, &token);
-    admin.done("DELETE", "/users/former", Value::Null);
-    admin.done("PUT", "/config", json!({"window": 7}));
+    let token = create_first_admin(&from, &[]);
+    Caller::new(&from, &token).add_user("former", "write:");
+    Caller::new(&from, &token).expect_ok("PUT", "/kvstore/a", json!({"val": "old"}));
+    Caller::new(&from, &token).backup();
+    Caller::new(&to, "").kv(&["restore", &file_of(&from)], 0);
+    let admin = Caller::new(&to, &token);
+    admin.expect_ok("DELETE", "/users/former", Value::Null);
+    admin.expect_ok("PUT", "/config", json!({"window": 7}));
     assert_changes_nothing(&admin, &file_of(&from), 0);
     // Now no token of the backup is left that would show the restore to be complete.
-    let rotated = admin.done("PUT", "/users/admin", json!({"rights": ["admin"], "token": "new"}));
-    let admin = Caller(&to, rotated["token"].as_str().unwrap());
+    let rotated = admin.expect_ok("PUT", "/users/admin", json!({"rights": ["admin"], "token": "new"}));
+    let admin = Caller::new(&to, rotated["token"].as_str().unwrap());
     assert_changes_nothing(&admin, &file_of(&from), 0);
-    Caller(&from, &token).done("PUT", "/kvstore/b", json!({"val": "only in a later backup"}));
-    Caller(&from, &token).backup();
+    Caller::new(&from, &token).expect_ok("PUT", "/kvstore/b", json!({"val": "only in a later backup"}));
+    Caller::new(&from, &token).backup();
     assert_changes_nothing(&admin, &file_of(&from), 1);
 }
 
 #[test]
 fn a_resume_is_refused_by_the_cluster_from_which_the_backup_was_taken() {
     let (from, _) = backed_up(2);
-    let said = assert_changes_nothing(&Caller(&from, ""), &file_of(&from), 1);
-    assert!(said.contains("no restore of this data was begun"), "{said}");
+    let output = assert_changes_nothing(&Caller::new(&from, ""), &file_of(&from), 1);
+    assert!(output.contains("no restore of this data was begun"), "{output}");
 }
 
 #[test]
-fn a_backup_without_keys_is_neither_resumed_in_its_source_nor_taken_for_another() {
+fn a_backup_without_keys_is_not_resumed_in_its_source_or_mistaken_for_another() {
     let from = at_level(2);
     let to = at_level(2);
-    Caller(&from, "").backup();
-    assert_changes_nothing(&Caller(&from, ""), &file_of(&from), 1);
-    Caller(&to, "").kv(&["restore", &file_of(&from)], 0);
-    Caller(&from, &first_token(&from, &[])).backup();
-    let said = assert_changes_nothing(&Caller(&to, ""), &file_of(&from), 0);
-    assert!(said.contains("another backup") && said.contains("open to everybody"), "{said}");
+    Caller::new(&from, "").backup();
+    assert_changes_nothing(&Caller::new(&from, ""), &file_of(&from), 1);
+    Caller::new(&to, "").kv(&["restore", &file_of(&from)], 0);
+    Caller::new(&from, &create_first_admin(&from, &[])).backup();
+    let output = assert_changes_nothing(&Caller::new(&to, ""), &file_of(&from), 0);
+    assert!(output.contains("another backup") && output.contains("open to everybody"), "{output}");
 }
 
 #[test]
 fn a_collected_tombstone_does_not_make_a_restore_of_format_1_unfinished() {
     let (from, _) = backed_up(1);
     put(&from, "b", "");
-    let to = interrupted(2, &Caller(&from, "").backup());
+    let to = interrupted(2, &Caller::new(&from, "").backup());
     for part in [json!({"floor": 6}), json!({"end": {"users": [], "enforced": false}})] {
-        Caller(&to, "").done("POST", "/restore", part);
+        Caller::new(&to, "").expect_ok("POST", "/restore", part);
     }
-    assert_changes_nothing(&Caller(&to, ""), &file_of(&from), 0);
+    assert_changes_nothing(&Caller::new(&to, ""), &file_of(&from), 0);
 }
 
 #[test]
@@ -162,10 +163,10 @@ fn a_restore_is_unfinished_until_its_end_and_then_a_resume_compacts_nothing() {
     for level in [1, 2] {
         let (from, lines) = backed_up(level);
         let to = interrupted(2, &lines);
-        let caller = Caller(&to, "");
-        assert_eq!(caller.done("GET", "/restore/status", Value::Null), json!({"unfinished": true}));
+        let caller = Caller::new(&to, "");
+        assert_eq!(caller.expect_ok("GET", "/restore/status", Value::Null), json!({"unfinished": true}));
         caller.kv(&["restore", "--resume", &file_of(&from)], 0);
-        assert_eq!(caller.done("GET", "/restore/status", Value::Null), json!({"unfinished": false}));
+        assert_eq!(caller.expect_ok("GET", "/restore/status", Value::Null), json!({"unfinished": false}));
         assert_changes_nothing(&caller, &file_of(&from), 0);
     }
 }
@@ -176,7 +177,7 @@ fn records_that_are_sent_directly_replace_no_key_and_no_tombstone() {
     let to = interrupted(2, &lines);
     for (val, ver) in [("new", 1), ("", 2)] {
         put(&to, "b", val);
-        let refused = Caller(&to, "").ask("POST", "/restore", json!({"records": [lines[3]]}));
+        let refused = Caller::new(&to, "").ask("POST", "/restore", json!({"records": [lines[3]]}));
         assert_eq!((refused.status, refused.body), (409, json!({"key": "b", "val": val, "ver": ver})));
     }
 }

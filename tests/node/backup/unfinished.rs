@@ -1,6 +1,7 @@
-//! A restore that has not ended serves no client, and one that cannot end does not begin.
+//! Tests that a cluster serves no client while a restore is unfinished, and that `kv` does not
+//! begin a restore that cannot succeed.
 
-use super::whole::{Caller, at_level, file_of, first_token};
+use super::whole::{Caller, at_level, create_first_admin, file_of};
 use paxos_harness::{Cluster, program, send_signal, text, until};
 use serde_json::{Value, json};
 use std::process::{Command, Stdio};
@@ -10,14 +11,14 @@ fn an_unfinished_restore_serves_nobody_until_it_is_resumed() {
     let from = at_level(3);
     let mut to = at_level(3);
     let down = to.address();
-    let source = Caller(&from, "");
-    let target = Caller(&to, "");
-    source.done("PUT", "/kvstore/a", json!({"val": "old"}));
-    source.done("PUT", "/kvstore/b", json!({"val": "old"}));
+    let source = Caller::new(&from, "");
+    let target = Caller::new(&to, "");
+    source.expect_ok("PUT", "/kvstore/a", json!({"val": "old"}));
+    source.expect_ok("PUT", "/kvstore/b", json!({"val": "old"}));
     let lines = source.backup();
     let file = file_of(&from);
-    target.done("POST", "/restore", json!({"begin": {"revision": lines[1]["revision"]}}));
-    target.done("POST", "/restore", json!({"records": [lines[2]]}));
+    target.expect_ok("POST", "/restore", json!({"begin": {"revision": lines[1]["revision"]}}));
+    target.expect_ok("POST", "/restore", json!({"records": [lines[2]]}));
     for (method, path, body) in [
         ("GET", "/readyz", Value::Null),
         ("GET", "/kvstore/a", Value::Null),
@@ -35,38 +36,38 @@ fn an_unfinished_restore_serves_nobody_until_it_is_resumed() {
     }
     assert!(target.kv(&["restore", &file], 1).contains("kv restore --resume"));
     // With several endpoints, other commands look for a node that is ready.
-    let (status, _, said) = paxos_harness::kv(&[down, to.stores[0].clone()], &["restore", "--resume", &file]);
-    assert_eq!(status, 0, "{said}");
-    target.done("GET", "/readyz", Value::Null);
-    assert_eq!(target.done("GET", "/kvstore/b", Value::Null)["val"], "old");
+    let (status, _, output) = paxos_harness::kv(&[down, to.stores[0].clone()], &["restore", "--resume", &file]);
+    assert_eq!(status, 0, "{output}");
+    target.expect_ok("GET", "/readyz", Value::Null);
+    assert_eq!(target.expect_ok("GET", "/kvstore/b", Value::Null)["val"], "old");
 
     // The second time, the revision rises only by the time that has passed.
     let again = at_level(3);
     let lines = target.backup();
     let file = file_of(&to);
     assert!(target.kv(&["restore", "--resume", &file], 1).contains("no restore of this data was begun"));
-    let target = Caller(&again, "");
-    target.done("POST", "/restore", json!({"begin": {"revision": lines[1]["revision"]}}));
-    target.done("POST", "/restore", json!({"records": [lines[2]]}));
+    let target = Caller::new(&again, "");
+    target.expect_ok("POST", "/restore", json!({"begin": {"revision": lines[1]["revision"]}}));
+    target.expect_ok("POST", "/restore", json!({"records": [lines[2]]}));
     target.kv(&["restore", "--resume", &file], 0);
-    assert_eq!(target.done("GET", "/kvstore/b", Value::Null)["val"], "old");
+    assert_eq!(target.expect_ok("GET", "/kvstore/b", Value::Null)["val"], "old");
 }
 
-/// A cluster whose backup has 12 MiB.
+/// Returns a cluster whose backup file has 12 MiB.
 fn large() -> Cluster {
     let from = at_level(3);
     for key in 0..48 {
-        Caller(&from, "").done("PUT", &format!("/kvstore/{key}"), json!({"val": "v".repeat(256 << 10)}));
+        Caller::new(&from, "").expect_ok("PUT", &format!("/kvstore/{key}"), json!({"val": "v".repeat(256 << 10)}));
     }
-    Caller(&from, "").kv(&["backup", &file_of(&from)], 0);
+    Caller::new(&from, "").kv(&["backup", &file_of(&from)], 0);
     from
 }
 
 #[test]
-fn an_interrupted_restore_names_the_command_that_goes_on() {
+fn an_interrupted_restore_prints_the_command_that_resumes_it() {
     let from = large();
-    // The signal may come after the end.
-    let said = until("an interruption", || {
+    // Retry, because the restore may finish before the signal arrives.
+    let output = until("an interruption", || {
         let to = at_level(3);
         let mut kv = Command::new(program("kv"));
         kv.arg(format!("--endpoint=http://{}", to.stores[0])).args(["restore", &file_of(&from)]);
@@ -75,13 +76,13 @@ fn an_interrupted_restore_names_the_command_that_goes_on() {
         if kv.try_wait().ok()?.is_none() {
             send_signal(&kv, "TERM");
         }
-        Some(text(&kv.wait_with_output().ok()?.stderr)).filter(|said| !said.is_empty())
+        Some(text(&kv.wait_with_output().ok()?.stderr)).filter(|output| !output.is_empty())
     });
     assert!(
-        said.contains("interrupted")
-            && said.contains("--endpoint")
-            && said.contains(&format!(" restore --resume {}", file_of(&from))),
-        "{said}"
+        output.contains("interrupted")
+            && output.contains("--endpoint")
+            && output.contains(&format!(" restore --resume {}", file_of(&from))),
+        "{output}"
     );
 }
 
@@ -90,16 +91,16 @@ fn a_restore_says_what_its_target_lacks_before_it_writes() {
     let from = large();
     let small = Cluster::started(1, &[("store_max_mib", json!(8))]);
     until("a leader", || small.ask(0, "GET", "/readyz", None).filter(|answer| answer.status == 200));
-    let said = Caller(&small, "").kv(&["restore", &file_of(&from)], 1);
-    assert!(said.contains("nothing was written") && said.contains("store_max_mib"), "{said}");
-    assert_eq!(Caller(&small, "").done("GET", "/status", Value::Null)["revision"], 1);
+    let output = Caller::new(&small, "").kv(&["restore", &file_of(&from)], 1);
+    assert!(output.contains("nothing was written") && output.contains("store_max_mib"), "{output}");
+    assert_eq!(Caller::new(&small, "").expect_ok("GET", "/status", Value::Null)["revision"], 1);
 
     let with_users = at_level(3);
     let to = at_level(3);
-    Caller(&with_users, &first_token(&with_users, &[])).backup();
-    let admin = first_token(&to, &[]);
-    let writer = Caller(&to, &admin).add_user("writer", "write:");
-    let said = Caller(&to, &writer).kv(&["restore", &file_of(&with_users)], 1);
-    assert!(said.contains("nothing was written") && said.contains("administrator"), "{said}");
-    Caller(&to, &admin).done("GET", "/readyz", Value::Null);
+    Caller::new(&with_users, &create_first_admin(&with_users, &[])).backup();
+    let admin = create_first_admin(&to, &[]);
+    let writer = Caller::new(&to, &admin).add_user("writer", "write:");
+    let output = Caller::new(&to, &writer).kv(&["restore", &file_of(&with_users)], 1);
+    assert!(output.contains("nothing was written") && output.contains("administrator"), "{output}");
+    Caller::new(&to, &admin).expect_ok("GET", "/readyz", Value::Null);
 }

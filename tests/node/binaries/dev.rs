@@ -1,4 +1,4 @@
-//! Where `node dev` listens, and what it says about that.
+//! Tests which addresses `node dev` listens on, and what it prints about them.
 
 use paxos_harness::programs::program;
 use paxos_harness::{request, send_signal, until, wait};
@@ -43,7 +43,8 @@ impl Drop for Dev {
     }
 }
 
-/// `node dev` in a network of its own, where port 4000 is free. `None` if the system allows none.
+/// Starts `node dev` in its own network namespace, where port 4000 is free. Returns `None` if the
+/// system does not allow namespaces.
 #[cfg(target_os = "linux")]
 fn in_own_network(arguments: &[&str]) -> Option<Dev> {
     let unshare = || {
@@ -60,7 +61,7 @@ fn in_own_network(arguments: &[&str]) -> Option<Dev> {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn the_first_cluster_takes_the_port_of_kv_and_a_second_one_says_that_it_could_not() {
+fn the_first_dev_cluster_uses_the_default_port_and_a_second_reports_that_it_is_taken() {
     let Some(first) = in_own_network(&[]) else { return };
     assert_eq!(first.after("Open the console:"), "http://127.0.0.1:4000/");
     assert_eq!(first.after("Read it with"), "`kv get hello`.");
@@ -88,8 +89,8 @@ fn a_chosen_port_that_is_in_use_is_an_error() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = taken.local_addr().expect("an address").to_string();
     let output = Command::new(program("node")).args(["dev", "--listen", &address]).output().expect("the program runs");
-    let said = super::text(&output.stderr);
-    assert!(output.status.code() == Some(1) && said.contains(&format!("clients on {address}")), "{said}");
+    let printed = super::text(&output.stderr);
+    assert!(output.status.code() == Some(1) && printed.contains(&format!("clients on {address}")), "{printed}");
 }
 
 #[test]

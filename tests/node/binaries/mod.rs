@@ -1,5 +1,5 @@
-//! Tests the programs as an operator runs them. Each error must be one line, the exit status must
-//! tell the outcome, and logs must have the expected format.
+//! Tests the binaries as an operator runs them. Each error must be one line, the exit status must
+//! indicate the outcome, and logs must have the expected format.
 
 mod dev;
 pub(crate) mod printed_commands;
@@ -56,11 +56,11 @@ fn each_error_of_a_configuration_is_one_line_that_names_the_field() {
         let config = cluster.directory.path().join("bad.json");
         std::fs::write(&config, &text).expect("a file");
         let output = cluster.node(&["--log-level=error", "bad.json", index]);
-        let said = self::text(&output.stderr);
-        assert_eq!(output.status.code(), Some(1), "{text}: {said}");
-        assert_eq!(said.lines().count(), 1, "{text}: {said}");
+        let printed = self::text(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{text}: {printed}");
+        assert_eq!(printed.lines().count(), 1, "{text}: {printed}");
         for word in words {
-            assert!(said.contains(word), "{text}: {said:?} does not say {word:?}");
+            assert!(printed.contains(word), "{text}: {printed:?} does not say {word:?}");
         }
     }
     let missing = cluster.node(&["missing.json", "0"]);
@@ -93,10 +93,10 @@ fn a_port_or_directory_in_use_is_named() {
         object["nodes"][0][other] = json!("127.0.0.1:0");
         std::fs::write(cluster.directory.path().join("again.json"), object.to_string()).expect("a file");
         let output = cluster.node(&["--log-level=error", "again.json", "0"]);
-        let said = text(&output.stderr);
+        let printed = text(&output.stderr);
         assert!(
-            !output.status.success() && said.contains(&format!("nodes[0].{field}")) && said.contains("in use"),
-            "{said}"
+            !output.status.success() && printed.contains(&format!("nodes[0].{field}")) && printed.contains("in use"),
+            "{printed}"
         );
     }
     let mut object = good.clone();
@@ -104,29 +104,29 @@ fn a_port_or_directory_in_use_is_named() {
     object["nodes"][0]["store"] = json!("127.0.0.2:0");
     std::fs::write(cluster.directory.path().join("again.json"), object.to_string()).expect("a file");
     let output = cluster.node(&["--log-level=error", "again.json", "0"]);
-    let said = text(&output.stderr);
-    assert!(!output.status.success() && said.contains("nodes[0].data") && said.contains("in use"), "{said}");
+    let printed = text(&output.stderr);
+    assert!(!output.status.success() && printed.contains("nodes[0].data") && printed.contains("in use"), "{printed}");
     assert!(cluster.terminate(0).success());
 }
 
 #[test]
-fn replacing_is_refused_where_it_would_do_nothing() {
+fn node_replace_is_refused_where_it_would_have_no_effect() {
     let mut cluster = Cluster::new(3, &[]);
     let replace = |cluster: &Cluster, index: &str, peer: &str| {
         let output = cluster.node(&["--log-level=error", "replace", "config.json", index, peer]);
         (output.status.code(), text(&output.stdout) + &text(&output.stderr))
     };
-    let (status, said) = replace(&cluster, "0", "1");
-    assert!(status == Some(1) && said.contains("nodes[0].data"), "{said}");
+    let (status, printed) = replace(&cluster, "0", "1");
+    assert!(status == Some(1) && printed.contains("nodes[0].data"), "{printed}");
     cluster.start(0);
-    let (status, said) = replace(&cluster, "0", "1");
-    assert!(status == Some(1) && said.contains("in use"), "a node that runs would not notice: {said}");
+    let (status, printed) = replace(&cluster, "0", "1");
+    assert!(status == Some(1) && printed.contains("in use"), "a node that runs would not notice: {printed}");
     assert!(cluster.terminate(0).success());
     assert_eq!(replace(&cluster, "0", "1"), (Some(0), "node 0 knew no store of node 1\n".into()));
-    let (status, said) = replace(&cluster, "0", "3");
-    assert!(status == Some(1) && said.contains("no node 3"), "{said}");
-    let (status, said) = replace(&cluster, "0", "0");
-    assert!(status == Some(1) && said.contains("itself"), "{said}");
+    let (status, printed) = replace(&cluster, "0", "3");
+    assert!(status == Some(1) && printed.contains("no node 3"), "{printed}");
+    let (status, printed) = replace(&cluster, "0", "0");
+    assert!(status == Some(1) && printed.contains("itself"), "{printed}");
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn logs_are_text_or_json_at_the_wanted_level() {
 }
 
 #[test]
-fn logcat_prints_a_line_a_slot() {
+fn logcat_prints_one_line_per_slot() {
     let mut cluster = Cluster::started(1, &[("initial_feature_level", json!(1))]);
     cluster.put(0, "k", "value0", None).expect("an answer");
     assert_eq!(cluster.ask(0, "POST", "/upgrade", None).expect("an answer").status, 200);
@@ -177,7 +177,7 @@ fn logcat_prints_a_line_a_slot() {
     assert!((0..3).all(|number| printed.lines().any(|line| line.contains(&format!("value{number}")))), "{printed}");
     assert!(printed.contains("# snapshot of slot 0: 0 keys, 0 deleted, 0 sessions; entries from 0 on"), "{printed}");
     assert!(printed.contains("# with all entries: 1 keys, "), "{printed}");
-    // The form that programs know since the first release.
+    // Scripts have been able to rely on this format since the first release.
     let write = r#"Apply(Write { puts: [Put { key: "k", val: "value0", ver: None }], atomic: false })"#;
     // The node's own registration may share the slot.
     let mut operations = printed.lines().filter_map(|line| line.splitn(3, ": ").nth(2)).flat_map(|all| all.split("; "));
@@ -190,8 +190,8 @@ fn logcat_prints_a_line_a_slot() {
     );
     for (directory, why) in [("missing", "there is no directory"), ("", "data0")] {
         let output = logcat(&cluster.directory.path().join(directory));
-        let said = text(&output.stderr);
-        assert!(output.status.code() == Some(1) && said.lines().count() == 1 && said.contains(why), "{said}");
+        let message = text(&output.stderr);
+        assert!(output.status.code() == Some(1) && message.lines().count() == 1 && message.contains(why), "{message}");
     }
     let help = Command::new(program("logcat")).arg("--help").output().expect("the program runs");
     assert!(text(&help.stdout).contains("Exit status: 0 printed; 1 could not be read; 2 wrong usage"), "{help:?}");
@@ -250,8 +250,8 @@ fn a_cluster_in_one_process_suggests_its_console_and_a_command_that_works() {
     let child = command.stderr(log.reopen().expect("the file opens")).spawn().expect("the program runs");
     let [console, write] = ["Open the console:", "Write a first key:"].map(|label| {
         until(label, || {
-            let said = std::fs::read_to_string(log.path()).ok()?;
-            Some(said.split_once(label)?.1.split_once('\n')?.0.trim().to_owned())
+            let printed = std::fs::read_to_string(log.path()).ok()?;
+            Some(printed.split_once(label)?.1.split_once('\n')?.0.trim().to_owned())
         })
     });
     for (line, expected) in [(format!("curl {console}"), "console/main.js"), (write, r#""val":"world""#)] {
@@ -296,13 +296,13 @@ fn the_members_cannot_be_changed_by_editing_the_configuration() {
     alone["nodes"].as_array_mut().expect("an array").truncate(1);
     std::fs::write(cluster.directory.path().join("alone.json"), alone.to_string()).expect("a file");
     let output = cluster.node(&["--log-level=error", "alone.json", "0"]);
-    let said = text(&output.stderr);
-    assert!(output.status.code() == Some(1) && said.contains("nodes[0].data"), "{said}");
-    assert!(said.contains("a cluster of 3 nodes, and the configuration has 1"), "{said}");
+    let printed = text(&output.stderr);
+    assert!(output.status.code() == Some(1) && printed.contains("nodes[0].data"), "{printed}");
+    assert!(printed.contains("a cluster of 3 nodes, and the configuration has 1"), "{printed}");
 }
 
 #[test]
-fn a_mistyped_level_is_refused_and_a_log_that_cannot_be_written_ends_nothing() {
+fn a_mistyped_log_level_is_refused_and_an_unwritable_log_does_not_stop_the_node() {
     let run = |arguments: &[&str]| {
         Command::new(program("node")).args(arguments).env_remove("RUST_LOG").output().expect("the program runs")
     };

@@ -1,4 +1,4 @@
-//! The commands that nodes print, run by a shell as they are printed.
+//! Tests that the commands that nodes print work when a shell runs them unchanged.
 
 use crate::access::security::{node, tls};
 use crate::cluster::members::member;
@@ -18,7 +18,8 @@ impl Drop for Started {
     }
 }
 
-/// `command` in a shell that finds the programs only under their long names.
+/// Returns a shell that runs `command`. It finds the binaries only under their long names, such as
+/// `paxos-kv`.
 fn shell(cluster: &Cluster, command: &str) -> Command {
     let mut shell = Command::new("/bin/sh");
     let directory = cluster.directory.path();
@@ -39,7 +40,7 @@ fn done(cluster: &Cluster, command: &str) -> String {
     text(&output.stdout)
 }
 
-/// A recovered cluster has another name, so of each certificate only the host counts.
+/// A recovered cluster has a new name, so only the host name in each certificate can be verified.
 #[test]
 fn an_encrypted_cluster_is_recovered_and_grows_with_certificates_for_hosts() {
     let mut options = tls("required", "required");
@@ -60,9 +61,9 @@ fn an_encrypted_cluster_is_recovered_and_grows_with_certificates_for_hosts() {
     done(&cluster, &format!("{first} put k secret"));
     cluster.terminate(0);
 
-    let said = done(&cluster, r#"paxos-node recover data0 --into "it's new" --accept-lost-writes"#);
-    assert!(said.contains("`paxos-kv member add`"), "{said}");
-    let _recovered = start(&cluster, said.lines().last().unwrap());
+    let output = done(&cluster, r#"paxos-node recover data0 --into "it's new" --accept-lost-writes"#);
+    assert!(output.contains("`paxos-kv member add`"), "{output}");
+    let _recovered = start(&cluster, output.lines().last().unwrap());
     let added = done(&cluster, &format!("{first} member add {rpc} --http {http}"));
     let added: Value = serde_json::from_str(&added).unwrap();
     let command = added["command"].as_str().unwrap().replace(" FILE", " 'the options'");
@@ -75,8 +76,8 @@ fn an_encrypted_cluster_is_recovered_and_grows_with_certificates_for_hosts() {
     done(&cluster, &format!("{first} put other v"));
 
     drop(joined);
-    let said = done(&cluster, "paxos-node recover data/node1 --into again --accept-lost-writes");
-    let _again = start(&cluster, said.lines().last().unwrap());
+    let output = done(&cluster, "paxos-node recover data/node1 --into again --accept-lost-writes");
+    let _again = start(&cluster, output.lines().last().unwrap());
     assert_eq!(done(&cluster, &format!("{} get --raw k", kv(&http))), "secret");
 }
 
@@ -95,12 +96,12 @@ fn a_printed_command_demands_certificates_as_the_cluster_does() {
     assert!(added.contains(" --client-cert-auth "), "{added}");
     cluster.terminate(0);
     for from in [&["data0"][..], &["config.json", "0"]] {
-        let said = node(&cluster, &[&["recover"], from, &["--into", "new", "--accept-lost-writes"]].concat());
-        assert!(said.ends_with(" --client-cert-auth"), "{said}");
+        let output = node(&cluster, &[&["recover"], from, &["--into", "new", "--accept-lost-writes"]].concat());
+        assert!(output.ends_with(" --client-cert-auth"), "{output}");
     }
 }
 
-/// The certificates are made for another cluster's name, so of each only the host counts.
+/// The certificates name another cluster, so only the host name in each can be verified.
 #[test]
 fn an_empty_disk_is_fenced_by_a_member_whose_host_it_does_not_know() {
     let mut options = tls("required", "optional");
@@ -117,9 +118,10 @@ fn an_empty_disk_is_fenced_by_a_member_whose_host_it_does_not_know() {
     let added = member(&cluster, &["add", &rpc, "--http", &http]);
     cluster.join(&added["command"].as_str().unwrap().replace(" FILE", " config.json"));
     until("the node to vote", || {
-        cluster.ask(0, "GET", "/members", None).filter(|told| told.body["members"][1]["role"] == "voter")
+        cluster.ask(0, "GET", "/members", None).filter(|answer| answer.body["members"][1]["role"] == "voter")
     });
-    // On a loaded machine the call may come after the listening time. Then the test tries again.
+    // A node with an empty disk waits only briefly for peers before it bootstraps. On a loaded
+    // machine the peer may connect too late, and the test then retries.
     until("the fence", || {
         cluster.kill(0);
         fs::remove_dir_all(cluster.data(0)).unwrap();
@@ -139,10 +141,11 @@ fn a_recovered_node_listens_where_it_did_and_may_do_so_without_tls() {
     let moved =
         json!({"data": cluster.data(0), "rpc": "192.0.2.1:1", "http": "192.0.2.1:2", "listen": {"http": "[::]:3"}});
     fs::write(cluster.directory.path().join("moved.json"), json!({"nodes": [moved]}).to_string()).unwrap();
-    let said = node(&cluster, &["recover", "moved.json", "0", "--into", "new", "--accept-lost-writes"]);
-    assert!(said.contains("--rpc 192.0.2.1:1 ") && said.contains("--listen-http '[::]:3' --config "), "{said}");
-    assert!(said.ends_with(" --insecure"), "{said}");
-    // A release leaves no record of its options, and neither has this node.
-    let said = node(&cluster, &["recover", "data0", "--into", "bare", "--accept-lost-writes"]);
-    assert!(said.contains("without TLS") && said.contains("--config FILE"), "{said}");
+    let output = node(&cluster, &["recover", "moved.json", "0", "--into", "new", "--accept-lost-writes"]);
+    assert!(output.contains("--rpc 192.0.2.1:1 ") && output.contains("--listen-http '[::]:3' --config "), "{output}");
+    assert!(output.ends_with(" --insecure"), "{output}");
+    // Nodes of earlier releases do not record their options, and this node has no such record
+    // either.
+    let output = node(&cluster, &["recover", "data0", "--into", "bare", "--accept-lost-writes"]);
+    assert!(output.contains("without TLS") && output.contains("--config FILE"), "{output}");
 }

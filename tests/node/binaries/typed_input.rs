@@ -1,4 +1,5 @@
-//! Input as people type and paste it, and messages that name the next step.
+//! Tests that the binaries accept input as people type and paste it, and that their errors name the
+//! next step.
 
 use crate::access::security::{node, tls};
 use flate2::Compression;
@@ -15,8 +16,8 @@ fn ready() -> Cluster {
     cluster
 }
 
-/// Runs a program in the cluster's directory, whose folder `home` is the home directory. Returns
-/// the exit status and all that was printed.
+/// Runs a command line in the cluster's directory, with its folder `home` as the home directory.
+/// Returns the exit status and all output.
 fn run(cluster: &Cluster, line: &str) -> (i32, String) {
     let directory = cluster.directory.path();
     let mut words = line.split(' ');
@@ -28,13 +29,13 @@ fn run(cluster: &Cluster, line: &str) -> (i32, String) {
 
 #[track_caller]
 fn says(cluster: &Cluster, line: &str, status: i32, words: &str) -> String {
-    let (ended, said) = run(cluster, line);
-    assert!(ended == status && said.contains(words), "{line}: {ended} {said}");
-    said
+    let (ended, output) = run(cluster, line);
+    assert!(ended == status && output.contains(words), "{line}: {ended} {output}");
+    output
 }
 
 #[test]
-fn a_lease_is_named_as_etcdctl_prints_it() {
+fn lease_ids_are_accepted_as_etcdctl_prints_them() {
     let cluster = ready();
     for id in [10, 16, 32] {
         says(&cluster, &format!("kv lease grant 10m --id {id:#x}"), 0, &format!(r#"{{"lease":{id},"ttl":600}}"#));
@@ -101,7 +102,7 @@ fn a_compaction_may_be_repeated() {
 }
 
 #[test]
-fn a_compressed_backup_is_restored_or_named() {
+fn a_compressed_backup_is_restored_or_its_format_is_reported() {
     let from = ready();
     let to = ready();
     says(&from, "kv put k packed", 0, "");
@@ -121,7 +122,7 @@ fn a_compressed_backup_is_restored_or_named() {
 }
 
 #[test]
-fn tokens_and_permissions_are_not_taken_for_something_else() {
+fn mistyped_tokens_and_permissions_are_not_misinterpreted() {
     let cluster = ready();
     let write = |name: &str, text: &str| fs::write(cluster.directory.path().join(name), text).unwrap();
     write("blank", "\n");
@@ -140,7 +141,7 @@ fn tokens_and_permissions_are_not_taken_for_something_else() {
     write("printed", &says(&cluster, &format!("{set} shop read:k"), 0, "token"));
     says(&cluster, "kv --token-file printed get k", 0, "");
     for doubtful in ["read:a/, write:b/", "read:a/*"] {
-        says(&cluster, &format!("{set} shop {doubtful}"), 0, "stands for itself");
+        says(&cluster, &format!("{set} shop {doubtful}"), 0, "is taken literally");
     }
 }
 
@@ -155,17 +156,17 @@ fn a_tilde_is_the_home_directory_unless_a_release_has_stored_data_below_it() {
     assert!(directory.join("home/paxos").is_dir() && !directory.join("~").exists());
 
     fs::rename(directory.join("home"), directory.join("~")).unwrap();
-    let said = says(&cluster, "node init home.json 0", 0, "a folder named ~");
+    let output = says(&cluster, "node init home.json 0", 0, "a folder named ~");
     says(&cluster, "node certs home.json --into=~/tls", 0, "Nothing was made");
     says(&cluster, "node certs home.json --into=~/tls --node 0=[0::2]", 0, "~/tls/node0.pem");
     says(&cluster, "node certs home.json --into=~/tls --node 0=::2", 0, "Nothing was made");
     says(&cluster, "node certs home.json --into=~/tls --node 0=::3", 0, "node0.pem");
     says(&cluster, "node certs home.json --into=~/tls --node 0=::2", 0, "Nothing was made");
-    assert!(!directory.join("home").exists(), "{said}");
+    assert!(!directory.join("home").exists(), "{output}");
 }
 
 #[test]
-fn a_new_node_is_led_to_its_certificate() {
+fn messages_show_how_to_create_the_certificate_of_a_new_node() {
     let mut options = tls("required", "optional");
     for file in ["certificate", "key"] {
         options[file] = options[file].as_str().unwrap().replace("tls/", "~/tls/").into();
@@ -180,11 +181,11 @@ fn a_new_node_is_led_to_its_certificate() {
     crate::levels::until_ready(&cluster, 0);
 
     let add = format!("kv member add {} --http {}", cluster.address(), cluster.address());
-    let said = says(&cluster, &add, 0, "node certs CONFIG --node 1=127.0.0.1\n");
-    let added: Value = serde_json::from_str(said.lines().next().unwrap()).unwrap();
+    let output = says(&cluster, &add, 0, "node certs CONFIG --node 1=127.0.0.1\n");
+    let added: Value = serde_json::from_str(output.lines().next().unwrap()).unwrap();
     let join = added["command"].as_str().unwrap().replace(" FILE", " config.json");
-    let said = says(&cluster, &join, 1, "node certs config.json --node 1=127.0.0.1");
-    assert!(said.contains("home/tls/node1.pem"), "{said}");
+    let output = says(&cluster, &join, 1, "node certs config.json --node 1=127.0.0.1");
+    assert!(output.contains("home/tls/node1.pem"), "{output}");
     for url in ["https://127.0.0.1", "https://127.0.0.1:3000", "127.0.0.1:3000/"] {
         says(&cluster, &format!("node certs config.json --node 1={url}"), 2, "no URL");
     }

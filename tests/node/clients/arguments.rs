@@ -1,4 +1,4 @@
-//! No binary takes data for a request for help.
+//! Tests that no binary mistakes an argument such as the value `-hunter2` for the option `-h`.
 
 use paxos_harness::{Cluster, kv, program, text};
 use std::process::Command;
@@ -15,7 +15,7 @@ fn exit_with(status: i32, lines: &str) {
 }
 
 #[test]
-fn a_word_that_may_be_data_gets_no_help() {
+fn an_argument_that_may_be_data_does_not_print_the_help() {
     exit_with(
         2,
         "kv put k -hunter2, kv put k -h, kv put k --help, kv put put -h, kv put k -h db -p 1, kv put -h v, kv put -h -h,
@@ -27,7 +27,7 @@ fn a_word_that_may_be_data_gets_no_help() {
 }
 
 #[test]
-fn a_request_for_help_gets_it() {
+fn a_help_or_version_option_succeeds() {
     exit_with(
         0,
         "kv -h, kv --help, kv -V, kv --help put, kv help put, kv put -h, kv get --help, kv put k v --help,

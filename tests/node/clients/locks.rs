@@ -1,6 +1,7 @@
-//! The lock of `kv` and of both libraries, and the examples of `docs/reference/locks.md`.
+//! Tests the distributed lock in `kv` and in the Rust and Python clients, and the examples of
+//! `docs/reference/locks.md`.
 
-use super::revisions::{Running, started, store_at};
+use super::revisions::{Running, start_cluster, store_at};
 use super::{finished, python, urls};
 use crate::kv::proxy::{Way, way};
 use paxos_client::{Lock, Operation, Store, Txn};
@@ -36,7 +37,7 @@ fn until_contenders(store: &Store, count: usize) {
     until("the contenders", || store.list(format!("{NAME}/")).ok().filter(|queue| queue.records.len() == count));
 }
 
-/// Adds 1 to the counter. Returns whether that is known to be done.
+/// Adds 1 to the counter. Returns whether the write is known to have succeeded.
 fn increment(store: &Store, lock: &Lock) -> bool {
     let count: i64 = until("the counter", || store.get("counter").ok()).val.parse().unwrap_or(0);
     let put = Operation::put("counter", (count + 1).to_string());
@@ -47,7 +48,7 @@ fn increment(store: &Store, lock: &Lock) -> bool {
 #[ignore = "takes long: `.ci/run slow`"]
 fn a_counter_is_exact_although_holders_and_the_leader_are_paused() {
     const PYTHON: &str = include_str!("python/paused_holder.py");
-    let cluster = started(3);
+    let cluster = start_cluster(3);
     let store = store_at(&cluster.stores);
     // Two holders read the counter, and are paused before they write it. Of the first only `kv` is
     // paused, so that it cannot terminate its command.
@@ -95,10 +96,16 @@ fn a_counter_is_exact_although_holders_and_the_leader_are_paused() {
     assert!(tokens.into_inner().unwrap().is_sorted_by(|earlier, later| earlier < later));
 }
 
+struct FinalCounter {
+    value: i64,
+    /// How many writes were applied. Each should have added 1 to `value`.
+    writes: i64,
+}
+
 /// In each round a holder reads the counter, and is paused together with the leader until another
-/// holder has added 1. Then it writes. Returns the counter, and how many writes were done.
-fn count_with_late_writes(script: &str, rounds: usize) -> (i64, i64) {
-    let cluster = started(3);
+/// holder has added 1. Then the first holder writes. Returns the final state of the counter.
+fn count_with_late_writes(script: &str, rounds: usize) -> FinalCounter {
+    let cluster = start_cluster(3);
     let store = store_at(&cluster.stores);
     let waits = script.replace("kv txn", "echo read; read line; trap 'echo $?' EXIT; kv --timeout-ms=20000 txn");
     for _ in 0..rounds {
@@ -123,28 +130,28 @@ fn count_with_late_writes(script: &str, rounds: usize) -> (i64, i64) {
         lock.release().unwrap();
     }
     let counter = until("the counter", || store.record("counter").ok()?);
-    (counter.text().unwrap().parse().unwrap(), counter.version)
+    FinalCounter { value: counter.text().unwrap().parse().unwrap(), writes: counter.version }
 }
 
-/// The tests of the counter can fail: a lock alone does not protect it.
+/// Shows that the other tests of the counter can fail: a lock alone does not protect the counter.
 #[test]
 fn without_the_fencing_token_a_paused_holder_loses_an_increment() {
     let (before, compare) = example("sh").split_once("\"compare\"").unwrap();
     let unfenced = format!("{before}{}", compare.split_once('\n').unwrap().1);
-    let (count, writes) = count_with_late_writes(&unfenced, 1);
+    let FinalCounter { value: count, writes } = count_with_late_writes(&unfenced, 1);
     assert!(count < writes, "{count} after {writes} increments");
 }
 
 #[test]
 #[ignore = "a load test: `.ci/run slow`"]
 fn a_counter_stays_exact_while_one_holder_and_leader_after_the_other_is_paused() {
-    let (count, writes) = count_with_late_writes(example("sh"), 6);
+    let FinalCounter { value: count, writes } = count_with_late_writes(example("sh"), 6);
     assert!(count == writes && count >= 6, "{count} after {writes} increments");
 }
 
 #[test]
 fn kv_lock_has_the_status_of_its_command_and_releases_the_lock() {
-    let cluster = started(1);
+    let cluster = start_cluster(1);
     let store = store_at(&cluster.stores);
     for (script, status) in
         [("true", 0), ("exit 7", 7), ("kill -KILL $$", 137), ("exec kv delete $PAXOS_LOCK_KEY >&2", 124)]
@@ -175,8 +182,8 @@ fn kv_lock_has_the_status_of_its_command_and_releases_the_lock() {
 }
 
 #[test]
-fn a_command_ends_when_its_lock_may_be_lost() {
-    let cluster = started(1);
+fn kv_lock_terminates_its_command_when_the_lock_may_be_lost() {
+    let cluster = start_cluster(1);
     let store = store_at(&cluster.stores);
     let mut broken = kv_lock(&cluster, &["--ttl=600"], "echo $PAXOS_LOCK_KEY; read line");
     store.delete(&broken.line()).unwrap();
@@ -200,7 +207,7 @@ fn a_command_ends_when_its_lock_may_be_lost() {
 
 #[test]
 fn a_contender_whose_lease_has_ended_queues_again() {
-    let cluster = started(1);
+    let cluster = start_cluster(1);
     let store = store_at(&cluster.stores);
     let holder = store.lock(NAME, LONG).unwrap();
     let script = include_str!("python/queue_again.py");
@@ -224,7 +231,7 @@ fn a_contender_whose_lease_has_ended_queues_again() {
 #[test]
 fn a_lease_is_valid_from_when_its_renewal_was_sent() {
     const SCRIPT: &str = include_str!("python/lease_validity.py");
-    let cluster = started(1);
+    let cluster = start_cluster(1);
     let slow = way(&cluster.stores[0], |_| {
         let (_open, never) = mpsc::channel::<()>();
         let _ = never.recv_timeout(Duration::from_secs(1));
@@ -244,15 +251,15 @@ fn a_lease_is_valid_from_when_its_renewal_was_sent() {
 
 #[test]
 fn the_python_example_does_what_the_page_says() {
-    let cluster = started(1);
+    let cluster = start_cluster(1);
     let file = cluster.directory.path().join("example");
     std::fs::write(&file, example("python").replace("http://10.0.0.1:4000", &urls(&cluster)[0])).unwrap();
     finished(&python().args(["-m", "doctest"]).arg(file).output().unwrap());
 }
 
 #[test]
-fn a_stopped_lock_is_held_until_the_service_of_its_script_has_ended() {
-    let cluster = started(1);
+fn a_terminated_kv_lock_holds_the_lock_until_all_child_processes_have_exited() {
+    let cluster = start_cluster(1);
     let store = store_at(&cluster.stores);
     let service =
         r#"trap "trap \"\" TERM; echo stopping; read line; exit" TERM; echo runs; while :; do sleep 0.1; done"#;

@@ -1,5 +1,5 @@
-//! Tests clients written in other languages: the unchanged clients of the original Go
-//! implementation, and this project's own clients.
+//! Tests the clients: the unchanged clients of the original Go implementation, and this project's
+//! own `kv`, Rust client and Python client.
 
 mod arguments;
 mod locks;
@@ -40,7 +40,7 @@ fn python() -> Command {
 }
 
 #[test]
-fn the_configuration_of_the_original_is_taken_as_it_stands() {
+fn the_configuration_of_the_go_original_is_accepted_unchanged() {
     let config = Config::parse(ORIGINAL).expect("the file is a configuration");
     let found: Vec<_> = config.nodes.iter().map(|node| (node.rpc.as_str(), node.store.as_str())).collect();
     let expected = [
@@ -53,7 +53,7 @@ fn the_configuration_of_the_original_is_taken_as_it_stands() {
 }
 
 #[test]
-fn the_curl_lines_of_the_original_do_what_they_say() {
+fn the_curl_examples_of_the_go_original_work() {
     let cluster = Cluster::of_original(ORIGINAL);
     (0..3).for_each(|node| until_ready(&cluster, node));
     let curl = |node: usize, path: &str, rest: &[&str]| -> Value {
@@ -73,7 +73,7 @@ fn the_curl_lines_of_the_original_do_what_they_say() {
 }
 
 #[test]
-fn the_dictionary_of_the_original_works() {
+fn the_python_client_of_the_go_original_works() {
     let cluster = Cluster::of_original(ORIGINAL);
     (0..3).for_each(|node| until_ready(&cluster, node));
     let script = workspace().join("tests/original.py");
@@ -86,7 +86,7 @@ fn urls(cluster: &Cluster) -> Vec<String> {
 }
 
 #[test]
-fn our_dictionary_works() {
+fn the_python_client_works_as_a_dictionary() {
     const SCRIPT: &str = include_str!("python/dictionary.py");
     let cluster = Cluster::started(3, &[]);
     let output = python().args(["-c", SCRIPT]).args(urls(&cluster)).output().expect("there is python3");
@@ -104,9 +104,10 @@ fn answering(answer: &'static str) -> String {
             let mut length = 0;
             let mut line = String::new();
             while client.read_line(&mut line).is_ok_and(|bytes| bytes > 2) {
-                let told = line.to_lowercase();
-                length =
-                    told.strip_prefix("content-length:").map_or(length, |told| told.trim().parse().expect("a number"));
+                let header = line.to_lowercase();
+                length = header
+                    .strip_prefix("content-length:")
+                    .map_or(length, |value| value.trim().parse().expect("a number"));
                 line.clear();
             }
             let _ = client.read_exact(&mut vec![0; length]);
@@ -126,7 +127,7 @@ fn answering(answer: &'static str) -> String {
 const BROKEN: &str = include_str!("python/bad_answers.py");
 
 #[test]
-fn our_dictionary_tells_what_came_of_a_request_whatever_is_answered() {
+fn the_python_client_classifies_the_outcome_of_every_bad_answer() {
     let good = answering("HTTP/1.1 200 OK\r\ncontent-length: 29\r\n\r\n{\"key\":\"k\",\"val\":\"1\",\"ver\":1}");
     let deep = format!("HTTP/1.1 200 OK\r\n\r\n{}", "[".repeat(100_000));
     let answers = [
@@ -165,7 +166,7 @@ fn our_dictionary_tells_what_came_of_a_request_whatever_is_answered() {
 /// The Python client must keep to its timeout when a node accepts connections and never answers,
 /// when a name is slow to resolve, and when an answer arrives byte by byte.
 #[test]
-fn our_dictionary_leaves_a_node_that_hangs() {
+fn the_python_client_gives_up_on_a_node_that_hangs() {
     const SCRIPT: &str = include_str!("python/hanging_node.py");
     let hangs = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = format!("http://{}", hangs.local_addr().expect("an address"));
@@ -174,20 +175,20 @@ fn our_dictionary_leaves_a_node_that_hangs() {
     assert_eq!(finished(&output), "done\n");
 }
 
-/// Values that Python cannot read as JSON, or not write.
+/// Uses values that Python cannot parse as JSON, or cannot serialize.
 #[test]
-fn our_dictionary_takes_any_value_that_others_wrote() {
+fn the_python_client_reads_any_value_that_other_clients_wrote() {
     const SCRIPT: &str = include_str!("python/foreign_values.py");
     let cluster = Cluster::started(1, &[]);
     for (key, val) in [("deep", "["), ("long", "9")] {
-        let put = || cluster.put(0, key, &val.repeat(100_000), None).filter(|told| told.status == 200);
+        let put = || cluster.put(0, key, &val.repeat(100_000), None).filter(|answer| answer.status == 200);
         until("a write", put);
     }
     let output = python().args(["-c", SCRIPT]).args(urls(&cluster)).output().expect("there is python3");
     assert_eq!(finished(&output), "done\n");
 }
 
-/// A proxy that loses the answers to every other write stands before the node.
+/// A proxy in front of the node drops the answer to every second write.
 #[test]
 fn a_write_in_a_session_is_done_once_whoever_repeats_it() {
     const SCRIPT: &str = include_str!("python/repeated_write.py");
@@ -203,7 +204,7 @@ fn a_write_in_a_session_is_done_once_whoever_repeats_it() {
 }
 
 #[test]
-fn the_python_package_has_the_version_of_the_programs() {
+fn the_python_package_has_the_same_version_as_the_binaries() {
     let project: toml::Table = include_str!("../../../clients/pyproject.toml").parse().expect("it is TOML");
     assert_eq!(project["project"]["version"].as_str(), Some(env!("CARGO_PKG_VERSION")));
 }
@@ -212,10 +213,16 @@ fn the_python_package_has_the_version_of_the_programs() {
 /// have an unknown outcome.
 const COUNT: &str = include_str!("python/count.py");
 
-/// Runs `clients` copies of the script `COUNT` concurrently, and calls `meanwhile` while they run.
-/// Client `i` tries node `i % 3` first. Returns the total numbers of increments that were done and
-/// that have an unknown outcome.
-fn count(cluster: &mut Cluster, clients: usize, each: usize, meanwhile: impl FnOnce(&mut Cluster)) -> (u64, u64) {
+/// Numbers of increments, by their outcome.
+#[derive(Debug, PartialEq)]
+struct Increments {
+    done: u64,
+    unknown: u64,
+}
+
+/// Runs `clients` copies of the script `COUNT` concurrently, and calls `meanwhile`
+/// while they run. Client `i` tries node `i % 3` first. Returns the totals of all clients.
+fn count(cluster: &mut Cluster, clients: usize, each: usize, meanwhile: impl FnOnce(&mut Cluster)) -> Increments {
     let running: Vec<_> = (0..clients)
         .map(|client| {
             let mut urls = urls(cluster);
@@ -226,12 +233,12 @@ fn count(cluster: &mut Cluster, clients: usize, each: usize, meanwhile: impl FnO
         })
         .collect();
     meanwhile(cluster);
-    let mut total = (0, 0);
+    let mut total = Increments { done: 0, unknown: 0 };
     for child in running {
         let text = finished(&child.wait_with_output().expect("the client ends"));
         let (done, unknown) = text.trim().split_once(' ').expect("two numbers");
-        total.0 += done.parse::<u64>().expect("a number");
-        total.1 += unknown.parse::<u64>().expect("a number");
+        total.done += done.parse::<u64>().expect("a number");
+        total.unknown += unknown.parse::<u64>().expect("a number");
     }
     total
 }
@@ -246,13 +253,13 @@ fn counter(cluster: &Cluster) -> u64 {
 fn no_increment_is_lost() {
     let mut cluster = Cluster::started(3, &[]);
     let counted = count(&mut cluster, 3, 60, |_| ());
-    assert_eq!((counted, counter(&cluster)), ((180, 0), 180));
+    assert_eq!((counted, counter(&cluster)), (Increments { done: 180, unknown: 0 }, 180));
 }
 
 #[test]
 fn no_increment_is_lost_or_done_twice_when_the_leader_is_killed() {
     let mut cluster = Cluster::started(3, &[]);
-    let (done, unknown) = count(&mut cluster, 3, 60, |cluster| {
+    let Increments { done, unknown } = count(&mut cluster, 3, 60, |cluster| {
         until("some increments", || (counter(cluster) > 20).then_some(()));
         let leader = cluster.leader(0);
         cluster.kill(leader);

@@ -1,4 +1,5 @@
-//! A request that reached no node is "not done" in all three clients, and not "unknown".
+//! Tests that all three clients report a request that reached no node as "not done", rather than as
+//! "unknown".
 
 use super::{finished, python};
 use crate::access::security::{certify, tls};
@@ -30,8 +31,8 @@ fn with_proxy<'a>(command: &'a mut Command, proxy: Option<&str>) -> &'a mut Comm
         .envs(proxy.into_iter().flat_map(|at| ["http_proxy", "https_proxy"].map(|name| (name, format!("http://{at}")))))
 }
 
-/// Asserts that `kv` and Python call writes to `endpoint` not done. They trust the CA in the
-/// directory `ca`, and show the certificate of `user`.
+/// Asserts that `kv` and the Python client report writes to `endpoint` as not done. They trust the
+/// CA in the directory `ca`, and present the certificate of `user`.
 fn is_not_done(cluster: &Cluster, endpoint: &str, ca: &str, user: &str, proxy: Option<&str>) {
     const SCRIPT: &str = include_str!("python/not_sent.py");
     let ca = format!("{ca}/ca.pem");
@@ -51,7 +52,7 @@ fn is_not_done(cluster: &Cluster, endpoint: &str, ca: &str, user: &str, proxy: O
 }
 
 #[test]
-fn a_refused_handshake_is_not_done() {
+fn a_refused_tls_handshake_is_reported_as_not_done() {
     let mut cluster = Cluster::new(1, &[("tls", tls("required", "required"))]);
     certify(&cluster);
     assert!(cluster.node(&["certs", "config.json", "--into", "other", "--user", "ada"]).status.success());
@@ -68,7 +69,7 @@ fn a_refused_handshake_is_not_done() {
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn a_failure_before_the_request_is_not_done() {
+fn a_failure_before_the_request_is_sent_is_reported_as_not_done() {
     let cluster = Cluster::new(1, &[]);
     certify(&cluster);
     let silent = TcpListener::bind("127.0.0.1:0").expect("a port is free");
@@ -76,7 +77,7 @@ fn a_failure_before_the_request_is_not_done() {
     let asks_for_password = answering("HTTP/1.1 407 X\r\ncontent-length: 0\r\n\r\n");
     for server in [&silent_at, &answering(""), &asks_for_password] {
         is_not_done(&cluster, &format!("https://{server}"), "tls", "tls/user-ada", None);
-        // Only the proxy is told this name.
+        // Only the proxy receives this name. The clients do not resolve it.
         is_not_done(&cluster, "https://node.invalid:1", "tls", "tls/user-ada", Some(server));
     }
     is_not_done(&cluster, "http://node.invalid:1", "tls", "tls/user-ada", Some(&asks_for_password));
@@ -116,7 +117,7 @@ fn a_restore_whose_first_request_finds_no_node_is_not_done() {
 }
 
 #[test]
-fn a_connection_that_ends_after_the_request_is_unknown() {
+fn a_connection_that_closes_after_the_request_gives_an_unknown_outcome() {
     let client = Client::new(&[format!("http://{}", answering(""))], 20_000, Credentials::default());
     let written = client.write_in("7.0", 1, client.key_request("DELETE", "k"));
     assert!(matches!(written, Err(Failure::Unknown(_))), "{written:?}");

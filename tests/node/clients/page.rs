@@ -1,4 +1,5 @@
-//! The examples of `docs/reference/kv.md` and `docs/reference/clients.md` do what the pages say.
+//! Runs the examples of `docs/reference/kv.md` and `docs/reference/clients.md`, and compares their
+//! output with the pages.
 
 use super::{finished, python, urls};
 use paxos_harness::background::until_registered;
@@ -15,12 +16,12 @@ const OTHER: &str = "http://10.0.1.1:4000";
 const ETCD: &str = "10.0.0.9:2379";
 const IMPORTING: &str = "http://10.0.2.1:4000";
 
-/// The blocks of code in `language`.
+/// Returns the page's code blocks in `language`.
 fn blocks(page: &'static str, language: &str) -> impl Iterator<Item = &'static str> {
     page.split("```").skip(1).step_by(2).filter_map(move |block| block.strip_prefix(language)?.strip_prefix('\n'))
 }
 
-/// A line as it is compared: slots and the times of backups differ from run to run.
+/// Cuts a line off at its first slot or backup time, because these differ from run to run.
 fn without_slot(line: &str) -> String {
     let slot = ["/backup-", "\"slot\":", "\"since\":"].into_iter().find_map(|name| line.find(name));
     line[..slot.unwrap_or(line.len())].to_owned()
@@ -77,7 +78,7 @@ fn the_commands_print_what_the_page_says() {
     }
 }
 
-/// The first lines that a command prints, which then goes on until it is stopped.
+/// Returns the first `count` lines of a command that never exits by itself, and stops the command.
 fn first_lines(command: &mut Command, count: usize) -> String {
     let mut child = command.stdout(Stdio::piped()).spawn().expect("there is a shell");
     let lines = BufReader::new(child.stdout.take().expect("the output is piped")).lines();

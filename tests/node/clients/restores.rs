@@ -1,4 +1,4 @@
-//! The watchers of all three clients notice that their cluster was restored or rebuilt.
+//! Tests that the watchers of all three clients notice when their cluster was restored or rebuilt.
 
 use super::{finished, python, urls};
 use paxos_client::nodes::Client;
@@ -10,24 +10,31 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::process::Command;
 
-/// The cluster ID, the value and the version in each answer of a mock node.
-const ANSWERS: [(Option<&str>, &str, u64); 13] = [
-    (None, "first", 5),
-    // The feature level is raised, and then a node of a release answers.
-    (Some("a"), "first", 5),
-    (None, "second", 6),
-    (Some("b"), "higher", 9),
-    (Some("b"), "higher", 9),
-    (Some("c"), "higher", 9),
-    (Some("c"), "higher", 9),
-    (None, "lower", 2),
-    (None, "lower", 2),
-    (None, "equal", 2),
-    (None, "equal", 2),
-    (None, "last", (1 << 53) - 1),
-    (None, "", (1 << 53) - 1),
+/// One answer of a mock node to a read of the watched key.
+struct MockAnswer {
+    cluster_id: Option<&'static str>,
+    val: &'static str,
+    ver: u64,
+}
+
+/// The answers of the mock node, in order.
+const ANSWERS: [MockAnswer; 13] = [
+    MockAnswer { cluster_id: None, val: "first", ver: 5 },
+    // The feature level is raised, and then a node of an earlier release answers without an ID.
+    MockAnswer { cluster_id: Some("a"), val: "first", ver: 5 },
+    MockAnswer { cluster_id: None, val: "second", ver: 6 },
+    MockAnswer { cluster_id: Some("b"), val: "higher", ver: 9 },
+    MockAnswer { cluster_id: Some("b"), val: "higher", ver: 9 },
+    MockAnswer { cluster_id: Some("c"), val: "higher", ver: 9 },
+    MockAnswer { cluster_id: Some("c"), val: "higher", ver: 9 },
+    MockAnswer { cluster_id: None, val: "lower", ver: 2 },
+    MockAnswer { cluster_id: None, val: "lower", ver: 2 },
+    MockAnswer { cluster_id: None, val: "equal", ver: 2 },
+    MockAnswer { cluster_id: None, val: "equal", ver: 2 },
+    MockAnswer { cluster_id: None, val: "last", ver: (1 << 53) - 1 },
+    MockAnswer { cluster_id: None, val: "", ver: (1 << 53) - 1 },
 ];
-/// What a watcher makes of them; `!` is the notice of a restore.
+/// What a watcher must report for [`ANSWERS`]. `!` stands for the notice of a restore.
 const SEEN: &str = "first second ! higher ! higher ! lower ! equal last ";
 
 /// Starts a mock node that gives [`ANSWERS`], and then refuses all requests.
@@ -39,7 +46,9 @@ fn node() -> String {
         for mut stream in listener.incoming().flatten() {
             BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
             let (status, id, body) = match ANSWERS.get(number) {
-                Some((id, val, ver)) => (200, *id, json!({"key": "k", "val": val, "ver": ver}).to_string()),
+                Some(MockAnswer { cluster_id, val, ver }) => {
+                    (200, *cluster_id, json!({"key": "k", "val": val, "ver": ver}).to_string())
+                }
                 None => (403, None, json!({"error": "forbidden"}).to_string()),
             };
             let id = id.map(|id| format!("paxos-cluster-id: {id}\r\n")).unwrap_or_default();

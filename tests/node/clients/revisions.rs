@@ -1,4 +1,5 @@
-//! `kv` and both libraries at feature level 2: lists, transactions, watches, leases and users.
+//! Tests `kv` and the Rust and Python clients with the features of level 2: listings, transactions,
+//! watches, leases and users.
 
 use super::{finished, python, urls};
 use crate::access::security::node;
@@ -15,7 +16,7 @@ use std::sync::mpsc::{self, Receiver};
 use std::thread;
 use std::time::Duration;
 
-pub(super) fn started(nodes: usize) -> Cluster {
+pub(super) fn start_cluster(nodes: usize) -> Cluster {
     let cluster = Cluster::started(nodes, &[]);
     until_registered(&cluster);
     cluster
@@ -50,7 +51,7 @@ impl Running {
         self.child.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
     }
 
-    /// The exit status, once no process has the output open any more.
+    /// Waits until no process has the output open any more, and returns the exit status.
     pub(super) fn status(&mut self) -> Option<i32> {
         assert_eq!(self.lines.recv_timeout(3 * PATIENCE), Err(mpsc::RecvTimeoutError::Disconnected));
         self.child.wait().unwrap().code()
@@ -73,7 +74,7 @@ fn done(addresses: &[String], arguments: &[&str]) -> Vec<Value> {
 
 #[test]
 fn the_rust_client_has_transactions_and_leases_for_any_bytes() {
-    let cluster = started(1);
+    let cluster = start_cluster(1);
     let store = store_at(&cluster.stores);
     let key = b"k/\xff\0+";
     let other = "k/empty";
@@ -126,13 +127,13 @@ fn the_rust_client_has_transactions_and_leases_for_any_bytes() {
 #[test]
 fn the_python_client_has_transactions_and_leases_for_any_bytes() {
     const SCRIPT: &str = include_str!("python/transactions_and_leases.py");
-    let cluster = started(1);
+    let cluster = start_cluster(1);
     finished(&python().args(["-c", SCRIPT]).args(urls(&cluster)).output().unwrap());
 }
 
 #[test]
 fn kv_has_binary_values_and_leases() {
-    let cluster = started(1);
+    let cluster = start_cluster(1);
     let all = &cluster.stores;
     let file = cluster.directory.path().join("file");
     let path = file.to_str().unwrap();
@@ -166,7 +167,7 @@ fn kv_has_binary_values_and_leases() {
 
 #[test]
 fn a_listing_of_several_pages_has_one_revision() {
-    let cluster = started(1);
+    let cluster = start_cluster(1);
     let store = store_at(&cluster.stores);
     for hundred in 0..11 {
         let puts = (0..100).map(|one| Operation::put(format!("k/{hundred:02}{one:02}"), "v"));
@@ -190,7 +191,7 @@ fn a_listing_of_several_pages_has_one_revision() {
 
 #[test]
 fn a_transaction_whose_answer_is_lost_is_done_once() {
-    let cluster = started(1);
+    let cluster = start_cluster(1);
     let store = store_at(&cluster.stores);
     let node = &cluster.stores[0];
     let lossy = way(node, |request| if request.starts_with(b"POST /txn") { Way::Loses } else { Way::Through });
@@ -238,8 +239,8 @@ fn watchers(addresses: impl Fn() -> Vec<String>) -> [Box<dyn FnMut() -> String>;
 }
 
 #[test]
-fn a_watch_goes_on_at_another_node_when_its_own_hangs() {
-    let cluster = started(3);
+fn a_watch_fails_over_when_its_node_hangs() {
+    let cluster = start_cluster(3);
     let store = store_at(&cluster.stores[1..]);
     let mut watchers = watchers(|| cluster.stores.clone());
     let mut expect = |revision: i64| watchers.iter_mut().for_each(|next| assert_eq!(next(), revision.to_string()));
@@ -255,7 +256,8 @@ fn a_watch_goes_on_at_another_node_when_its_own_hangs() {
     expect(revision + 1);
 }
 
-/// A fake node whose streams break within a line, end with an error, and report a compaction.
+/// Starts a fake node whose watch streams break off within a line, end with an error, and report a
+/// compaction. Returns its address.
 fn breaking() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -298,7 +300,7 @@ fn a_watch_resumes_after_its_last_whole_line_and_reports_a_compaction() {
 
 #[test]
 fn kv_watch_of_events_ends_when_nobody_reads() {
-    let cluster = started(1);
+    let cluster = start_cluster(1);
     let mut watch = Command::new(program("kv"));
     watch.args(["watch", "--prefix=", "--endpoint", &urls(&cluster)[0]]).stdout(Stdio::piped());
     let mut watch = watch.spawn().unwrap();
@@ -308,7 +310,7 @@ fn kv_watch_of_events_ends_when_nobody_reads() {
 
 #[test]
 fn kv_prepares_users_enforces_them_and_rotates_a_token() {
-    let cluster = started(1);
+    let cluster = start_cluster(1);
     let with = |token: &str, arguments: &[&str]| {
         let file = cluster.directory.path().join("token");
         std::fs::write(&file, token).unwrap();

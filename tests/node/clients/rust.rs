@@ -1,4 +1,4 @@
-//! The Rust client: what it writes is done once, whatever happens to nodes and to its session.
+//! Tests the Rust client. Each write must be applied once, even if nodes fail or its session ends.
 
 use paxos_client::{Error, Options, Store};
 use paxos_harness::{Cluster, until};
@@ -39,7 +39,7 @@ fn a_session_writes_once_while_nodes_are_killed_and_after_it_has_ended() {
 }
 
 #[test]
-fn an_error_says_what_became_of_the_request() {
+fn each_error_of_the_rust_client_states_the_outcome() {
     let cluster = Cluster::started(1, &[]);
     let store = store(&cluster);
     assert_eq!(store.put("a/b", "1").map(|entry| entry.ver), Ok(1));

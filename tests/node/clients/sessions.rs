@@ -1,4 +1,4 @@
-//! What the Python client makes of a session that ends with a write in it.
+//! Tests how the Python client handles a session that ends while a write is in progress.
 
 use super::{finished, python};
 

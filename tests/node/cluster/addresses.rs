@@ -7,7 +7,7 @@ use std::io::Write;
 use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 
-/// A host with the names in `hosts`.
+/// A simulated host. The file `hosts` in its directory becomes its `/etc/hosts`.
 struct Host(TempDir);
 
 const NODES: &str = r#"[
@@ -22,7 +22,7 @@ fn namespaces(script: &str) -> Command {
 }
 
 impl Host {
-    /// Returns none, and says so, where namespaces cannot be made.
+    /// Returns `None`, and prints the reason, if this machine does not allow namespaces.
     fn new(names: &str) -> Option<Host> {
         let tried = namespaces("ip link set lo up; mount --bind /etc /etc").output();
         if !tried.is_ok_and(|output| output.status.success()) {
@@ -87,7 +87,7 @@ fn a_node_listens_beyond_loopback_only_if_a_peer_is_on_another_host() {
 }
 
 #[test]
-fn a_node_that_other_hosts_reach_warns_of_what_everybody_may_do() {
+fn a_node_that_other_hosts_can_reach_warns_without_tls_and_users() {
     let Some(host) = Host::new("127.0.0.1 localhost\n") else { return };
     host.write("config.json", r#"[{"data": "data0", "rpc": "10.9.9.1:3000", "http": "10.9.9.1:4000"}]"#);
     let mut node = host.start();

@@ -1,4 +1,5 @@
-//! The feature level at which a cluster starts.
+//! Tests the bootstrap of a cluster: which feature level it starts at, and that empty disks do not
+//! bootstrap a second cluster.
 
 use crate::levels::until_ready;
 use paxos_harness::background::until_known;
@@ -7,7 +8,7 @@ use serde_json::{Value, json};
 
 const OPTION: &str = "initial_feature_level";
 
-/// The feature level at `node`, as soon as it is ready.
+/// Waits until `node` is ready, and returns its feature level.
 fn level(cluster: &Cluster, node: usize) -> u64 {
     until_ready(cluster, node);
     let config = until("the settings", || cluster.ask(node, "GET", "/config", None).filter(|it| it.status == 200));
@@ -35,8 +36,8 @@ fn two_of_three_nodes_start_at_the_newest_level_and_the_third_comes_later() {
     cluster.start(0);
     cluster.start(1);
     assert_eq!([0, 1].map(|node| level(&cluster, node)), [4, 4]);
-    let (status, said, why) = kv(&cluster.stores[..2], &["upgrade", "finish"]);
-    assert_eq!((status, said.trim()), (0, r#"{"level":4}"#), "{why}");
+    let (status, output, why) = kv(&cluster.stores[..2], &["upgrade", "finish"]);
+    assert_eq!((status, output.trim()), (0, r#"{"level":4}"#), "{why}");
     for number in 0..20 {
         until("a write", || cluster.put(0, &format!("k{number}"), "v", None).filter(|answer| answer.status == 200));
     }
@@ -60,13 +61,13 @@ fn the_first_request_to_a_new_cluster_may_add_a_member() {
 }
 
 #[test]
-fn nodes_that_crash_before_they_meet_still_start_at_the_newest_level() {
+fn nodes_that_crash_before_their_first_handshake_still_start_at_the_newest_level() {
     let mut cluster = Cluster::new(3, &[]);
     for node in 0..3 {
         cluster.start(node);
         cluster.kill(node);
     }
-    // Node 0 has crashed even earlier, right after it marked its store.
+    // Simulate an even earlier crash of node 0, right after it initialized its data directory.
     std::fs::remove_file(cluster.data(0).join("peers.json")).expect("the file is there");
     (0..2).for_each(|node| cluster.start(node));
     assert_eq!(level(&cluster, 0), 4);
@@ -84,31 +85,32 @@ fn a_cluster_that_was_started_at_level_0_stays_there_until_it_is_raised() {
     assert_eq!(level(&cluster, 2), 4);
 }
 
-/// Node 0 has the store that the releases leave if a node never met another: it is empty.
+/// Node 0 has an empty database, as earlier releases leave it if the node never connected to a
+/// peer.
 #[test]
-fn new_nodes_do_not_raise_a_cluster_that_has_an_older_store() {
+fn new_nodes_do_not_raise_the_level_of_a_cluster_with_an_older_data_directory() {
     let mut cluster = Cluster::new(3, &[(OPTION, json!(0)), ("election_timeout_ms", json!([600_000, 700_000]))]);
     cluster.start(0);
     cluster.kill(0);
     remove_option(&cluster);
-    // Node 0 is too patient to lead, so a new node does.
+    // The election timeout of node 0 is very long, so a new node becomes the leader.
     cluster.start(0);
     edit(&cluster, |config| config["election_timeout_ms"] = json!([300, 600]));
     cluster.start(1);
     assert_eq!((level(&cluster, 1), cluster.leader(1)), (0, 1));
-    // The level is settled, also for a majority of new nodes.
+    // The level is now fixed, even if new nodes form a majority.
     (0..2).for_each(|node| cluster.kill(node));
     (1..3).for_each(|node| cluster.start(node));
     assert_eq!(level(&cluster, 2), 0);
 }
 
 #[test]
-fn a_majority_that_lost_its_disks_founds_nothing_beside_a_node_that_refuses_it() {
+fn a_wiped_majority_does_not_bootstrap_while_a_survivor_refuses_it() {
     let mut cluster = Cluster::started(3, &[("initial_feature_level", json!(1))]);
     until("a write", || cluster.put(0, "k", "yes", None).filter(|answer| answer.status == 200));
     until("all nodes to register", || {
-        let told = cluster.ask(0, "GET", "/members", None)?;
-        told.body["members"].as_array()?.iter().all(|member| member["store"].is_string()).then_some(())
+        let response = cluster.ask(0, "GET", "/members", None)?;
+        response.body["members"].as_array()?.iter().all(|member| member["store"].is_string()).then_some(())
     });
     for node in 1..3 {
         cluster.kill(node);
@@ -136,7 +138,7 @@ fn a_majority_that_lost_its_disks_founds_nothing_beside_a_node_that_refuses_it()
 }
 
 #[test]
-fn a_file_is_refused_whose_added_nodes_would_found_a_second_cluster() {
+fn a_configuration_is_refused_if_its_added_nodes_could_bootstrap_a_second_cluster() {
     let mut cluster = Cluster::started(1, &[("snapshot_every", json!(1))]);
     for _ in 0..3 {
         until("a write", || cluster.put(0, "k", "v", None).filter(|answer| answer.status == 200));
@@ -153,10 +155,10 @@ fn a_file_is_refused_whose_added_nodes_would_found_a_second_cluster() {
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn a_survivor_keeps_its_data_apart_from_a_cluster_that_lost_disks_have_founded() {
+fn a_survivor_does_not_join_a_cluster_that_wiped_nodes_have_bootstrapped() {
     for initial in [0, 1] {
         let mut cluster = Cluster::started(3, &[("initial_feature_level", json!(initial))]);
-        // With later votes, every node saves that the first write is decided.
+        // Each node saves that the first write is decided only when it votes on a later write.
         for node in [0, 1, 2, 0] {
             until("a write", || cluster.put(node, "k", "yes", None).filter(|answer| answer.status == 200));
         }

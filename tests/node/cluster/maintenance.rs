@@ -11,8 +11,8 @@ fn size(cluster: &Cluster, node: usize, name: &str) -> u64 {
 }
 
 fn opened(cluster: &Cluster) -> String {
-    let told = until("a session", || cluster.ask(0, "POST", "/session", None).filter(|told| told.status == 200));
-    told.body["session"].as_str().expect("the name of the session").to_owned()
+    let answer = until("a session", || cluster.ask(0, "POST", "/session", None).filter(|answer| answer.status == 200));
+    answer.body["session"].as_str().expect("the name of the session").to_owned()
 }
 
 fn put_in(cluster: &Cluster, session: &str, sequence: u64, key: &str) -> Answer {
@@ -35,8 +35,8 @@ fn a_session_that_is_not_used_ends_and_one_in_use_stays() {
     let mut sequence = 0;
     let mut use_it = || {
         sequence += 1;
-        let told = put_in(&cluster, &used, sequence, "k");
-        assert_eq!((told.status, told.body["ver"].as_u64()), (200, Some(sequence)));
+        let answer = put_in(&cluster, &used, sequence, "k");
+        assert_eq!((answer.status, answer.body["ver"].as_u64()), (200, Some(sequence)));
     };
     until("a session to end", || {
         use_it();
@@ -47,9 +47,9 @@ fn a_session_that_is_not_used_ends_and_one_in_use_stays() {
         use_it();
         std::thread::park_timeout(Duration::from_millis(20));
     }
-    let told = put_in(&cluster, &unused, 2, "u");
-    let why = told.body["error"].as_str().unwrap_or_default();
-    assert!(told.status == 504 && why.contains("not open") && why.contains("unknown"), "{told:?}");
+    let answer = put_in(&cluster, &unused, 2, "u");
+    let why = answer.body["error"].as_str().unwrap_or_default();
+    assert!(answer.status == 504 && why.contains("not open") && why.contains("unknown"), "{answer:?}");
     assert_eq!(cluster.get(2, "u").expect("an answer").body["ver"], 1, "the write was not done");
 }
 
@@ -60,13 +60,13 @@ fn a_session_that_is_not_used_ends_and_one_in_use_stays() {
 /// deleted keys. If it rises between the read and the write of an absent key, the write conflicts,
 /// and this function starts over.
 fn rewrite(cluster: &Cluster, node: usize, key: &str, val: &str) -> u64 {
-    let read = until("a read", || cluster.get(node, key).filter(|told| told.status == 200)).body;
+    let read = until("a read", || cluster.get(node, key).filter(|answer| answer.status == 200)).body;
     let ver = read["ver"].as_u64().expect("a version") + 1;
-    let told = cluster.put(node, key, val, Some(ver)).expect("an answer");
-    if told.status == 409 && read["val"] == "" && told.body["val"] == "" {
+    let answer = cluster.put(node, key, val, Some(ver)).expect("an answer");
+    if answer.status == 409 && read["val"] == "" && answer.body["val"] == "" {
         return rewrite(cluster, node, key, val);
     }
-    assert_eq!(told.status, 200, "{key} at {ver}: {told:?}");
+    assert_eq!(answer.status, 200, "{key} at {ver}: {answer:?}");
     ver
 }
 
@@ -87,8 +87,8 @@ fn deleted_keys_are_forgotten_and_no_old_write_comes_back() {
             until("few deleted keys", || (size(&cluster, *node, "tombstones") <= MOST).then_some(()));
         }
         for number in 0..150 {
-            let told = cluster.put(alive[0], &format!("{round}-{number}"), "old", Some(1)).expect("an answer");
-            assert!(told.status == 409 && told.body["val"] == "", "{told:?}");
+            let answer = cluster.put(alive[0], &format!("{round}-{number}"), "old", Some(1)).expect("an answer");
+            assert!(answer.status == 409 && answer.body["val"] == "", "{answer:?}");
         }
         if round == 0 {
             // The next leader continues the work.
@@ -96,7 +96,7 @@ fn deleted_keys_are_forgotten_and_no_old_write_comes_back() {
             cluster.kill(leader);
             alive.retain(|node| *node != leader);
             let first = alive[0];
-            until("another leader", || cluster.put(first, "beside", "x", None).filter(|told| told.status == 200));
+            until("another leader", || cluster.put(first, "beside", "x", None).filter(|answer| answer.status == 200));
         }
     }
     let node = alive[0];
@@ -107,12 +107,12 @@ fn deleted_keys_are_forgotten_and_no_old_write_comes_back() {
 }
 
 #[test]
-fn nothing_is_asked_for_where_nothing_can_be_done() {
+fn the_leader_stops_proposing_to_collect_tombstones_that_cannot_be_collected() {
     const LAST: u64 = (1 << 53) - 1;
     let cluster = Cluster::started(3, &[("tombstones_max", json!(5)), ("session_timeout_ms", json!(500))]);
     for number in 0..20 {
         let key = format!("{number}");
-        until("a write", || cluster.put(0, &key, "", Some(LAST)).filter(|told| matches!(told.status, 200 | 409)));
+        until("a write", || cluster.put(0, &key, "", Some(LAST)).filter(|answer| matches!(answer.status, 200 | 409)));
     }
     assert_eq!(size(&cluster, 0, "tombstones"), 20, "a floor so high would leave no version above it");
     // The leader tries once or twice, and then leaves the log alone.
@@ -127,7 +127,7 @@ fn nothing_is_asked_for_where_nothing_can_be_done() {
 }
 
 #[test]
-fn deleted_keys_that_take_the_place_of_others_are_forgotten_too() {
+fn new_tombstones_are_collected_although_the_total_count_is_unchanged() {
     /// The floor cannot rise to this version, since it is above half of the highest one.
     const HIGH: u64 = 1 << 52;
     let cluster = Cluster::started(3, &[("tombstones_max", json!(5))]);
@@ -135,10 +135,10 @@ fn deleted_keys_that_take_the_place_of_others_are_forgotten_too() {
         let entries: Vec<Value> =
             entries.iter().map(|(key, val, ver)| json!({"key": key, "val": val, "ver": ver})).collect();
         let body = json!({"entries": entries});
-        let told = until("a write", || {
-            cluster.ask(0, "POST", "/restore", Some(body.clone())).filter(|told| told.status == 200)
+        let answer = until("a write", || {
+            cluster.ask(0, "POST", "/restore", Some(body.clone())).filter(|answer| answer.status == 200)
         });
-        assert_eq!(told.body["restored"], entries.len(), "{told:?}");
+        assert_eq!(answer.body["restored"], entries.len(), "{answer:?}");
     };
     let names: Vec<String> = (0..20).map(|number| number.to_string()).collect();
     restore(&names.iter().map(|name| (name.as_str(), "", HIGH)).collect::<Vec<_>>());

@@ -1,4 +1,4 @@
-//! Members that change while the cluster serves, as an operator changes them.
+//! Tests membership changes that an operator makes while the cluster serves clients.
 
 use crate::levels::{raised, until_ready};
 use paxos_harness::background::until_registered;
@@ -7,12 +7,12 @@ use serde_json::{Value, json};
 
 /// Runs `kv member`, and returns what it prints.
 pub(crate) fn member(cluster: &Cluster, arguments: &[&str]) -> Value {
-    let (status, said, why) = kv(&cluster.stores, &[&["member"], arguments].concat());
-    assert_eq!(status, 0, "{arguments:?}: {said}{why}");
-    serde_json::from_str(&said).unwrap_or(Value::String(said))
+    let (status, output, why) = kv(&cluster.stores, &[&["member"], arguments].concat());
+    assert_eq!(status, 0, "{arguments:?}: {output}{why}");
+    serde_json::from_str(&output).unwrap_or(Value::String(output))
 }
 
-/// Adds a node, and starts it as the cluster says.
+/// Adds a member, and starts it with the command that `kv member` prints.
 pub(crate) fn add(cluster: &mut Cluster, arguments: &[&str]) {
     let [rpc, http] = [(); 2].map(|()| cluster.address());
     let added = member(cluster, &[arguments, &[&rpc, "--http", &http]].concat());
@@ -20,15 +20,16 @@ pub(crate) fn add(cluster: &mut Cluster, arguments: &[&str]) {
 }
 
 fn roles(cluster: &Cluster) -> Vec<(u64, String)> {
-    let told = until("the members", || cluster.ask(0, "GET", "/members", None).filter(|answer| answer.status == 200));
+    let response =
+        until("the members", || cluster.ask(0, "GET", "/members", None).filter(|answer| answer.status == 200));
     let member = |member: &Value| (member["node"].as_u64().expect("a number"), member["role"].to_string());
-    told.body["members"].as_array().expect("members").iter().map(member).collect()
+    response.body["members"].as_array().expect("members").iter().map(member).collect()
 }
 
-pub(crate) fn wait(cluster: &Cluster) {
+pub(crate) fn until_members_settled(cluster: &Cluster) {
     until("the change to end", || {
-        let told = cluster.ask(0, "GET", "/members?settled=true", None)?;
-        (told.body["settled"] == true).then_some(())
+        let answer = cluster.ask(0, "GET", "/members?settled=true", None)?;
+        (answer.body["settled"] == true).then_some(())
     });
 }
 
@@ -41,7 +42,7 @@ fn a_cluster_grows_from_one_to_five_and_shrinks_again() {
     cluster.put(0, "k", "v", None).expect("an answer");
     for _ in 0..4 {
         add(&mut cluster, &["add"]);
-        wait(&cluster);
+        until_members_settled(&cluster);
     }
     let voters = |count: u64| (0..count).map(|node| (node, r#""voter""#.to_owned())).collect::<Vec<_>>();
     assert_eq!(roles(&cluster), voters(5));
@@ -61,14 +62,14 @@ fn a_cluster_grows_from_one_to_five_and_shrinks_again() {
     assert_eq!((&dry["done"], &dry["may_fail"]), (&json!(false), &json!({"before": 2, "after": 1})));
     for node in (1..5).rev() {
         member(&cluster, &["remove", &node.to_string()]);
-        // The others need it no more, even if it never runs again.
+        // The others no longer depend on the removed node, even if it never runs again.
         cluster.kill(node);
         assert_eq!(cluster.put(0, "k", "x", None).expect("an answer").status, 200);
         member(&cluster, &["remove", &node.to_string(), "--wait"]);
     }
     assert_eq!(roles(&cluster), voters(1));
     (1..5).for_each(|node| cluster.start(node));
-    // Whoever was removed knows it, says so, and serves nobody.
+    // A removed node learns of its removal, reports it, and serves no client.
     for node in 1..5 {
         until("a node to know that it was removed", || (cluster.status(node)?["removed"] == true).then_some(()));
         for path in ["/kvstore/k", "/backup?consistency=local"] {
@@ -81,13 +82,13 @@ fn a_cluster_grows_from_one_to_five_and_shrinks_again() {
 }
 
 #[test]
-fn a_dead_node_is_replaced_and_comes_back_as_nobody() {
+fn a_dead_node_is_replaced_and_refused_when_it_returns() {
     let mut cluster = raised(&[]);
     cluster.put(0, "k", "v", None).expect("an answer");
     cluster.kill(2);
     std::fs::remove_dir_all(cluster.data(2)).expect("its disk is gone");
     add(&mut cluster, &["replace", "2"]);
-    wait(&cluster);
+    until_members_settled(&cluster);
     assert_eq!(roles(&cluster).iter().map(|(node, _)| *node).collect::<Vec<_>>(), [0, 1, 3]);
     cluster.kill(1);
     assert_eq!(cluster.put(0, "k", "w", None).expect("an answer").status, 200, "the new node votes");
@@ -95,7 +96,7 @@ fn a_dead_node_is_replaced_and_comes_back_as_nobody() {
     assert!(status == 1 && why.contains("nothing was changed"), "{why}");
     cluster.start(1);
     until_ready(&cluster, 1);
-    // The old number with an empty disk, and a number that somebody else has.
+    // The replaced node starts again with its old number and an empty disk, and must be refused.
     cluster.start(2);
     until("the refusal to be logged", || text(&std::fs::read(cluster.log(2)).ok()?).contains("node 2").then_some(()));
     let refused = cluster.ask(2, "GET", "/kvstore/k?timeout_ms=500", None).expect("an answer");
@@ -140,8 +141,8 @@ fn a_node_that_was_off_finds_the_others_at_their_new_addresses() {
         until("a write", || cluster.put(node, "k", "v", None).filter(|answer| answer.status == 200));
     }
     until("both to register", || {
-        let told = cluster.ask(0, "GET", "/members", None)?;
-        let known = |node: usize| before.contains(told.body["members"][node]["rpc"].as_str().unwrap_or_default());
+        let response = cluster.ask(0, "GET", "/members", None)?;
+        let known = |node: usize| before.contains(response.body["members"][node]["rpc"].as_str().unwrap_or_default());
         (!known(0) && !known(1)).then_some(())
     });
     std::fs::write(&cluster.config, before).expect("it can be written");
@@ -156,7 +157,7 @@ fn all_nodes_change_their_addresses_at_once() {
     let mut cluster = Cluster::started(1, &[]);
     for _ in 0..2 {
         add(&mut cluster, &["add"]);
-        wait(&cluster);
+        until_members_settled(&cluster);
     }
     until_registered(&cluster);
     (0..3).for_each(|node| cluster.kill(node));
@@ -175,10 +176,10 @@ fn all_nodes_change_their_addresses_at_once() {
 
     // A new node first applies the old log, which has the old addresses.
     add(&mut cluster, &["add"]);
-    wait(&cluster);
+    until_members_settled(&cluster);
     until_ready(&cluster, 3);
 
-    // Once it is removed, it hears so even if its disk was emptied.
+    // A removed node learns of its removal even if its disk was wiped.
     member(&cluster, &["remove", "3"]);
     cluster.kill(3);
     std::fs::remove_dir_all(cluster.directory.path().join("data/node3")).expect("its data are there");
@@ -194,7 +195,7 @@ fn all_nodes_change_their_addresses_at_once() {
 fn roles_and_addresses_are_changed() {
     let mut cluster = raised(&[]);
     add(&mut cluster, &["add", "--learner"]);
-    wait(&cluster);
+    until_members_settled(&cluster);
     assert_eq!(roles(&cluster)[3], (3, r#""learner""#.to_owned()));
     assert_eq!(member(&cluster, &["promote", "3", "--wait"])["voters"], json!({"before": 3, "after": 4}));
     member(&cluster, &["demote", "0", "--wait"]);
@@ -202,7 +203,7 @@ fn roles_and_addresses_are_changed() {
     assert_eq!(roles(&cluster).into_iter().map(|(_, role)| role).collect::<Vec<_>>(), expected);
     assert_eq!(cluster.get(0, "k").expect("an answer").status, 200, "a learner serves, too");
 
-    // A node that starts at another address says so itself.
+    // A node that starts at a new address registers that address by itself.
     assert!(cluster.terminate(1).success());
     let address = cluster.address();
     let file = std::fs::read_to_string(&cluster.config).expect("a file");
@@ -212,11 +213,11 @@ fn roles_and_addresses_are_changed() {
     cluster.start(1);
     until_ready(&cluster, 1);
     let listed = until("the new address", || {
-        let told = cluster.ask(2, "GET", "/members", None)?;
-        (told.body["members"][1]["rpc"] == address.as_str()).then_some(told)
+        let answer = cluster.ask(2, "GET", "/members", None)?;
+        (answer.body["members"][1]["rpc"] == address.as_str()).then_some(answer)
     });
     assert_eq!(listed.body["members"][1]["http"], cluster.stores[1].as_str());
-    // A wrong address would cut the node off, also if it is asked itself.
+    // A wrong address would cut the node off, so it is refused, even by the node concerned.
     let free = cluster.address();
     for (node, wrong, refused) in [("1", &free, (1, "does not answer")), ("2", &address, (2, "node 1 has"))] {
         let (status, _, why) = kv(&cluster.stores[2..3], &["member", "set-address", node, wrong]);
@@ -228,7 +229,7 @@ fn roles_and_addresses_are_changed() {
 }
 
 #[test]
-fn one_node_of_three_begins_a_new_cluster() {
+fn one_node_of_three_is_recovered_into_a_new_cluster() {
     let mut cluster = raised(&[("snapshot_every", json!(64))]);
     (0..100).for_each(|number| drop(cluster.put(1, &format!("k{number}"), "v", None)));
     let running = cluster.node(&["recover", "config.json", "1", "--into", "new"]);
@@ -242,11 +243,11 @@ fn one_node_of_three_begins_a_new_cluster() {
     assert!(text(&asked.stdout).contains("answered with a conflict"), "{}", text(&asked.stdout));
     assert!(!cluster.directory.path().join("new").exists());
     let made = recover(&["--accept-lost-writes"]);
-    let said = text(&made.stdout);
-    assert!(made.status.success(), "{said}{}", text(&made.stderr));
+    let output = text(&made.stdout);
+    assert!(made.status.success(), "{output}{}", text(&made.stderr));
     let again = recover(&["--accept-lost-writes"]);
-    assert_eq!(text(&again.stdout), said, "it was made already");
-    let command = said.lines().last().expect("a command").replace("--node 1", "--node 1 --log-level=error");
+    assert_eq!(text(&again.stdout), output, "it was made already");
+    let command = output.lines().last().expect("a command").replace("--node 1", "--node 1 --log-level=error");
     let mut child = std::process::Command::new(paxos_harness::program("node"))
         .args(command.split(' ').skip(1))
         .current_dir(cluster.directory.path())

@@ -74,7 +74,7 @@ fn the_leader_is_killed_while_writes_are_in_flight_and_nothing_acknowledged_is_l
 }
 
 #[test]
-fn all_are_killed_and_started_again() {
+fn all_nodes_are_killed_and_restarted_without_losing_data() {
     let mut cluster = Cluster::started(3, &[]);
     for number in 0..50 {
         assert_eq!(cluster.put(number % 3, &format!("k{number}"), "v", Some(1)).unwrap().status, 200);
@@ -108,7 +108,7 @@ fn a_restart_replays_nothing_twice() {
 
 #[test]
 #[allow(clippy::disallowed_methods, reason = "the duration of requests is tested")]
-fn two_of_three_serve_and_one_does_not() {
+fn two_of_three_nodes_serve_but_one_alone_does_not() {
     let mut cluster = Cluster::started(3, &[]);
     cluster.put(0, "k", "a", None).unwrap();
     cluster.kill(2);
@@ -223,8 +223,8 @@ fn a_wiped_or_swapped_node_is_refused_until_it_is_replaced() {
     let alone = cluster.ask(0, "PUT", "/kvstore/k?timeout_ms=700", Some(json!({"val": "b", "ver": 9}))).unwrap();
     assert!(matches!(alone.status, 503 | 504), "a wiped node voted: {alone:?}");
     let replaced = |cluster: &Cluster, node: usize| {
-        let told = cluster.node(&["replace", cluster.config.to_str().unwrap(), &node.to_string(), "2"]);
-        assert!(told.status.success(), "{told:?}");
+        let replace_output = cluster.node(&["replace", cluster.config.to_str().unwrap(), &node.to_string(), "2"]);
+        assert!(replace_output.status.success(), "{replace_output:?}");
     };
     replaced(&cluster, 1);
     cluster.start(1);
@@ -236,7 +236,8 @@ fn a_wiped_or_swapped_node_is_refused_until_it_is_replaced() {
     until("a write", || cluster.put(2, "new", "v", None).filter(|answer| answer.status == 200));
     assert_eq!(until("a read", || cluster.get(0, "new").filter(|answer| answer.status == 200)).body["val"], "v");
 
-    // A script that goes from node to node may come to one that has the new store from the log.
+    // A script that runs `node replace` at each node may reach one that has already learned the new
+    // disk ID from the log.
     assert!(cluster.terminate(0).success());
     let late = cluster.node(&["replace", cluster.config.to_str().unwrap(), "0", "2"]);
     assert!(late.status.success() && String::from_utf8_lossy(&late.stdout).contains("already admitted"), "{late:?}");
@@ -250,7 +251,7 @@ fn a_wiped_or_swapped_node_is_refused_until_it_is_replaced() {
     std::fs::rename(&aside, cluster.data(1)).unwrap();
     for node in 0..2 {
         let output = cluster.command(node).output().unwrap();
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && said.contains("another node's"), "node {node}: {said}");
+        let printed = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && printed.contains("another node's"), "node {node}: {printed}");
     }
 }

@@ -78,30 +78,39 @@ fn logs_are_short(cluster: &Cluster) {
     });
 }
 
-/// For nodes 0 and 1: the bytes in memory, and those on the disk.
-fn takes(cluster: &Cluster) -> [(u64, u64); 2] {
+#[derive(Debug)]
+struct ResourceUsage {
+    memory_bytes: u64,
+    disk_bytes: u64,
+}
+
+/// Returns the memory and the disk space that nodes 0 and 1 use.
+fn takes(cluster: &Cluster) -> [ResourceUsage; 2] {
     [0, 1].map(|node| {
         let file = std::fs::metadata(cluster.data(node).join("data.mdb")).expect("a store");
-        (cluster.memory_kib(node, "VmRSS") << 10, file.len())
+        ResourceUsage { memory_bytes: cluster.memory_kib(node, "VmRSS") << 10, disk_bytes: file.len() }
     })
 }
 
-/// Waits until `node` has caught up, and asserts that it did so by a snapshot. `had` is the slot up
-/// to which the node knew the log before. The node's snapshot and its first log entry must now both
-/// lie beyond that slot. Calls `hold_up` before each poll of the node's status, so that a test can
-/// slow the node down.
-fn caught_up(cluster: &Cluster, node: usize, had: u64, hold_up: impl Fn()) {
+/// Waits until `node` has caught up, and asserts that it did so by a snapshot. `decided_before` is
+/// the slot up to which the node knew the log before. The node's snapshot and its first log entry
+/// must now both be beyond that slot. Calls `slow_down` before each poll of the node's status, so
+/// that a test can pause the node.
+fn caught_up(cluster: &Cluster, node: usize, decided_before: u64, slow_down: impl Fn()) {
     let decided = status(cluster, 0, "/decided");
     let begin = Instant::now();
     until("the node to catch up", || {
-        hold_up();
+        slow_down();
         let status = cluster.status(node)?;
         (number(&status, "/applied") >= decided).then_some(())
     });
     assert!(begin.elapsed() < BROUGHT_UP, "caught up after {:?}", begin.elapsed());
     let snapshot = status(cluster, node, "/snapshot");
     let first = status(cluster, node, "/first");
-    assert!(snapshot > had && first > had, "a snapshot of slot {snapshot}, entries from {first} on; it had {had}");
+    assert!(
+        snapshot > decided_before && first > decided_before,
+        "a snapshot of slot {snapshot}, entries from {first} on; it had {decided_before}"
+    );
 }
 
 /// Asserts that linearizable reads at `node` show the last value of every key. Local reads at all
@@ -123,7 +132,7 @@ fn agree(cluster: &Cluster, node: usize, last: &Last) {
     }
 }
 
-/// The line that `logcat` prints about a snapshot that `node` has received in part.
+/// Returns the line that `logcat` prints about a snapshot that `node` has partly received.
 fn arriving(cluster: &Cluster, node: usize) -> Option<String> {
     let output = Command::new(program("logcat")).arg(cluster.data(node)).output().expect("the program runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -133,14 +142,14 @@ fn arriving(cluster: &Cluster, node: usize) -> Option<String> {
 
 #[test]
 #[ignore = "a load test: `.ci/run slow`"]
-fn a_node_that_was_away_is_brought_up_by_a_snapshot_even_if_it_is_killed_meanwhile() {
+fn a_lagging_node_catches_up_by_a_snapshot_even_if_it_is_killed_during_the_transfer() {
     let mut cluster = Cluster::started(
         3,
         &[("snapshot_every", json!(SNAPSHOT_EVERY)), ("tail", json!(TAIL)), ("cluster", json!("short"))],
     );
     let mut last = Last::from([("beside".into(), "x".into())]);
     write_much(&cluster, 0..2, &mut last);
-    let had = status(&cluster, 2, "/decided");
+    let decided_before = status(&cluster, 2, "/decided");
     assert!(cluster.terminate(2).success());
     // The history has a limit of its own, far above these writes. Nothing else may grow.
     let [early, late] = [2..5, 5..25].map(|rounds| {
@@ -154,12 +163,15 @@ fn a_node_that_was_away_is_brought_up_by_a_snapshot_even_if_it_is_killed_meanwhi
     });
     println!("bytes in memory and on the disk: {early:?}, and five times the writes later {late:?}");
     for (early, late) in early.into_iter().zip(late) {
-        assert!(late.0 < early.0 + (16 << 20) && late.1 < 2 * early.1, "{early:?}, then {late:?}");
+        assert!(
+            late.memory_bytes < early.memory_bytes + (16 << 20) && late.disk_bytes < 2 * early.disk_bytes,
+            "{early:?}, then {late:?}"
+        );
     }
-    assert!(status(&cluster, 0, "/decided") > had + 3 * LOG_MAX);
+    assert!(status(&cluster, 0, "/decided") > decided_before + 3 * LOG_MAX);
     logs_are_short(&cluster);
     cluster.start(2);
-    caught_up(&cluster, 2, had, || ());
+    caught_up(&cluster, 2, decided_before, || ());
     agree(&cluster, 2, &last);
 
     // The snapshot takes some tens of messages, so that the node can be killed between them.
@@ -170,22 +182,22 @@ fn a_node_that_was_away_is_brought_up_by_a_snapshot_even_if_it_is_killed_meanwhi
         write(&cluster, number, &key, &val);
         last.insert(key, val);
     }
-    let mut had = 0;
-    let told = until("a kill in the middle of a transfer", || {
-        had = status(&cluster, 0, "/decided");
+    let mut decided_before = 0;
+    let progress = until("a kill in the middle of a transfer", || {
+        decided_before = status(&cluster, 0, "/decided");
         write_much(&cluster, 30..33, &mut last);
         cluster.start(2);
         let seen = until("node 2 to receive a snapshot or to catch up", || {
             let arrives = arriving(&cluster, 2).is_some();
-            (arrives || status(&cluster, 2, "/applied") >= had).then_some(arrives)
+            (arrives || status(&cluster, 2, "/applied") >= decided_before).then_some(arrives)
         });
         cluster.kill(2);
         if seen { arriving(&cluster, 2) } else { None }
     });
-    println!("killed with {told}");
+    println!("killed with {progress}");
     write_much(&cluster, 33..36, &mut last);
     cluster.start(2);
-    caught_up(&cluster, 2, had, || ());
+    caught_up(&cluster, 2, decided_before, || ());
     assert_eq!(arriving(&cluster, 2), None);
     agree(&cluster, 2, &last);
     logs_are_short(&cluster);
@@ -195,7 +207,7 @@ fn a_node_that_was_away_is_brought_up_by_a_snapshot_even_if_it_is_killed_meanwhi
     agree(&cluster, 2, &last);
 }
 
-/// Three nodes with short logs. Later tests write 130 MB of values to them.
+/// Starts three nodes with short logs. The callers then write 130 MB of values to them.
 fn with_much_to_send() -> Cluster {
     let fields = [("snapshot_every", json!(SNAPSHOT_EVERY)), ("tail", json!(TAIL)), ("cluster", json!("middle"))];
     let cluster = Cluster::started(3, &fields);
@@ -211,18 +223,18 @@ fn killed_in_the_middle(cluster: &mut Cluster, victim: impl Fn(&Cluster) -> usiz
         for number in 0..220 {
             write(cluster, number, &format!("large-{number:03}"), &format!("{number:03}").repeat(200_000));
         }
-        let had = status(cluster, 0, "/decided");
+        let decided_before = status(cluster, 0, "/decided");
         cluster.start(2);
         let seen = until("node 2 to receive a snapshot or to catch up", || {
             let arrives = arriving(cluster, 2).is_some();
-            (arrives || status(cluster, 2, "/applied") >= had).then_some(arrives)
+            (arrives || status(cluster, 2, "/applied") >= decided_before).then_some(arrives)
         });
         let victim = victim(cluster);
         if seen {
             cluster.kill(victim);
-            if let Some(told) = arriving(cluster, 2) {
-                println!("node {victim} is killed with {told}");
-                let slot = told.strip_prefix("# arriving of slot ").and_then(|told| told.split(':').next());
+            if let Some(line) = arriving(cluster, 2) {
+                println!("node {victim} is killed with {line}");
+                let slot = line.strip_prefix("# arriving of slot ").and_then(|line| line.split(':').next());
                 return slot.and_then(|slot| slot.parse().ok()).expect("a slot");
             }
             cluster.start(victim);
@@ -241,7 +253,7 @@ fn writes_again(cluster: &Cluster, node: usize) {
 
 #[test]
 #[ignore = "a load test: `.ci/run slow`"]
-fn a_leader_that_is_killed_while_it_sends_a_snapshot_leaves_a_cluster_that_goes_on() {
+fn the_cluster_continues_when_the_leader_is_killed_while_it_sends_a_snapshot() {
     let mut cluster = with_much_to_send();
     killed_in_the_middle(&mut cluster, |cluster| cluster.leader(0));
     let left = (0..2).find(|node| cluster.runs(*node)).expect("one of them was killed");
@@ -255,7 +267,7 @@ fn a_leader_that_is_killed_while_it_sends_a_snapshot_leaves_a_cluster_that_goes_
 
 #[test]
 #[ignore = "a load test: `.ci/run slow`"]
-fn a_node_that_had_begun_to_receive_what_nobody_keeps_any_more_is_brought_up_when_it_is_needed() {
+fn a_node_with_a_partial_snapshot_that_no_peer_retains_still_catches_up() {
     let mut cluster = with_much_to_send();
     let slot = killed_in_the_middle(&mut cluster, |_| 2);
     // A node that was restarted no longer keeps an old snapshot for others.
@@ -275,12 +287,12 @@ fn a_node_that_had_begun_to_receive_what_nobody_keeps_any_more_is_brought_up_whe
     assert_eq!(arriving(&cluster, 2), None, "a node that votes has caught up");
 }
 
-/// A node keeps log entries for a lagging peer only up to a quarter of its store's size, plus the
+/// A node keeps log entries for a lagging peer only up to a quarter of `store_max_mib`, plus the
 /// snapshot bytes that the peer has received. Here the clients write that amount in a fraction of a
 /// second. The lagging peer must still catch up.
 #[test]
 #[ignore = "a load test: `.ci/run slow`"]
-fn a_node_is_brought_up_while_others_write_without_a_pause_more_than_is_kept_for_it() {
+fn a_node_catches_up_while_clients_write_more_than_the_log_retains_for_it() {
     let mut cluster = Cluster::started(
         3,
         &[("snapshot_every", json!(SNAPSHOT_EVERY)), ("tail", json!(TAIL)), ("store_max_mib", json!(96))],
@@ -289,7 +301,7 @@ fn a_node_is_brought_up_while_others_write_without_a_pause_more_than_is_kept_for
     for number in 0..300 {
         write(&cluster, number, &format!("large-{number}"), &value);
     }
-    let mut had = status(&cluster, 2, "/decided");
+    let mut decided_before = status(&cluster, 2, "/decided");
     cluster.kill(2);
     let stop = AtomicBool::new(false);
     let written = AtomicUsize::new(0);
@@ -305,12 +317,13 @@ fn a_node_is_brought_up_while_others_write_without_a_pause_more_than_is_kept_for
                 while !stop.load(Ordering::Relaxed) {
                     number += 1;
                     let url = format!("http://{}/kvstore/large-{}", stores[number % 2], number % 300);
-                    let told = paxos_harness::request(&url, "PUT", Some(json!({"val": value})));
-                    written.fetch_add(usize::from(told.is_some_and(|told| told.status == 200)), Ordering::Relaxed);
+                    let answer = paxos_harness::request(&url, "PUT", Some(json!({"val": value})));
+                    written
+                        .fetch_add(usize::from(answer.is_some_and(|answer| answer.status == 200)), Ordering::Relaxed);
                 }
             });
         }
-        let brought_up = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+        let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             let kept = 96 << 20 >> 2;
             for attempt in 0..6 {
                 let before = written.load(Ordering::Relaxed);
@@ -321,7 +334,7 @@ fn a_node_is_brought_up_while_others_write_without_a_pause_more_than_is_kept_for
                 // The test needs the clients to write more than `kept` bytes while node 2 catches
                 // up, but node 2 may be too fast. So from the second attempt on, pause it now and
                 // then.
-                let hold_up = || {
+                let slow_down = || {
                     if attempt > 0 && meanwhile() <= kept {
                         let share = meanwhile() + 20 * value.len();
                         cluster.hang(2);
@@ -329,19 +342,19 @@ fn a_node_is_brought_up_while_others_write_without_a_pause_more_than_is_kept_for
                         cluster.signal(2, "CONT");
                     }
                 };
-                caught_up(&cluster, 2, had, hold_up);
+                caught_up(&cluster, 2, decided_before, slow_down);
                 let meanwhile = meanwhile();
                 println!("{meanwhile} bytes were written meanwhile");
                 if meanwhile > kept {
                     return;
                 }
-                had = status(&cluster, 2, "/decided");
+                decided_before = status(&cluster, 2, "/decided");
                 cluster.kill(2);
             }
             panic!("node 2 never caught up while others wrote more than is kept");
         }));
         stop.store(true, Ordering::Relaxed);
-        brought_up
+        outcome
     })
     .unwrap_or_else(|failed| std::panic::resume_unwind(failed));
 }

@@ -1,5 +1,5 @@
-//! Damaged stores: `node` and `logcat` refuse each with a clear error, do not crash, and leave the
-//! store as it is.
+//! Tests damaged data directories. `node` and `logcat` must refuse each with a clear error, without
+//! crashing and without changing a file.
 
 use paxos::private_files::is_unfinished;
 use paxos::storage::disk::DiskStore;
@@ -10,8 +10,8 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, Output};
 
-/// Runs `logcat` and the node on the store of node 0. Both must refuse it. Returns what the node
-/// says.
+/// Runs `logcat` and `node` on the data directory of node 0. Both must refuse it. Returns the
+/// node's error output.
 fn refused(cluster: &Cluster) -> String {
     let log = Command::new(program("logcat")).arg(cluster.data(0)).output().expect("the program is built");
     let node = cluster.command(0).output().expect("the program is built");
@@ -33,7 +33,7 @@ fn with_a_key() -> Cluster {
 }
 
 #[test]
-fn a_truncated_store_is_refused_and_goes_on_when_it_is_brought_back() {
+fn a_truncated_database_is_refused_and_works_again_once_it_is_restored() {
     let mut cluster = with_a_key();
     let file = cluster.data(0).join("data.mdb");
     let whole = std::fs::read(&file).expect("a store");
@@ -48,7 +48,7 @@ fn a_truncated_store_is_refused_and_goes_on_when_it_is_brought_back() {
 }
 
 #[test]
-fn a_store_that_was_removed_or_altered_is_refused() {
+fn a_missing_or_altered_journal_or_database_is_refused() {
     let cluster = with_a_key();
     // The latest writes are in the journal, and not yet in LMDB.
     let file = cluster.data(0).join("journal");
@@ -74,7 +74,7 @@ fn a_store_that_was_removed_or_altered_is_refused() {
     assert!(!file.exists(), "no new file is made");
 }
 
-/// Runs node 0, which must refuse to start. Returns what it says.
+/// Runs node 0, which must refuse to start. Returns its error output.
 fn refused_by_node(cluster: &Cluster) -> String {
     let node = cluster.command(0).output().expect("the program is built");
     assert_eq!(node.status.code(), Some(1), "{node:?}");
@@ -82,7 +82,7 @@ fn refused_by_node(cluster: &Cluster) -> String {
 }
 
 #[test]
-fn what_is_known_of_the_cluster_is_missed_where_a_store_was_used() {
+fn a_used_data_directory_is_refused_without_an_intact_peers_file() {
     let mut cluster = with_a_key();
     let file = cluster.data(0).join("peers.json");
     let whole = std::fs::read_to_string(&file).expect("the file is there");
@@ -101,7 +101,7 @@ fn what_is_known_of_the_cluster_is_missed_where_a_store_was_used() {
 }
 
 #[test]
-fn a_peer_is_not_replaced_where_it_is_not_known_who_the_others_were() {
+fn node_replace_is_refused_without_the_peers_file() {
     let mut cluster = Cluster::started(3, &[]);
     // A follower has perhaps not saved anything yet. After this write, node 0 has.
     assert_eq!(cluster.put(0, "k", "v", Some(1)).expect("an answer").status, 200);
@@ -154,7 +154,7 @@ fn nobody_but_the_owner_of_a_data_directory_can_read_its_files() {
 }
 
 #[test]
-fn a_second_process_is_refused_and_the_log_of_a_running_node_can_be_looked_at() {
+fn a_second_process_is_refused_but_logcat_can_read_a_running_node() {
     let cluster = Cluster::started(1, &[]);
     let second = cluster.command(0).output().expect("the program is built");
     assert!(!second.status.success());

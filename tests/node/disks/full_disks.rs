@@ -1,4 +1,5 @@
-//! Nodes on file systems of their own, which clients or another program fill.
+//! Tests nodes whose disks fill up. Each node has its own small file system, which clients or
+//! another process fill.
 
 use paxos_harness::{Answer, Cluster, first_line, text, until};
 use serde_json::json;
@@ -9,7 +10,7 @@ use std::process::{Child, Command, Stdio};
 
 #[derive(Clone, Copy, Debug)]
 enum Disk {
-    /// With its size in MiB.
+    /// A tmpfs of this size, in MiB.
     Tmpfs(usize),
     Ext4,
     Xfs,
@@ -37,12 +38,19 @@ impl Disk {
     }
 }
 
-/// The nodes of a cluster, each with the path at which this process sees its file system.
-struct Nodes(Vec<(Child, PathBuf)>);
+/// A node that runs on its own file system.
+struct MountedNode {
+    process: Child,
+    /// The path at which the test process sees that file system.
+    mount_path: PathBuf,
+}
+
+/// The nodes of a cluster. They are killed when this is dropped.
+struct Nodes(Vec<MountedNode>);
 
 impl Drop for Nodes {
     fn drop(&mut self) {
-        for (node, _) in &mut self.0 {
+        for MountedNode { process: node, .. } in &mut self.0 {
             let _ = node.kill();
             let _ = node.wait();
         }
@@ -73,18 +81,19 @@ impl Nodes {
             command.arg(&data).arg(node.get_program()).args(node.get_args());
             let log = File::create(cluster.log(number)).expect("a log file");
             let child = command.stdout(Stdio::piped()).stderr(log).spawn().expect("unshare runs");
-            let seen = PathBuf::from(format!("/proc/{}/root{}", child.id(), data.display()));
-            nodes.0.push((child, seen));
-            let line = first_line(&mut nodes.0[number].0);
+            let mount_path = PathBuf::from(format!("/proc/{}/root{}", child.id(), data.display()));
+            nodes.0.push(MountedNode { process: child, mount_path });
+            let line = first_line(&mut nodes.0[number].process);
             assert!(line.contains("serves"), "node {number} says {line:?}");
         }
         until("a leader", || done(cluster.ask(0, "GET", "/readyz", None)));
         Some(nodes)
     }
 
-    /// Another program takes the free space of `node`, except for `left` bytes.
+    /// Fills the file system of `node` as another process would, and leaves `left` bytes free.
     fn fill(&self, node: usize, left: u64) {
-        let file = File::options().create(true).append(true).open(self.0[node].1.join("other")).expect("a file");
+        let file =
+            File::options().create(true).append(true).open(self.0[node].mount_path.join("other")).expect("a file");
         let free = || rustix::fs::fstatvfs(&file).map_or(0, |disk| disk.f_bavail * disk.f_frsize);
         let size = || file.metadata().expect("its size").len();
         for piece in [1 << 20, 4096] {
@@ -96,16 +105,16 @@ impl Nodes {
     }
 
     fn free(&self, node: usize) {
-        fs::remove_file(self.0[node].1.join("other")).expect("the disk was filled");
+        fs::remove_file(self.0[node].mount_path.join("other")).expect("the disk was filled");
     }
 
     fn signal(&self, node: usize, signal: &str) {
-        let sent = Command::new("kill").args([signal, &self.0[node].0.id().to_string()]).status();
+        let sent = Command::new("kill").args([signal, &self.0[node].process.id().to_string()]).status();
         assert!(sent.is_ok_and(|status| status.success()));
     }
 
     fn all_run(&mut self, cluster: &Cluster) {
-        for (number, (node, _)) in self.0.iter_mut().enumerate() {
+        for (number, MountedNode { process: node, .. }) in self.0.iter_mut().enumerate() {
             assert_eq!(
                 node.try_wait().expect("a child"),
                 None,
@@ -124,8 +133,8 @@ fn is_refused(answer: &Answer) -> bool {
     answer.status == 503 && answer.body["code"] == "store_full"
 }
 
-/// Clients fill all disks with values. Every node must still accept deletes, and after those there
-/// is room for values again.
+/// Clients fill all disks with values. Every node must still accept deletes, which then free enough
+/// space for new values.
 #[test]
 fn clients_delete_their_way_out_of_full_disks() {
     const VALUE_BYTES: usize = 100_000;
@@ -206,7 +215,7 @@ fn a_node_that_is_too_full_to_vote_gets_the_space_that_the_doctor_asks_for() {
     let doctor = || paxos_harness::programs::kv(&cluster.stores, &["doctor", "--json"]).1;
     nodes.fill(small, 6 << 20);
     (0..50).for_each(|key| drop(write(key)));
-    until("the advice", || doctor().find("Free space on its file system, including room for the writes"));
+    until("the advice", || doctor().find("Free space on its file system, including enough for the writes"));
     nodes.free(small);
     until("no critical finding", || (!doctor().contains("critical")).then_some(()));
     nodes.signal(other, "-KILL");
@@ -263,13 +272,13 @@ fn a_node_notices_space_that_comes_back_while_nobody_writes() {
     assert!(done(cluster.put(0, "k", &value, None)).is_some());
 }
 
-/// The other program also takes the space of the reserve, so that commits fail.
+/// The other process also takes the space of the reserve file, so that commits fail.
 #[test]
 fn a_node_without_any_space_serves_local_reads() {
     let cluster = Cluster::new(1, &[("request_timeout_ms", json!(500))]);
     let Some(nodes) = Nodes::start(&cluster, Disk::Tmpfs(32)) else { return };
     until("a write", || done(cluster.put(0, "k", "shown", None)));
-    fs::remove_file(nodes.0[0].1.join("reserve")).expect("the node has a reserve");
+    fs::remove_file(nodes.0[0].mount_path.join("reserve")).expect("the node has a reserve");
     nodes.fill(0, 0);
     let value = "v".repeat(1 << 20);
     until("a commit to fail", || {
@@ -285,9 +294,10 @@ fn a_node_without_any_space_serves_local_reads() {
 }
 
 #[test]
-fn a_recovery_leaves_nothing_on_a_disk_where_its_store_could_take_no_value() {
+fn a_recovery_onto_too_small_a_disk_is_refused_and_leaves_no_files() {
     let mut cluster = Cluster::started(1, &[]);
-    // Each of these values takes a page, so only the finished store shows that 13 MiB are too few.
+    // Each of these values takes a page, so only the finished database shows that 13 MiB are too
+    // few.
     (0..600).for_each(|key| drop(until("a write", || done(cluster.put(0, &key.to_string(), &"v".repeat(2100), None)))));
     cluster.kill(0);
     let disk = cluster.directory.path().join("small");

@@ -1,4 +1,4 @@
-//! Nodes on disks that are small, full or damaged.
+//! Tests nodes on disks that are small, full or damaged.
 
 pub(crate) mod damaged_stores;
 pub(crate) mod full_disks;

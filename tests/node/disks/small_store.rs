@@ -1,5 +1,6 @@
-//! Clients write far more than the store can hold, but most of it replaces earlier values. The
-//! cluster must keep working for as long as the clients write.
+//! Tests nodes with a small `store_max_mib`. Clients write far more than the database can hold, but
+//! most of it replaces earlier values. The cluster must keep working for as long as the clients
+//! write.
 
 use paxos_harness::{Cluster, first_line, until};
 use serde_json::{Value, json};
@@ -12,7 +13,7 @@ fn is_full(cluster: &Cluster, node: usize) -> bool {
 }
 
 /// Runs clients that each overwrite one key with a large value again and again, and retry refused
-/// writes. Returns how many attempts were refused because a store was full.
+/// writes. Returns how many attempts were refused with `store_full`.
 fn rewritten(cluster: &Cluster, clients: usize, writes: usize) -> usize {
     let value = "v".repeat(1 << 20);
     let client = |client: usize| {
@@ -21,10 +22,10 @@ fn rewritten(cluster: &Cluster, clients: usize, writes: usize) -> usize {
         let mut node = client;
         for _ in 0..writes / clients {
             until("a write", || {
-                let told = cluster.put(node % cluster.stores.len(), &key, &value, None)?;
+                let answer = cluster.put(node % cluster.stores.len(), &key, &value, None)?;
                 node += 1;
-                refused += usize::from(told.status == 503 && told.body["code"] == "store_full");
-                (told.status == 200).then_some(())
+                refused += usize::from(answer.status == 503 && answer.body["code"] == "store_full");
+                (answer.status == 200).then_some(())
             });
         }
         refused
@@ -34,7 +35,7 @@ fn rewritten(cluster: &Cluster, clients: usize, writes: usize) -> usize {
         clients.into_iter().map(|client| client.join().expect("a client")).sum()
     });
     for client in 0..clients {
-        let read = until("a read", || cluster.get(0, &format!("{client}")).filter(|told| told.status == 200));
+        let read = until("a read", || cluster.get(0, &format!("{client}")).filter(|answer| answer.status == 200));
         assert!(read.body["ver"].as_u64() >= Some((writes / clients) as u64), "{}", read.body["ver"]);
     }
     refused
@@ -49,9 +50,9 @@ fn goes_on(nodes: usize, clients: usize, writes: usize, store_max_mib: u64) {
         assert!(!log.contains("the replica restarts"), "a value was proposed that node {node} could not store: {log}");
     }
     let status: Vec<Value> = (0..nodes).map(|node| until("a status", || cluster.status(node))).collect();
-    // The clients wrote more than a store can hold, so a node can have room at the end only if its
-    // log was truncated. The test accepts either cause: a snapshot taken by the replica, or the
-    // store's own compaction.
+    // The clients wrote more than a database can hold, so a node can have free space at the end
+    // only if its log was truncated. The test accepts either cause: a snapshot taken by the
+    // replica, or the database's own compaction.
     for status in &status {
         let bytes = status["sizes"]["store_bytes"].as_u64().expect("the status has the size of the store");
         assert!(bytes < (3 * store_max_mib + JOURNAL_AND_RESERVE_MIB) << 20, "{bytes} on the disk");
@@ -61,19 +62,25 @@ fn goes_on(nodes: usize, clients: usize, writes: usize, store_max_mib: u64) {
 
 #[test]
 #[ignore = "a load test: `.ci/run slow`"]
-fn a_node_alone_writes_on_with_its_store_filled_many_times_over() {
+fn a_single_node_accepts_rewrites_of_many_times_its_storage_limit() {
     goes_on(1, 1, 200, 32);
 }
 
 #[test]
 #[ignore = "a load test: `.ci/run slow`"]
-fn a_cluster_writes_on_with_its_stores_filled_many_times_over() {
+fn a_cluster_accepts_rewrites_of_many_times_its_storage_limit() {
     goes_on(3, 4, 240, 48);
+}
+
+struct StartupOutput {
+    /// The first line of the standard output. It is empty if the node did not start.
+    line: String,
+    log: String,
 }
 
 /// Starts node 0 under `ulimit` with the arguments `limit`, and kills it after its first line of
 /// output. Returns that line and the node's log.
-fn start_limited(cluster: &Cluster, limit: &str) -> (String, String) {
+fn start_limited(cluster: &Cluster, limit: &str) -> StartupOutput {
     let node = cluster.command(0);
     let mut command = Command::new("sh");
     command.arg("-c").arg(format!("ulimit {limit}; exec \"$0\" \"$@\"")).arg(node.get_program()).args(node.get_args());
@@ -82,28 +89,28 @@ fn start_limited(cluster: &Cluster, limit: &str) -> (String, String) {
     let line = first_line(&mut child);
     let _ = child.kill();
     let output = child.wait_with_output().expect("a child can be awaited");
-    (line, String::from_utf8_lossy(&output.stderr).into_owned())
+    StartupOutput { line, log: String::from_utf8_lossy(&output.stderr).into_owned() }
 }
 
 #[test]
-fn a_node_with_little_address_space_or_small_files_has_a_smaller_store_or_says_what_is_limited() {
+fn a_node_under_a_ulimit_shrinks_its_database_or_reports_the_limit() {
     let cluster = Cluster::new(1, &[]);
-    let (line, log) = start_limited(&cluster, "-v 8388608");
+    let StartupOutput { line, log } = start_limited(&cluster, "-v 8388608");
     assert!(line.contains("serves") && log.contains("ulimit -v"), "{line} {log}");
     // The unit is 512 or 1024 bytes.
-    let (line, log) = start_limited(&cluster, "-f 4194304");
+    let StartupOutput { line, log } = start_limited(&cluster, "-f 4194304");
     assert!(line.contains("serves") && log.contains("ulimit -f"), "{line} {log}");
     for (limit, name) in [("-v 400000", "ulimit -v"), ("-v 300000", "ulimit -v"), ("-f 10", "ulimit -f")] {
-        let (line, log) = start_limited(&cluster, limit);
+        let StartupOutput { line, log } = start_limited(&cluster, limit);
         assert!(line.is_empty() && log.lines().last().is_some_and(|last| last.contains(name)), "{limit}: {line} {log}");
     }
 }
 
 /// Twelve clients write more at once than fits. Some writes must be refused, and succeed when
-/// retried. Room is short because about 30 MiB of the 48 MiB store cannot be freed: the values of
-/// the 12 keys, 12 answers cached in the nodes' sessions, and the tail of the log.
+/// retried. Space is short because about 30 MiB of the 48 MiB database cannot be freed: the values
+/// of the 12 keys, 12 answers cached in the nodes' sessions, and the tail of the log.
 #[test]
-fn more_under_way_than_fits_waits_for_space() {
+fn concurrent_writes_beyond_the_free_space_eventually_succeed() {
     goes_on(3, 12, 72, 48);
 }
 

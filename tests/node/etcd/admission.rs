@@ -1,4 +1,5 @@
-//! Whom `paxos-etcd` keeps out, by its flags.
+//! Tests the flags and configuration files of `paxos-etcd` that decide which clients and peers may
+//! connect.
 
 use paxos::tls::authority::Authority;
 use paxos_harness::{Cluster, program, text, until};
@@ -19,7 +20,7 @@ pub(super) struct Member {
     runs: bool,
 }
 
-/// A self-signed certificate, as a signer and as text.
+/// Creates a self-signed CA certificate. Returns its signer and its PEM text.
 pub(super) fn authority(name: &str, change: impl Fn(&mut CertificateParams)) -> (Issuer<'static, KeyPair>, String) {
     let mut params = CertificateParams::default();
     let key = KeyPair::generate().unwrap();
@@ -47,7 +48,7 @@ impl Member {
         fs::write(self.cluster.directory.path().join(file), content).unwrap();
     }
 
-    /// The name `a-b` gives two common names.
+    /// Writes a certificate and its key to `NAME.pem`. The name `a-b` gives it two common names.
     fn certify(&self, ca: &Issuer<KeyPair>, name: &str, host: &str) {
         let mut params = CertificateParams::new([host.into()]).unwrap();
         let key = KeyPair::generate().unwrap();
@@ -108,7 +109,8 @@ impl Member {
         }
     }
 
-    /// Whether `who` is served at `url` by gRPC, by the gateway, and by our own API.
+    /// Returns whether `who` can read keys at `url` through gRPC, the JSON gateway and our own HTTP
+    /// API, in that order.
     fn ways(&self, who: &str, url: &str) -> [bool; 3] {
         self.write("range", "\0\0\0\0\x03\x0a\x01k");
         let grpc = [
@@ -161,7 +163,7 @@ fn the_file_of_etcd_3_7_restricts_the_common_names_of_clients() {
     assert_eq!(["own", "other"].map(|who| member.ways(who, &member.url)), [[true; 3], [false; 3]]);
     member.until_logged("skip-client-san-verification in client-transport-security has no effect");
     member.until_logged("leases always keep their remaining time");
-    member.until_logged("it is no gate of etcd 3.7");
+    member.until_logged("etcd 3.7 has no such gate");
 }
 
 #[test]
@@ -204,7 +206,7 @@ fn a_request_without_tls_must_name_a_host_of_the_whitelist() {
 }
 
 #[test]
-fn a_file_that_starts_etcd_starts_and_the_log_names_what_has_no_effect() {
+fn any_configuration_file_of_etcd_is_accepted_and_ignored_options_are_logged() {
     let mut member = Member::new("http", "http");
     member.serve_file(
         "client-transport-security: {client-cert-auth: true, colour: blue}\n\
@@ -240,7 +242,7 @@ fn a_file_may_use_all_of_the_yaml_that_etcd_accepts() {
 }
 
 #[test]
-fn a_file_that_cannot_be_resolved_is_refused() {
+fn a_configuration_file_with_invalid_yaml_is_refused() {
     let members = super::swap::Members::new(1);
     for (yaml, why) in [("a: &a [*a]", "check its aliases"), ("name: \"m\\", "not valid YAML"), ("- m", "must consist")]
     {
@@ -300,7 +302,7 @@ fn a_password_is_limited_when_it_is_set_and_needs_a_member_that_issues_tokens() 
         assert!(member.post("own", path, &ann(72)).contains("header"));
     }
     member.enable_auth();
-    // 0.3.0 has stored the same hash for this password.
+    // Only the first 72 bytes count at login. Release 0.3.0 stored the same hash for this password.
     let login: Value = serde_json::from_str(&member.post("own", "auth/authenticate", &ann(80))).unwrap();
     let token = format!("-Hauthorization: {}", login["token"].as_str().unwrap());
     let accepted = |member: &Member| {
@@ -343,7 +345,7 @@ fn a_client_needs_a_valid_ca_an_allowed_host_and_no_revocation() {
 }
 
 #[test]
-fn a_peer_needs_an_allowed_name_and_the_address_that_it_calls_from() {
+fn a_peer_certificate_needs_an_allowed_name_and_the_source_address() {
     for (flags, name, host, refusal) in [
         ("--peer-cert-allowed-cn=own", "own-other", "127.0.0.1", "none of the allowed common names"),
         ("--peer-cert-allowed-cn=", "other", "127.0.0.1", "none of the allowed common names"),
@@ -384,7 +386,7 @@ fn the_path_length_of_a_ca_counts_only_the_issuers() {
 }
 
 #[test]
-fn a_member_folder_that_was_moved_aside_shows_its_keys() {
+fn kv_backup_reads_a_member_folder_that_was_moved_aside() {
     let mut member = Member::new("http", "http");
     member.serve("--data-dir=data");
     assert!(member.post("own", "kv/put", r#"{"key": "a2VwdA==", "value": "dg=="}"#).contains("header"));

@@ -1,4 +1,5 @@
-//! HTTP/2 and the decoding are bounded, whatever a client sends or fails to read.
+//! Tests that HTTP/2 connections and the decoding of requests use bounded resources, whatever a
+//! client sends or fails to read.
 
 use super::grpc::{Client, Message, PUT, RANGE, TXN, WATCH, message};
 use super::one_node;
@@ -8,7 +9,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 #[test]
-fn what_is_no_request_is_refused_without_memory_and_the_connection_goes_on() {
+fn malformed_requests_are_refused_with_little_memory_and_the_connection_stays_open() {
     let cluster = one_node();
     let client = Client::at(&cluster.stores[0]);
     client.put("k", "v");
@@ -60,7 +61,7 @@ pub(super) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8>
     [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
-/// The payload of the HEADERS frame that begins a call.
+/// Returns the payload of the HEADERS frame that begins a call.
 pub(super) fn headers(path: &str) -> Vec<u8> {
     let literal = |name: &str, value: &str| {
         [&[0, name.len() as u8], name.as_bytes(), &[value.len() as u8], value.as_bytes()].concat()
@@ -97,7 +98,7 @@ fn pings_and_any_number_of_streams_are_answered() {
 }
 
 #[test]
-fn calls_that_are_given_up_leave_nothing_behind() {
+fn canceled_calls_leak_no_watches() {
     let cluster = one_node();
     let client = Client::at(&cluster.stores[0]);
     for _ in 0..12 {

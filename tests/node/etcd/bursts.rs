@@ -1,4 +1,5 @@
-//! No burst of small frames within the windows closes a connection, or takes much memory.
+//! Tests that bursts of small HTTP/2 frames within the flow-control windows neither close a
+//! connection nor use much memory.
 
 use super::bounds::{frame, headers};
 use super::grpc::{Client, RANGE, WATCH, message};
@@ -19,7 +20,7 @@ const PING: u8 = 6;
 const GOAWAY: u8 = 7;
 const END_HEADERS: u8 = 4;
 
-/// A client that takes any number of small answers, as etcd's Go client does.
+/// Returns a client that accepts any number of small answers, as etcd's Go client does.
 fn client(cluster: &Cluster) -> Client {
     Client::built(&cluster.stores[0], Builder::new().data_frame_budget(usize::MAX))
 }
@@ -114,7 +115,7 @@ fn a_whole_window_in_frames_of_one_byte_takes_little_memory() {
 }
 
 #[test]
-fn the_windows_widen_for_a_large_request_and_narrow_while_a_call_lets_bytes_wait() {
+fn the_windows_widen_for_a_large_request_and_narrow_while_a_call_is_stalled() {
     let cluster = one_node();
     let mut client = RawClient::connect(&cluster);
     let prefix_of_one_mib = [0, 0, 16, 0, 0];

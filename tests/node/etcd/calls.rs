@@ -1,4 +1,4 @@
-//! Each service, with etcd's tags, codes and texts.
+//! Tests each gRPC service for etcd's field tags, status codes and error texts.
 
 use super::grpc::{Client, PUT, RANGE, TXN, message};
 use super::one_node;
@@ -49,7 +49,7 @@ fn both_apis_have_one_keyspace_and_errors_have_the_texts_of_etcd() {
 }
 
 #[test]
-fn leases_are_renewed_in_a_stream_and_take_their_keys_along() {
+fn leases_are_renewed_in_a_stream_and_their_keys_are_deleted_on_revocation() {
     let cluster = one_node();
     let client = Client::at(&cluster.stores[0]);
     client.grant(-5);
@@ -59,11 +59,12 @@ fn leases_are_renewed_in_a_stream_and_take_their_keys_along() {
     renewals.send_bytes(Vec::new(), true);
     let answers = [(); 3].map(|()| renewals.next().map(|answer| (answer.number(2), answer.number(3))).unwrap());
     assert_eq!((answers, renewals.next().unwrap_err().0), ([(-5, 600), (9, 0), (-5, 600)], 0));
-    let life = || client.call("/etcdserverpb.Lease/LeaseTimeToLive", message().with_number(1, -5).with_number(2, 1));
-    let alive = life().unwrap();
+    let time_to_live =
+        || client.call("/etcdserverpb.Lease/LeaseTimeToLive", message().with_number(1, -5).with_number(2, 1));
+    let alive = time_to_live().unwrap();
     assert!((500..600).contains(&alive.number(3)) && alive.number(4) == 600 && alive.text(5) == "k");
     client.call("/etcdserverpb.Lease/LeaseRevoke", message().with_number(1, -5)).unwrap();
-    assert_eq!((life().unwrap().number(3), client.keys("k").len()), (-1, 0));
+    assert_eq!((time_to_live().unwrap().number(3), client.keys("k").len()), (-1, 0));
 }
 
 #[test]
@@ -78,7 +79,7 @@ fn a_lock_goes_to_the_oldest_contender_who_still_waits() {
     queue(&["m/1", "m/2"]);
     let mut expires = lock(3);
     queue(&["m/1", "m/2", "m/3"]);
-    let mut patient = lock(4);
+    let mut still_waiting = lock(4);
     queue(&["m/1", "m/2", "m/3", "m/4"]);
     drop(gives_up);
     client.call("/etcdserverpb.Lease/LeaseRevoke", message().with_number(1, 3)).unwrap();
@@ -86,7 +87,7 @@ fn a_lock_goes_to_the_oldest_contender_who_still_waits() {
     queue(&["m/1", "m/4"]);
     assert_eq!(lock(1).next().unwrap().text(2), "m/1", "its holder gets it again");
     let released = client.call("/v3lockpb.Lock/Unlock", message().with(1, "m/1")).unwrap().revision();
-    let held = patient.next().unwrap();
+    let held = still_waiting.next().unwrap();
     assert_eq!((held.text(2), held.revision()), ("m/4".into(), released));
 
     let late =
@@ -144,7 +145,7 @@ fn members_are_listed_and_changed_and_agree_on_a_hash() {
 }
 
 #[test]
-fn a_snapshot_has_the_form_that_etcdctl_takes_and_restores() {
+fn a_snapshot_has_the_format_that_etcdctl_expects_and_can_be_restored() {
     let cluster = one_node();
     let other = one_node();
     let client = Client::at(&cluster.stores[0]);

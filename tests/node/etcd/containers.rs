@@ -1,4 +1,4 @@
-//! The flags of `paxos-etcd` that the Compose file and the chart use.
+//! Tests the flags of `paxos-etcd` that the Compose file and the Helm chart use.
 
 use super::swap::{Members, assert_refused};
 use paxos_harness::{kv, request, until};
@@ -18,7 +18,7 @@ impl Drop for Waiting {
 }
 
 impl Members {
-    /// The command of member `n` as the Compose file has it.
+    /// Returns the command of member `n` as in the Compose file, with a bootstrap marker file.
     fn with_marker(&self, n: usize, list: &str) -> Command {
         let mut command = self.command(n, list, &["--initial-cluster-state=existing"]);
         command.env("ETCD_BOOTSTRAP_ONCE", format!("m{n}.started"));
@@ -91,7 +91,7 @@ fn members_that_have_lost_their_disks_do_not_bootstrap_again() {
 }
 
 #[test]
-fn a_forgotten_state_new_forms_no_second_cluster_if_all_members_must_answer() {
+fn bootstrap_with_all_prevents_a_second_cluster_when_the_state_is_left_at_new() {
     const FLAG: &[&str] = &["--bootstrap-with-all"];
     const WAITS: &str = "the bootstrap waits until every initial member answers";
     let mut members = Members::new(3);

@@ -1,5 +1,6 @@
-//! Members that find each other through a registry in another cluster. `tests/etcd/discovery.py`
-//! tests SRV records, which need a name server, and a registry in etcd itself.
+//! Tests members that find each other through a registry in another cluster.
+//! `tests/etcd/discovery.py` tests SRV records, which need a name server, and a registry in etcd
+//! itself.
 
 use super::admission::{Member, TLS};
 use super::swap::{Members, assert_refused};
@@ -17,7 +18,7 @@ fn set_size(registry: &Member, size: &str) {
 }
 
 impl Members {
-    /// The command of member `n`, which looks for the others under the token `shop`.
+    /// Returns the command of member `n`, which looks for the others under the token `shop`.
     fn with_registry(&self, n: usize, endpoints: &str, more: &[&str]) -> Command {
         let mut command = self.command(n, "", more);
         command.args(["--discovery-token=shop", "--discovery-endpoints", endpoints]);
@@ -42,7 +43,7 @@ fn the_first_members_in_the_registry_form_a_cluster_and_never_ask_again() {
     members.spawn_until_registered(2, &endpoints);
     members.spawn_until_registered(0, &endpoints);
 
-    // A member that is restarted while it waits takes no second place.
+    // A member that is restarted while it waits does not register a second time.
     members.cluster.kill(0);
     assert_refused(members.with_registry(0, &endpoints, &["--name=other"]), "are registered as");
     members.spawn_until_registered(0, &endpoints);

@@ -1,4 +1,4 @@
-//! What clients are told when the node has no quorum, or stops.
+//! Tests the errors that gRPC clients get when their node has no quorum, or stops.
 
 use super::grpc::{Client, KEEP_ALIVE, PUT, RANGE, WATCH, message};
 use super::one_node;
@@ -17,8 +17,8 @@ fn without_a_quorum_deadlines_and_hasleader_end_calls_and_a_refused_write_is_nev
     let own = cluster.leader(0);
     let client = Client::at(&cluster.stores[own]);
     let needs_leader = client.with("hasleader", "true");
-    let hurried = client.with("grpc-timeout", "300m");
-    let [mut patient, mut impatient] = [&client, &needs_leader].map(|client| {
+    let with_deadline = client.with("grpc-timeout", "300m");
+    let [mut plain_watch, mut watch_needing_leader] = [&client, &needs_leader].map(|client| {
         let mut stream = client.open(WATCH);
         stream.send(message().with(1, message().with(1, "quiet")));
         assert_eq!(stream.next().unwrap().number(3), 1);
@@ -31,8 +31,8 @@ fn without_a_quorum_deadlines_and_hasleader_end_calls_and_a_refused_write_is_nev
     until("the waiter's key", || (client.keys("m/").len() == 2).then_some(()));
     let others = [(own + 1) % 3, (own + 2) % 3];
     others.iter().for_each(|node| cluster.kill(*node));
-    let mut errors = vec![hurried.call(PUT, message().with(1, "k0")).unwrap_err()];
-    assert_eq!(impatient.next(), Err((14, NO_LEADER.into())));
+    let mut errors = vec![with_deadline.call(PUT, message().with(1, "k0")).unwrap_err()];
+    assert_eq!(watch_needing_leader.next(), Err((14, NO_LEADER.into())));
     let mut renewals = client.open(KEEP_ALIVE);
     renewals.send(message().with_number(1, 1));
     let mut late = client.begin(WATCH, message().with(1, message().with(1, "quiet")));
@@ -40,10 +40,10 @@ fn without_a_quorum_deadlines_and_hasleader_end_calls_and_a_refused_write_is_nev
     assert_eq!(single.next().unwrap_err().0, 14, "its client must ask another node");
     until("the leader to step down", || cluster.status(own)?["leader"].is_null().then_some(()));
     assert_eq!(needs_leader.call(RANGE, message().with(1, "k")), Err((14, NO_LEADER.into())));
-    assert_eq!(hurried.call(RANGE, message().with(1, "k")).unwrap_err().0, 14);
+    assert_eq!(with_deadline.call(RANGE, message().with(1, "k")).unwrap_err().0, 14);
     assert!(client.call(RANGE, message().with(1, "k").with_number(7, 1)).is_ok(), "a serializable read");
     assert_eq!(cluster.ask(own, "GET", "/health?timeout_ms=100", None).unwrap().body["health"], "false");
-    errors.push(hurried.call(PUT, message().with(1, "k1")).unwrap_err());
+    errors.push(with_deadline.call(PUT, message().with(1, "k1")).unwrap_err());
 
     others.iter().for_each(|node| cluster.start(*node));
     until("a write", || client.call(PUT, message().with(1, "after")).ok());
@@ -51,7 +51,7 @@ fn without_a_quorum_deadlines_and_hasleader_end_calls_and_a_refused_write_is_nev
     assert_eq!(waiter.next().unwrap().text(2), "m/2", "it has waited through the outage");
     assert_eq!((renewals.next().unwrap().number(3), late.next().unwrap().number(3)), (600, 1));
     let revision = client.put("quiet", "v");
-    assert_eq!([patient.next(), late.next()].map(|it| it.unwrap().at(11).at(2).number(3)), [revision; 2]);
+    assert_eq!([plain_watch.next(), late.next()].map(|it| it.unwrap().at(11).at(2).number(3)), [revision; 2]);
     let keys = client.keys("k");
     for (number, (code, why)) in errors.into_iter().enumerate() {
         let is_true = why == "etcdserver: request timed out" || !keys.contains(&format!("k{number}"));
@@ -81,7 +81,7 @@ fn a_watch_that_needs_a_leader_waits_for_the_first_election_after_a_restart() {
     cluster.start(0);
     let client = Client::at(&cluster.stores[0]).with("hasleader", "true");
     let refused = client.with("grpc-timeout", "200m").call(RANGE, message().with(1, "k"));
-    assert_eq!(refused, Err((14, "this node is starting: ask another one".into())));
+    assert_eq!(refused, Err((14, "this node is starting: try another node".into())));
     cluster.start(1);
     until("the watch", || client.begin(WATCH, message().with(1, message().with(1, "k"))).next().ok());
 }
@@ -98,7 +98,7 @@ fn a_node_that_stops_ends_its_streams_so_that_clients_go_elsewhere() {
 }
 
 #[test]
-fn a_removed_node_takes_no_connection_so_that_clients_leave_it_out() {
+fn a_removed_node_closes_grpc_connections_so_that_clients_skip_it() {
     let cluster = raised(&[]);
     until("the removal", || cluster.ask(0, "DELETE", "/members/2", None).filter(|answer| answer.status == 200));
     until("a connection to be closed without a frame", || {

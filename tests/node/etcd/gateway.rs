@@ -1,4 +1,4 @@
-//! The JSON gateway, and etcd's probes.
+//! Tests etcd's JSON gateway and its health probes.
 
 use super::one_node;
 use crate::access::users::Client;
@@ -11,7 +11,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 
 #[test]
-fn answers_have_the_form_of_etcd_and_foreign_pages_get_none() {
+fn gateway_answers_match_etcd_and_cross_origin_requests_are_refused() {
     let cluster = one_node();
     let post = |path: &str, headers: Value, body: &str| {
         let answer = send(&cluster, 0, &json!({"method": "POST", "path": path, "headers": headers, "body": body}));
@@ -86,19 +86,19 @@ fn watches_of_both_apis_together_leave_connections_for_other_requests() {
 }
 
 #[test]
-fn a_full_node_is_unhealthy_and_tells_only_users_why() {
+fn a_full_node_is_unhealthy_and_hides_the_reason_from_anonymous_callers() {
     let cluster = Cluster::started(1, &[("store_max_mib", json!(8)), ("snapshot_every", json!(16))]);
     let value = "v".repeat(200_000);
     let mut keys = 0..;
     let health = |query: &str| cluster.ask(0, "GET", &format!("/health{query}"), None);
     until_ready(&cluster, 0);
     let admin = Client::admin(&cluster);
-    admin.done("PUT", "/users", r#"{"enforce": false}"#);
+    admin.expect_ok("PUT", "/users", r#"{"enforce": false}"#);
     until("the alarm", || {
         cluster.put(0, &format!("k{}", keys.next()?), &value, None);
         health("").filter(|answer| (answer.status, &answer.body["reason"]) == (503, &json!("ALARM NOSPACE")))
     });
     until("health but for the space", || health("?exclude=NOSPACE").filter(|answer| answer.status == 200));
-    admin.done("PUT", "/users", r#"{"enforce": true}"#);
+    admin.expect_ok("PUT", "/users", r#"{"enforce": true}"#);
     assert!(!health("").unwrap().body.to_string().contains("NOSPACE"));
 }

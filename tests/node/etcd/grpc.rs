@@ -1,4 +1,5 @@
-//! A client of gRPC that knows messages only by their tags, and shares no code with the node.
+//! A minimal gRPC client for the tests. It addresses protobuf fields by their tags, and shares no
+//! code with the node.
 
 use bytes::{Buf, Bytes, BytesMut};
 use h2::client::{Builder, ResponseFuture, SendRequest};
@@ -23,7 +24,7 @@ fn wait<T>(future: impl Future<Output = T>) -> T {
     RUNTIME.block_on(async { tokio::time::timeout(PATIENCE, future).await }).expect("the node answers in time")
 }
 
-/// A message of protobuf.
+/// An encoded protobuf message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Message(pub(super) Vec<u8>);
 
@@ -77,13 +78,13 @@ impl Message {
         String::from_utf8_lossy(&self.at(tag).0).into()
     }
 
-    /// The revision in the header.
+    /// Returns the revision in the response header.
     pub(super) fn revision(&self) -> i64 {
         self.at(1).number(3)
     }
 }
 
-/// The code and the text of a call's end. The code of a stream that was reset is -1.
+/// The status code and message with which a call ended. The code is -1 if the stream was reset.
 pub(super) type Status = (i32, String);
 
 #[derive(Clone)]
@@ -93,7 +94,8 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// As in gRPC's own clients, a stream that nobody reads takes no window from the others.
+    /// Connects with a large connection window. As in gRPC's own clients, an unread stream then
+    /// does not block the others.
     pub(super) fn at(address: &str) -> Client {
         Client::built(address, Builder::new().initial_connection_window_size(1 << 30))
     }
@@ -106,8 +108,8 @@ impl Client {
         Client { connection, metadata: Vec::new() }
     }
 
-    /// A client that grants any window, and a function after which it reads nothing from its
-    /// socket.
+    /// Returns a client with very large flow-control windows, and a function that makes it stop
+    /// reading from its socket.
     pub(super) fn stalling(address: &str) -> (Client, impl FnOnce() -> std::net::TcpStream + use<>) {
         let kept = std::net::TcpStream::connect(address).unwrap();
         kept.set_nonblocking(true).unwrap();
@@ -135,8 +137,8 @@ impl Client {
         Stream { head: Some(head), sent, body: None, buffer: BytesMut::new() }
     }
 
-    /// Sends a request that is no gRPC. Returns the status, and the stream with the body.
-    pub(super) fn plain(&self, method: &str, path: &str, body: &str) -> (u16, Stream) {
+    /// Sends a plain HTTP/2 request. Returns the status, and the stream with the body.
+    pub(super) fn send_plain_http(&self, method: &str, path: &str, body: &str) -> (u16, Stream) {
         let request = Request::builder().method(method).uri(format!("http://node{path}")).body(()).unwrap();
         let (head, mut sent) = wait(self.connection.clone().ready()).unwrap().send_request(request, false).unwrap();
         sent.send_data(body.to_owned().into(), true).unwrap();
@@ -144,7 +146,7 @@ impl Client {
         (head.status.as_u16(), Stream { head: None, sent, body: Some(body), buffer: BytesMut::new() })
     }
 
-    /// Begins a call of one request.
+    /// Begins a call that has a single request message.
     pub(super) fn begin(&self, path: &str, request: Message) -> Stream {
         let mut stream = self.open(path);
         stream.send(request);
@@ -156,12 +158,12 @@ impl Client {
         self.begin(path, request).next()
     }
 
-    /// Returns the revision.
+    /// Puts a key, and returns the revision.
     pub(super) fn put(&self, key: &str, value: impl AsRef<[u8]>) -> i64 {
         self.call(PUT, message().with(1, key).with(2, value)).unwrap().revision()
     }
 
-    /// The keys that begin with `prefix`.
+    /// Returns the keys that begin with `prefix`.
     pub(super) fn keys(&self, prefix: &str) -> Vec<String> {
         let found = self.call(RANGE, message().with(1, prefix).with(2, format!("{prefix}~"))).unwrap();
         found.all(2).iter().map(|kv| kv.text(1)).collect()
@@ -189,7 +191,7 @@ impl Stream {
         self.send_bytes([&[0], &(message.0.len() as u32).to_be_bytes()[..], &message.0].concat(), false);
     }
 
-    /// The node may have answered already, and take no more.
+    /// Sends raw bytes. Ignores errors, because the node may have answered and closed the stream.
     pub(super) fn send_bytes(&mut self, bytes: Vec<u8>, is_last: bool) {
         let _ = self.sent.send_data(bytes.into(), is_last);
     }
@@ -201,7 +203,7 @@ impl Stream {
         Some(data)
     }
 
-    /// Reads the answer to its end, and keeps nothing.
+    /// Reads and discards the answer. Returns its length in bytes.
     pub(super) fn count_bytes(&mut self) -> usize {
         std::iter::from_fn(|| self.data()).map(|data| data.len()).sum()
     }
@@ -220,7 +222,7 @@ impl Stream {
         }
     }
 
-    /// The next message, or else how the call has ended.
+    /// Returns the next message, or the status with which the call ended.
     pub(super) fn next(&mut self) -> Result<Message, Status> {
         let reset = |error: h2::Error| (-1, error.to_string());
         if let Some(head) = self.head.take() {

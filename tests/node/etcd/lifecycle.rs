@@ -1,5 +1,5 @@
-//! What deployment tools expect of `paxos-etcd`: files, log lines, notifications and exit statuses.
-//! `tests/etcd/swap.py` swaps the binary under a real etcd.
+//! Tests what deployment tools expect of `paxos-etcd`: files, log lines, notifications and exit
+//! statuses. `tests/etcd/swap.py` tests replacing the binary of a real etcd.
 
 #![allow(clippy::disallowed_types, reason = "the tests lock files as etcd does")]
 
@@ -46,7 +46,7 @@ impl Members {
 /// The archive has the directory of an etcd 3.5.30 that put the key `old`, was restarted, answered
 /// a health check, and was killed. `lagging` is its `db` from before the put.
 #[test]
-fn the_only_member_of_etcd_moves_in_once_nothing_can_be_lost() {
+fn a_single_etcd_member_is_imported_only_when_no_write_can_be_lost() {
     let mut members = Members::new(1);
     let list = members.list([0]);
     let archive = workspace().join("tests/node/etcd/killed_etcd.tar.gz");
@@ -79,7 +79,7 @@ fn the_only_member_of_etcd_moves_in_once_nothing_can_be_lost() {
 }
 
 #[test]
-fn a_forced_cluster_grows_although_the_flag_is_forgotten() {
+fn a_cluster_grows_although_force_new_cluster_is_still_set() {
     let (mut members, list) = Members::serving(2);
     members.cluster.kill(1);
     members.restart(0, &list, FORCE);
@@ -122,7 +122,7 @@ fn a_start_that_fails_neither_forces_a_cluster_nor_counts_as_the_previous_one() 
 }
 
 #[test]
-fn a_forced_store_takes_the_place_only_of_the_one_that_was_set_aside_for_it() {
+fn an_interrupted_force_new_cluster_completes_only_if_the_old_data_was_set_aside() {
     let (mut members, list) = Members::serving(2);
     members.cluster.kill(1);
     members.restart(0, &list, FORCE);
@@ -139,7 +139,7 @@ fn a_forced_store_takes_the_place_only_of_the_one_that_was_set_aside_for_it() {
 }
 
 #[test]
-fn the_only_copy_logs_no_mismatch_beside_another_cluster() {
+fn the_only_member_with_the_data_does_not_log_a_cluster_id_mismatch() {
     let (mut members, _) = Members::serving(2);
     members.restart(1, &members.list([1]), &["--data-dir=other", "--initial-cluster-token=other"]);
     members.until_logged(0, "this node was rejected");
@@ -156,8 +156,9 @@ fn a_member_reports_that_it_is_ready_once_it_serves_and_has_its_files() {
     let manager = UnixDatagram::bind(members.path("notify")).unwrap();
     manager.set_nonblocking(true).unwrap();
     let is_ready = || {
-        let mut told = [0; 99];
-        std::iter::from_fn(|| manager.recv(&mut told).ok().map(|_| told.starts_with(b"READY=1"))).any(|it| it)
+        let mut notification = [0; 99];
+        std::iter::from_fn(|| manager.recv(&mut notification).ok().map(|_| notification.starts_with(b"READY=1")))
+            .any(|it| it)
     };
     let mut command = members.command(0, &list, &["--log-outputs=etcd.log"]);
     command.env("NOTIFY_SOCKET", members.path("notify"));

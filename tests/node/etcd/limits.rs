@@ -1,5 +1,5 @@
-//! Each limit of `docs/reference/limits.md` works at its value and refuses just past it, with
-//! little memory.
+//! Tests each limit of `docs/reference/limits.md`. A request at the limit must succeed, and one
+//! just above it must be refused, without using much memory.
 
 use super::grpc::{Client, Message, PUT, RANGE, TXN, WATCH, message};
 use crate::levels::until_ready;
@@ -46,7 +46,7 @@ fn connect(cluster: &Cluster, node: usize) -> Client {
     )
 }
 
-fn set(cluster: &Cluster, settings: Value) -> u16 {
+fn change_settings(cluster: &Cluster, settings: Value) -> u16 {
     cluster.ask(0, "PUT", "/config", Some(settings)).unwrap().status
 }
 
@@ -63,7 +63,7 @@ fn prefix(prefix: &str) -> Message {
     message().with(1, prefix).with(2, format!("{prefix}~"))
 }
 
-/// A transaction of `operations`, each with the tag of its kind.
+/// Returns a transaction of `operations`, which are all of the kind with the field number `tag`.
 fn txn(tag: u64, operations: impl Iterator<Item = Message>) -> Message {
     operations.fold(message(), |txn, operation| txn.with(2, message().with(tag, operation)))
 }
@@ -79,7 +79,8 @@ fn limit(client: &Client, path: &str, most: usize, refusal: &str, request: impl 
     assert!(why.contains(refusal), "{why}");
 }
 
-/// Each test here keeps a CPU busy. Several at once starve a node beyond its timeouts on two cores.
+/// Makes the tests of this module run one at a time. Each keeps a CPU busy, so on two cores several
+/// at once would make nodes time out.
 fn alone() -> MutexGuard<'static, ()> {
     static RUNNING: Mutex<()> = Mutex::new(());
     RUNNING.lock().unwrap_or_else(PoisonError::into_inner)
@@ -107,7 +108,7 @@ fn requests_reach_the_default_limits() {
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn a_write_visits_and_an_answer_sorts_so_many_keys() {
+fn keys_visited_by_a_write_and_keys_sorted_for_an_answer_are_limited() {
     let _alone = alone();
     let (_cluster, client) = capped(&[64], &[], &["--max-txn-ops", "1000"]);
     client.call(TXN, puts(0..1000)).unwrap();
@@ -135,13 +136,14 @@ fn messages_reach_the_limits_on_the_wire() {
     let padded = |bytes: usize| message().with(1, "k").with(15, vec![0; bytes - 7]);
     limit(&client, RANGE, 2 << 20, "larger than max", padded);
     limit(&client, RANGE, 1 << 16, "more fields", |count| Message(message().with(1, "k").0.repeat(count)));
-    let gateway = |body: String| client.plain("POST", "/v3/kv/range", &body).0;
+    let gateway = |body: String| client.send_plain_http("POST", "/v3/kv/range", &body).0;
     let spaced = |bytes: usize| gateway(format!(r#"{{"key":"aw=="{}}}"#, " ".repeat(bytes - 14)));
     assert_eq!([4 << 20, (4 << 20) + 1].map(spaced), [200, 429]);
     let nested = |depth| gateway(format!(r#"{{"key":"aw==","x":{}{}}}"#, "[".repeat(depth), "]".repeat(depth)));
     assert_eq!([63, 64].map(nested), [200, 400]);
-    let own =
-        |bytes: usize| client.plain("PUT", "/kvstore/k", &format!(r#"{{"val":"v"{}}}"#, " ".repeat(bytes - 11))).0;
+    let own = |bytes: usize| {
+        client.send_plain_http("PUT", "/kvstore/k", &format!(r#"{{"val":"v"{}}}"#, " ".repeat(bytes - 11))).0
+    };
     assert_eq!([6_295_552, 6_295_553].map(own), [200, 413]);
     let survives_empty_frames = |count| {
         let client = connect(&cluster, 0);
@@ -162,8 +164,8 @@ fn the_largest_requests_reach_a_peer_a_restart_and_a_backup() {
     let (mut cluster, client) = capped(&[QUOTA_MIB; 3], &[], &[]);
     let beyond =
         [json!({"max_txn_ops": 65_537}), json!({"max_request_bytes": (10 << 20) + 1}), json!({"max_txn_ops": 0})];
-    assert_eq!(beyond.map(|settings| set(&cluster, settings)), [400; 3]);
-    assert_eq!(set(&cluster, json!({"max_txn_ops": 65_536, "max_request_bytes": 10 << 20})), 200);
+    assert_eq!(beyond.map(|settings| change_settings(&cluster, settings)), [400; 3]);
+    assert_eq!(change_settings(&cluster, json!({"max_txn_ops": 65_536, "max_request_bytes": 10 << 20})), 200);
     let away = if cluster.leader(0) == 2 { 1 } else { 2 };
     cluster.kill(away);
     limit(&client, PUT, (10 << 20) + 7, "request is too large", |bytes| put("v", bytes));
@@ -221,7 +223,7 @@ fn a_large_deletion_returns_its_previous_values_and_its_watchers_outlast_a_small
     const KEYS: usize = 130_000;
     let _alone = alone();
     let (cluster, client) = capped(&[QUOTA_MIB], &[], &["--max-txn-ops", "10000"]);
-    assert_eq!(set(&cluster, json!({"history_mib": 1})), 200);
+    assert_eq!(change_settings(&cluster, json!({"history_mib": 1})), 200);
     client.grant(7);
     limit(&client, TXN, 10_000, "too many operations", |count| puts(0..count));
     for first in (0..KEYS).step_by(10_000) {
@@ -254,7 +256,7 @@ fn a_large_deletion_returns_its_previous_values_and_its_watchers_outlast_a_small
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn an_answer_has_up_to_2_gib_and_those_who_do_not_read_theirs_cost_little() {
+fn an_answer_has_up_to_2_gib_and_unread_answers_use_little_memory() {
     let _alone = alone();
     let (cluster, client) = capped(&[QUOTA_MIB], &[], &[]);
     for number in 0..16 {
@@ -273,7 +275,7 @@ fn an_answer_has_up_to_2_gib_and_those_who_do_not_read_theirs_cost_little() {
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn a_majority_limits_the_data_also_while_one_of_it_is_down_and_starts_again() {
+fn the_quotas_of_a_majority_limit_the_data_even_while_one_member_restarts() {
     let _alone = alone();
     let (mut cluster, client) = capped(&[QUOTA_MIB, 64, 64], &[], &[]);
     let memory = |cluster: &Cluster| cluster.status(0).map(|status| status["memory"].clone());
@@ -282,7 +284,7 @@ fn a_majority_limits_the_data_also_while_one_of_it_is_down_and_starts_again() {
     until_ready(&cluster, 0);
     let refusal = |number| client.call(PUT, put(&format!("k{number:03}"), 100 << 10)).err();
     let (taken, (code, why)) = (0..1000).find_map(|number| Some((number, refusal(number)?))).unwrap();
-    // A value counts with a quarter more.
+    // Each value counts towards the limit with 125 % of its size.
     assert_eq!((taken, code, &*why), (262, 8, "etcdserver: mvcc: database space exceeded"));
     // A node refuses by the data that it has applied, and node 1 may not have the last value yet.
     until("node 1 to be full", || cluster.status(1).filter(|status| status["memory"]["full"] == true));
@@ -340,7 +342,7 @@ fn only_the_connection_that_opens_too_many_streams_is_refused() {
 }
 
 #[test]
-fn a_burst_of_more_requests_than_the_loop_takes_waits_and_is_served() {
+fn a_burst_beyond_the_capacity_of_the_event_loop_waits_and_is_served() {
     let _alone = alone();
     let (cluster, _) = capped(&[QUOTA_MIB], &[], &[]);
     let clients = [0; 12].map(|_| connect(&cluster, 0));
@@ -354,7 +356,7 @@ fn a_burst_of_more_requests_than_the_loop_takes_waits_and_is_served() {
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn the_operator_gets_in_beyond_the_last_connection() {
+fn operator_requests_are_served_beyond_the_connection_limit() {
     let _alone = alone();
     let (cluster, mut holder) = capped(&[QUOTA_MIB], &[("connections_max", json!(1))], &[]);
     let _watch = until("the only connection", || {
@@ -371,7 +373,7 @@ fn the_operator_gets_in_beyond_the_last_connection() {
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn watches_at_the_gateway_that_nobody_reads_cost_little_and_refuse_no_neighbour() {
+fn unread_gateway_watches_use_little_memory_and_block_no_other_client() {
     let _alone = alone();
     let (cluster, client) = capped(&[128], &[], &[]);
     let body = r#"{"create_request": {"key": "aw=="}}"#;
@@ -398,7 +400,7 @@ fn watches_at_the_gateway_that_nobody_reads_cost_little_and_refuse_no_neighbour(
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn watches_over_grpc_that_nobody_reads_cost_little_and_refuse_no_neighbour() {
+fn unread_grpc_watches_use_little_memory_and_block_no_other_client() {
     let _alone = alone();
     let (cluster, client) = capped(&[128], &[], &[]);
     let watch = |_| {
@@ -428,17 +430,17 @@ fn a_write_whose_answer_cannot_be_sorted_is_refused_and_not_done() {
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn an_upgraded_store_refuses_a_delete_that_would_end_its_node() {
+fn an_upgraded_store_refuses_a_delete_that_would_exhaust_the_memory() {
     let _alone = alone();
     let (mut cluster, client) = capped(&[QUOTA_MIB], &[("initial_feature_level", json!(2))], &[]);
     (0..1200).for_each(|part| drop(client.call(TXN, puts(part * 100..(part + 1) * 100)).unwrap()));
     (0..30).for_each(|number| _ = client.put(&format!("v{number}"), vec![0; 1 << 20]));
     assert_eq!(paxos_harness::kv(&cluster.stores, &["upgrade", "finish"]).0, 0);
-    let limit = |cluster: &Cluster| cluster.status(0)?["memory"]["data_limit_bytes"].as_u64();
-    let before = until("the new level", || limit(&cluster));
+    let data_limit = |cluster: &Cluster| cluster.status(0)?["memory"]["data_limit_bytes"].as_u64();
+    let before = until("the new level", || data_limit(&cluster));
     cluster.kill(0);
     start(&mut cluster, 0, 128, &[]);
-    let after = until("the smaller quota", || limit(&cluster).filter(|after| *after < before));
+    let after = until("the smaller quota", || data_limit(&cluster).filter(|after| *after < before));
     assert!(after <= 64 << 20, "{after}");
     let client = connect(&cluster, 0);
     let (code, why) = client.call(DELETE, prefix("k")).map(drop).unwrap_err();
@@ -448,7 +450,7 @@ fn an_upgraded_store_refuses_a_delete_that_would_end_its_node() {
 
 #[test]
 #[ignore = "it fills a node with 200,000 keys: `.ci/run slow`"]
-fn an_upgraded_store_keeps_memory_for_the_end_of_its_largest_lease() {
+fn an_upgraded_store_reserves_memory_for_revoking_its_largest_lease() {
     let (mut cluster, client) = capped(&[QUOTA_MIB], &[("initial_feature_level", json!(2))], &[]);
     client.call(GRANT, message().with_number(1, 3600).with_number(2, 7)).unwrap();
     client.put("old", "v");
@@ -463,8 +465,8 @@ fn an_upgraded_store_keeps_memory_for_the_end_of_its_largest_lease() {
     until_ready(&cluster, 0);
     let client = connect(&cluster, 0);
     let leased = |part: usize| txn(2, (0..128).map(|n| put(&format!("k{part}/{n}"), 1).with_number(3, 7)));
-    let hurried = client.with("grpc-timeout", "10S");
-    let (code, why) = (0..10_000).find_map(|part| hurried.call(TXN, leased(part)).err()).unwrap();
+    let with_deadline = client.with("grpc-timeout", "10S");
+    let (code, why) = (0..10_000).find_map(|part| with_deadline.call(TXN, leased(part)).err()).unwrap();
     let kib = cluster.memory_kib(0, "RssAnon");
     assert!(code == 8 && kib < 160 << 10, "{code} at {kib} KiB: {why}");
     client.call("/etcdserverpb.Lease/LeaseRevoke", message().with_number(1, 7)).unwrap();

@@ -1,4 +1,4 @@
-//! The calls of etcd's runbooks, at members of `paxos-etcd`.
+//! Tests the maintenance calls that etcd's runbooks use, against members of `paxos-etcd`.
 
 use super::grpc::{Client, PUT, message};
 use super::roles::{auth, two};
@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use std::fs;
 use std::process::Command;
 
-/// A running cluster, and the command of its member 0.
-fn started(count: usize, flags: &[&str]) -> (Cluster, Command) {
+/// Starts a cluster. Also returns the command of its member 0.
+fn start_cluster(count: usize, flags: &[&str]) -> (Cluster, Command) {
     let mut cluster = Cluster::new(count, &[]);
     let peers = Vec::from_iter((0..count).map(|_| format!("http://{}", cluster.address())));
     let list = Vec::from_iter((0..count).map(|n| format!("m{n}={}", peers[n]))).join(",");
@@ -52,7 +52,7 @@ fn log(cluster: &Cluster) -> String {
 
 #[test]
 fn a_survivor_answers_an_administrator_from_its_own_state() {
-    let (mut cluster, mut command) = started(2, &["--bcrypt-cost=4"]);
+    let (mut cluster, mut command) = start_cluster(2, &["--bcrypt-cost=4"]);
     let anybody = Client::at(&cluster.stores[0]);
     anybody.call(PUT, two("k", "the last write")).unwrap();
     super::roles::add_users(&anybody);
@@ -86,7 +86,7 @@ fn a_survivor_answers_an_administrator_from_its_own_state() {
 
 #[test]
 fn a_member_that_restarts_without_a_quorum_still_demands_a_login() {
-    let (mut cluster, mut command) = started(2, &["--bcrypt-cost=4"]);
+    let (mut cluster, mut command) = start_cluster(2, &["--bcrypt-cost=4"]);
     super::roles::add_users(&Client::at(&cluster.stores[0]));
     cluster.kill(0);
     cluster.kill(1);
@@ -97,7 +97,7 @@ fn a_member_that_restarts_without_a_quorum_still_demands_a_login() {
 
 #[test]
 fn authentication_is_enabled_before_the_member_has_certificates() {
-    let (cluster, _) = started(1, &[]);
+    let (cluster, _) = start_cluster(1, &[]);
     let root = json!({"name": "root", "options": {"no_password": true}, "user": "root", "role": "root"});
     for path in ["user/add", "user/grant", "enable"] {
         post(&cluster, &format!("/v3/auth/{path}"), root.clone());
@@ -108,14 +108,14 @@ fn authentication_is_enabled_before_the_member_has_certificates() {
 
 #[test]
 fn a_member_is_added_although_a_proxy_listens_at_its_address() {
-    let (cluster, _) = started(1, &[]);
+    let (cluster, _) = start_cluster(1, &[]);
     let proxy = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     post(&cluster, "/v3/cluster/member/add", json!({"peerURLs": [format!("http://{}", proxy.local_addr().unwrap())]}));
 }
 
 #[test]
 fn all_sizes_fall_with_a_compaction() {
-    let (cluster, _) = started(1, &[]);
+    let (cluster, _) = start_cluster(1, &[]);
     let sizes = || {
         let status = post(&cluster, "/v3/maintenance/status", json!({}));
         let metrics = cluster.ask(0, "GET", "/metrics", None).unwrap().body;
@@ -132,8 +132,8 @@ fn all_sizes_fall_with_a_compaction() {
 }
 
 #[test]
-fn revisions_rise_within_14_digits_until_a_floor_names_more() {
-    let (mut cluster, mut command) = started(1, &[]);
+fn revisions_stay_within_14_digits_unless_the_revision_floor_is_higher() {
+    let (mut cluster, mut command) = start_cluster(1, &[]);
     post(&cluster, "/restore", json!({"begin": {"revision": 7}}));
     post(&cluster, "/restore", json!({"end": {"users": [], "enforced": false}}));
     until("the advice", || log(&cluster).find("--revision-floor"));
@@ -156,7 +156,7 @@ fn revisions_rise_within_14_digits_until_a_floor_names_more() {
 
 #[test]
 fn leases_are_listed_in_the_order_in_which_they_expire() {
-    let (cluster, _) = started(1, &[]);
+    let (cluster, _) = start_cluster(1, &[]);
     for (id, ttl) in [(2, 9000), (4, 600), (1, 600), (3, 600), (5, 100)] {
         post(&cluster, "/v3/lease/grant", json!({"ID": id, "TTL": ttl}));
     }

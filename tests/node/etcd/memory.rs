@@ -1,4 +1,5 @@
-//! What a node keeps in memory, and what it lets go. `tests/etcd/small_hosts.py` has large stores.
+//! Tests which data a node keeps in memory, and when it frees the data. `tests/etcd/small_hosts.py`
+//! tests large stores.
 
 use super::grpc::{Client, PUT, RANGE, message};
 use crate::levels::until_ready;
@@ -19,7 +20,7 @@ fn member(flags: &[&str]) -> (Cluster, Client) {
     (cluster, Client::at(&clients))
 }
 
-/// Adds so many `mib` to the history, and returns the last revision.
+/// Adds `mib` MiB to the history by rewriting one key, and returns the last revision.
 fn rewrite(client: &Client, mib: usize) -> i64 {
     for _ in 0..4 * mib {
         until("a value to be taken", || client.call(PUT, message().with(1, "busy").with(2, vec![0; 256 << 10])).ok());
@@ -76,7 +77,7 @@ fn a_compaction_at_a_large_delete_frees_the_deleted_values() {
 }
 
 #[test]
-fn a_small_key_counts_with_what_it_takes_and_its_deletion_towards_the_quota() {
+fn the_quota_counts_the_memory_of_a_small_key_and_of_its_deletion() {
     let (cluster, client) = member(&[]);
     let put = message().with(1, [b'k'; 16]).with(2, [b'v'; 16]);
     client.call(PUT, put).unwrap();

@@ -1,4 +1,5 @@
-//! etcd's API. The programs that use it are tested by the scripts in `tests/etcd/`.
+//! Tests etcd's API and the `paxos-etcd` binary. The scripts in `tests/etcd/` test real
+//! applications that use this API.
 
 mod admission;
 mod bounds;

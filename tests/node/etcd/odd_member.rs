@@ -1,4 +1,4 @@
-//! One member with little memory or a wrong clock does not stop the others.
+//! Tests that one member with too little memory or a wrong clock does not stop the others.
 
 use super::grpc::{Client, PUT, RANGE, message};
 use super::roles::{add_users, auth, two};
@@ -10,7 +10,7 @@ use std::process::Command;
 
 const SMALL: [&str; 2] = ["--memory-max-mib", "64"];
 
-fn started() -> Cluster {
+fn start_cluster() -> Cluster {
     let cluster = Cluster::started(3, &[]);
     (0..3).for_each(|node| until_ready(&cluster, node));
     cluster
@@ -42,8 +42,8 @@ fn restart_within(cluster: &mut Cluster, mib: u64) {
 }
 
 #[test]
-fn a_small_member_stops_no_write_as_the_leader_or_while_it_is_down_and_is_not_promoted() {
-    let mut cluster = started();
+fn a_member_with_little_memory_blocks_no_write_and_is_not_promoted() {
+    let mut cluster = start_cluster();
     cluster.kill(2);
     cluster.start_with(2, &SMALL);
     until("it to lead", || (kv(&cluster.stores, &["leader", "move", "2"]).0 == 0).then_some(()));
@@ -60,11 +60,12 @@ fn a_small_member_stops_no_write_as_the_leader_or_while_it_is_down_and_is_not_pr
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn a_voter_that_cannot_hold_the_data_stays_out_until_it_gets_more_memory() {
-    let mut cluster = started();
+    let mut cluster = start_cluster();
     restart_within(&mut cluster, 160);
     until_ready(&cluster, 2);
     fill(&cluster, 170);
-    // It runs out of memory as it follows, and then as it loads its store.
+    // Node 2 runs out of memory first while it follows the leader, and then while it loads its
+    // database.
     for _ in 0..2 {
         assert!(until_too_small(&cluster, "critical").contains("Start it again with more memory"));
         assert_eq!(cluster.get(2, "k0").unwrap().status, 503);
@@ -77,7 +78,7 @@ fn a_voter_that_cannot_hold_the_data_stays_out_until_it_gets_more_memory() {
 }
 
 #[test]
-fn a_login_counts_at_all_members_whatever_their_clocks() {
+fn a_login_is_valid_at_all_members_despite_clock_skew() {
     let mut cluster = Cluster::new(3, &[]);
     let library = Shim::build(cluster.directory.path()).unwrap();
     let mut shim = Shim::new(&library, &library.with_extension("0")).unwrap();

@@ -1,4 +1,4 @@
-//! The certificates with which members of `paxos-etcd` connect to each other.
+//! Tests the certificates with which members of `paxos-etcd` connect to each other.
 
 use super::admission::authority;
 use super::swap::{Members, assert_refused};
@@ -9,7 +9,7 @@ use std::fs;
 const SERVER: [&str; 2] = ["--peer-cert-file=server.pem", "--peer-key-file=server.pem"];
 const CLIENT: [&str; 2] = ["--peer-client-cert-file=client.pem", "--peer-client-key-file=client.pem"];
 
-/// A certificate with its key.
+/// Returns a new certificate and its key, as PEM.
 fn certificate(ca: &Issuer<'_, KeyPair>, hosts: &[&str], usages: &[Usage]) -> String {
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(Vec::from_iter(hosts.iter().map(|host| host.to_string()))).unwrap();
@@ -17,8 +17,8 @@ fn certificate(ca: &Issuer<'_, KeyPair>, hosts: &[&str], usages: &[Usage]) -> St
     params.signed_by(&key, ca).unwrap().pem() + &key.serialize_pem()
 }
 
-/// Members with `https://` peer URLs. `server.pem` is only for servers, and `client.pem` is only
-/// for clients.
+/// Returns members with `https://` peer URLs. `server.pem` is valid only for servers, and
+/// `client.pem` only for clients.
 fn with_certificates(count: usize, client_hosts: &[&str]) -> Members {
     let mut members = Members::new(count);
     members.peers.iter_mut().for_each(|url| *url = url.replace("http://", "https://"));

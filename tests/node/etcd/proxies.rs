@@ -1,4 +1,5 @@
-//! What proxies and probes send: other requests than gRPC over HTTP/2, gzip, and checks of health.
+//! Tests requests that proxies and probes send: plain HTTP over HTTP/2, messages compressed with
+//! gzip, and gRPC health checks.
 
 use super::grpc::{Client, PUT, message};
 use super::one_node;
@@ -13,7 +14,7 @@ fn http_2_serves_every_route() {
     let client = Client::built(&cluster.stores[0], h2::client::Builder::new().initial_connection_window_size(1 << 20));
     let value = "v".repeat(1 << 20);
     let mut watches = [("GET", "/watch?key=k", ""), ("POST", "/v3/watch", r#"{"create_request": {"key": "aw=="}}"#)]
-        .map(|(method, path, body)| client.plain(method, path, body));
+        .map(|(method, path, body)| client.send_plain_http(method, path, body));
     watches.iter_mut().for_each(|(status, body)| assert!(*status == 200 && body.read_line().len() > 5));
     for (method, path, body, status, part) in [
         ("PUT", "/kvstore/k", format!(r#"{{"val": "{value}"}}"#), 200, r#"vv","ver":1}"#),
@@ -23,10 +24,10 @@ fn http_2_serves_every_route() {
         ("GET", "/", String::new(), 200, "<title>"),
         ("GET", "/nothing", String::new(), 404, "not_found"),
     ] {
-        let (found, mut answer) = client.plain(method, path, &body);
+        let (found, mut answer) = client.send_plain_http(method, path, &body);
         assert!(found == status && answer.read_all().contains(part), "{method} {path}: {found}");
     }
-    assert_eq!(client.plain("HEAD", "/kvstore/k", "").1.read_all(), "");
+    assert_eq!(client.send_plain_http("HEAD", "/kvstore/k", "").1.read_all(), "");
     for (_, body) in &mut watches {
         assert!(
             std::iter::repeat_with(|| body.read_line()).find(|line| line.contains("events")).unwrap().len() > 1 << 20
@@ -53,7 +54,7 @@ fn a_request_may_be_compressed_with_gzip_up_to_the_limit_of_a_message() {
 }
 
 #[test]
-fn the_check_of_health_knows_no_service_by_name() {
+fn the_grpc_health_check_rejects_named_services() {
     let cluster = one_node();
     let check = |name| Client::at(&cluster.stores[0]).call("/grpc.health.v1.Health/Check", message().with(1, name));
     assert_eq!((check("").unwrap().number(1), check("etcd")), (1, Err((5, "unknown service".into()))));

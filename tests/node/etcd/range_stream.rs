@@ -1,11 +1,11 @@
-//! The call RangeStream.
+//! Tests the RPC `RangeStream`, which returns the result of a `Range` in several parts.
 
 use super::grpc::{Client, Message, RANGE, Status, Stream, TXN, message};
 use super::one_node;
 
 const RANGE_STREAM: &str = "/etcdserverpb.KV/RangeStream";
 
-/// The parts that are left, or the error that ends the stream.
+/// Returns the remaining parts of a stream, or the error that ends it.
 fn parts_of(mut stream: Stream) -> Result<Vec<Message>, Status> {
     let mut parts = Vec::new();
     loop {

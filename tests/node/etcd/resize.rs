@@ -1,5 +1,5 @@
-//! A running node follows the memory limit of its cgroup. The files of the cgroup are made up, in
-//! a private mount namespace.
+//! Tests that a running node adapts to changes of its cgroup's memory limit. The cgroup's files are
+//! faked in a private mount namespace.
 
 #![cfg(target_os = "linux")]
 
@@ -10,9 +10,16 @@ use serde_json::json;
 use std::path::PathBuf;
 use std::process::Command;
 
-/// The line of `/proc/self/cgroup`, and the file with the limit.
-const V1: (&str, &str) = ("4:memory:/\n", "memory/memory.limit_in_bytes");
-const V2: (&str, &str) = ("0::/\n", "memory.max");
+/// How one version of cgroups presents the memory limit.
+struct CgroupVersion {
+    /// The line in `/proc/self/cgroup`.
+    membership: &'static str,
+    /// The file with the limit, relative to `/sys/fs/cgroup`.
+    limit_file: &'static str,
+}
+
+const V1: CgroupVersion = CgroupVersion { membership: "4:memory:/\n", limit_file: "memory/memory.limit_in_bytes" };
+const V2: CgroupVersion = CgroupVersion { membership: "0::/\n", limit_file: "memory.max" };
 
 struct Limited {
     cluster: Cluster,
@@ -20,8 +27,9 @@ struct Limited {
 }
 
 impl Limited {
-    /// A cluster of one node, which does not run yet. `None` if the system allows no namespace.
-    fn new((membership, limit_file): (&str, &str), mib: u64) -> Option<Limited> {
+    /// Prepares a single-node cluster without starting it. Returns `None` if the system does not
+    /// allow namespaces.
+    fn new(CgroupVersion { membership, limit_file }: CgroupVersion, mib: u64) -> Option<Limited> {
         let probe = Command::new("unshare").args(["--map-root-user", "--mount", "true"]).output();
         if !probe.is_ok_and(|output| output.status.success()) {
             eprintln!("SKIPPED: this test needs root or user namespaces");
@@ -71,7 +79,7 @@ impl Limited {
 }
 
 #[test]
-fn the_quota_and_the_limit_of_the_data_follow_down_and_up_in_both_versions_of_cgroups() {
+fn the_quota_and_the_data_limit_follow_the_cgroup_limit_in_both_cgroup_versions() {
     for version in [V1, V2] {
         let Some(mut node) = Limited::new(version, 1024) else { return };
         node.start(&[]);
@@ -86,7 +94,7 @@ fn the_quota_and_the_limit_of_the_data_follow_down_and_up_in_both_versions_of_cg
 }
 
 #[test]
-fn the_share_of_the_replicas_log_follows_and_the_trace_records_that() {
+fn the_memory_for_the_log_follows_the_cgroup_limit_and_is_recorded_in_the_trace() {
     let Some(mut node) = Limited::new(V2, 1024) else { return };
     node.start(&["--trace=trace"]);
     until_ready(&node.cluster, 0);
@@ -99,7 +107,7 @@ fn the_share_of_the_replicas_log_follows_and_the_trace_records_that() {
 }
 
 #[test]
-fn a_quota_that_was_set_stays_under_a_lower_limit() {
+fn an_explicit_quota_is_kept_when_the_cgroup_limit_falls() {
     let Some(mut node) = Limited::new(V2, 1024) else { return };
     node.start(&["--memory-max-mib=600"]);
     until_ready(&node.cluster, 0);
@@ -109,7 +117,7 @@ fn a_quota_that_was_set_stays_under_a_lower_limit() {
 }
 
 #[test]
-fn below_what_the_data_needs_puts_are_refused_and_reads_and_deletes_go_on() {
+fn below_the_size_of_the_data_puts_are_refused_but_reads_and_deletes_work() {
     let Some(mut node) = Limited::new(V2, 1024) else { return };
     node.start(&[]);
     node.fill(40);

@@ -1,4 +1,5 @@
-//! etcd's users, roles and passwords, and its snapshots. `tests/etcd/snapshots.py` has real etcd.
+//! Tests etcd's users, roles, passwords and snapshots. `tests/etcd/snapshots.py` tests snapshots
+//! with a real etcd.
 
 use super::grpc::{Client, Message, PUT, RANGE, WATCH, message};
 use super::one_node;
@@ -21,7 +22,8 @@ fn log_in(client: &Client, name: &str, password: &str) -> Client {
     client.with("token", &auth(client, "Authenticate", two(name, password)).unwrap().text(2))
 }
 
-/// `ann` may read the keys from `a` up to `c` by two grants, and write `w`.
+/// Adds the users `root` and `ann`, and enables authentication. Two grants together let `ann` read
+/// the keys from `a` up to `c`. A third lets her write `w`.
 pub(super) fn add_users(client: &Client) {
     let grant = |kind, key: &str, end: &str| {
         message().with(1, "clerk").with(2, message().with_number(1, kind).with(2, key).with(3, end))
@@ -48,7 +50,7 @@ fn assert_is_ann(ann: &Client) {
     assert_eq!([reads, writes], [[None, Some(7), Some(7)]; 2]);
 }
 
-fn started(count: usize, flags: &[&str]) -> (Cluster, Client) {
+fn start_cluster(count: usize, flags: &[&str]) -> (Cluster, Client) {
     let mut cluster = Cluster::new(count, &[]);
     (0..count).for_each(|node| cluster.start_with(node, flags));
     (0..count).for_each(|node| until_ready(&cluster, node));
@@ -57,7 +59,7 @@ fn started(count: usize, flags: &[&str]) -> (Cluster, Client) {
 }
 
 #[test]
-fn only_an_option_lets_anybody_make_the_first_users() {
+fn creating_the_first_users_requires_the_etcd_auth_flag() {
     let cluster = one_node();
     let (code, why) = auth(&Client::at(&cluster.stores[0]), "UserAdd", two("root", "mine")).unwrap_err();
     assert!(code == 9 && why.contains("--etcd-auth"), "{why}");
@@ -67,7 +69,7 @@ fn only_an_option_lets_anybody_make_the_first_users() {
 fn a_login_holds_at_every_node_until_its_password_changes_and_no_trace_has_a_hash() {
     let traces = tempfile::tempdir().unwrap();
     let flags = [FLAGS[0], "--trace", traces.path().to_str().unwrap()];
-    let (mut cluster, anybody) = started(3, &flags);
+    let (mut cluster, anybody) = start_cluster(3, &flags);
     add_users(&anybody);
     let token = auth(&anybody, "Authenticate", two("ann", "of ann")).unwrap().text(2);
     cluster.kill(2);
@@ -103,7 +105,7 @@ fn a_login_holds_at_every_node_until_its_password_changes_and_no_trace_has_a_has
 
 #[test]
 fn a_login_holds_at_a_node_that_has_yet_to_learn_of_any_user() {
-    let (mut cluster, client) = started(3, &FLAGS);
+    let (mut cluster, client) = start_cluster(3, &FLAGS);
     cluster.kill(2);
     until_ready(&cluster, 0);
     add_users(&client);
@@ -125,10 +127,10 @@ fn a_login_holds_at_a_node_that_has_yet_to_learn_of_any_user() {
 
 #[test]
 fn guesses_are_slowed_and_the_logins_of_other_users_are_not() {
-    let (_cluster, anybody) = started(1, &FLAGS);
+    let (_cluster, anybody) = start_cluster(1, &FLAGS);
     add_users(&anybody);
-    let hasty = anybody.with("grpc-timeout", "400m");
-    let guess = |name| auth(&hasty, "Authenticate", two(name, "guess")).unwrap_err().0;
+    let with_deadline = anybody.with("grpc-timeout", "400m");
+    let guess = |name| auth(&with_deadline, "Authenticate", two(name, "guess")).unwrap_err().0;
     assert_eq!(guess("nobody"), 3);
     until("guesses to be refused", || (guess("root") == 8).then_some(()));
     (0..10).for_each(|_| drop(log_in(&anybody, "ann", "of ann")));
@@ -136,8 +138,8 @@ fn guesses_are_slowed_and_the_logins_of_other_users_are_not() {
 }
 
 #[test]
-fn a_snapshot_and_a_backup_bring_back_keys_and_passwords_and_a_damaged_one_nothing() {
-    let (old, anybody) = started(1, &FLAGS);
+fn snapshots_and_backups_restore_keys_and_passwords_unless_they_are_damaged() {
+    let (old, anybody) = start_cluster(1, &FLAGS);
     anybody.grant(7);
     anybody.call(PUT, two("a", "leased").with_number(3, 7)).unwrap();
     (0..20).for_each(|number| _ = anybody.put(&format!("b{}", number % 7), vec![number; 3000]));
@@ -162,13 +164,13 @@ fn a_snapshot_and_a_backup_bring_back_keys_and_passwords_and_a_damaged_one_nothi
         Vec::from_iter(client.call(RANGE, two("a", "c")).unwrap().all(2).iter().map(|it| it.as_ref().to_vec()))
     };
     for source in ["snapshot", "backup"] {
-        let (new, anybody) = started(1, &[]);
+        let (new, anybody) = start_cluster(1, &[]);
         for (name, why) in [("short", "truncated"), ("damaged", "damaged")] {
-            let (status, _, said) = kv(&new.stores, &["restore", &file(name)]);
-            assert!(status == 1 && said.contains(why) && said.contains("nothing was written"), "{said}");
+            let (status, _, output) = kv(&new.stores, &["restore", &file(name)]);
+            assert!(status == 1 && output.contains(why) && output.contains("nothing was written"), "{output}");
         }
-        let (status, _, said) = kv(&new.stores, &["restore", &file(source)]);
-        assert_eq!(status, 0, "{said}");
+        let (status, _, output) = kv(&new.stores, &["restore", &file(source)]);
+        assert_eq!(status, 0, "{output}");
         assert_eq!(
             anybody.with("token", &token).call(RANGE, two("a", "")).unwrap_err().0,
             16,

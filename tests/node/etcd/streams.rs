@@ -1,4 +1,5 @@
-//! Streams last as in etcd, and stalled clients yield only in a shortage.
+//! Tests that streams stay open as long as in etcd, and that stalled clients are evicted only when
+//! resources run short.
 
 use super::bounds::{frame, headers};
 use super::grpc::{Client, KEEP_ALIVE, Message, PUT, RANGE, Stream, WATCH, message};
@@ -25,7 +26,7 @@ fn watch(client: &Client, request: Message) -> Stream {
     stream
 }
 
-/// A connection with one call, which has the header block `head` and has sent `data`.
+/// Opens a connection with one call, and sends the header block `head` and then `data`.
 fn raw_call(address: &str, head: &[u8], data: &[u8], is_complete: bool) -> TcpStream {
     let mut socket = TcpStream::connect(address).unwrap();
     let frames = [frame(4, 0, 0, &[]), frame(1, 4, 1, head), frame(0, is_complete.into(), 1, data)];
@@ -50,7 +51,7 @@ fn a_watch_that_fell_behind_gets_small_answers_whose_revision_skips_nothing() {
 }
 
 #[test]
-fn a_quiet_watch_hears_of_its_progress_only_when_a_compaction_comes_near() {
+fn a_quiet_watch_gets_progress_only_when_a_compaction_comes_near() {
     let (_members, client) = member(&["--auto-compaction-mode=revision", "--auto-compaction-retention=100"]);
     let mut stream = watch(&client, message().with(1, "quiet").with_number(4, 1));
     (0..70).for_each(|_| _ = client.put("other", "v"));
@@ -81,7 +82,7 @@ fn renewals_keep_a_login_alive_and_events_do_not() {
 }
 
 #[test]
-fn a_list_of_endpoints_is_served_as_an_authority() {
+fn a_list_of_endpoints_is_accepted_in_the_authority_header() {
     let (members, client) = member(&[]);
     let list = b"127.0.0.1:2379,127.0.0.1:2381";
     let head = [&[1, list.len() as u8], &list[..], &headers(PUT)].concat();
@@ -104,7 +105,7 @@ fn dashboards_find_keys_operations_and_watchers() {
 }
 
 #[test]
-fn stalled_uploads_yield_their_connections_and_a_stalled_watch_does_not() {
+fn stalled_uploads_are_evicted_but_a_stalled_watch_is_not() {
     let cluster = Cluster::started(1, &[("connections_max", json!(8))]);
     until_ready(&cluster, 0);
     let address = &cluster.stores[0];

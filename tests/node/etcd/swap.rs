@@ -1,4 +1,5 @@
-//! `paxos-etcd`, started as etcd is. `tests/etcd/kubeadm.py` runs it under kubeadm.
+//! Tests `paxos-etcd` as a drop-in replacement that is started with etcd's flags, variables and
+//! files. `tests/etcd/kubeadm.py` runs it under kubeadm.
 
 use crate::access::security::{node, tls};
 use base64::Engine;
@@ -25,7 +26,7 @@ impl Members {
         Vec::from_iter(members.into_iter().map(|n| format!("m{n}={}", self.peers[n]))).join(",")
     }
 
-    /// Each flag of member `n`, with its value.
+    /// Returns the flags of member `n`, each with its value.
     fn flags(&self, n: usize, list: &str) -> Vec<(&'static str, String)> {
         let clients = format!("http://{}", self.cluster.stores[n]);
         vec![
@@ -95,8 +96,8 @@ impl Members {
 #[track_caller]
 pub(super) fn assert_refused(mut command: Command, why: &str) {
     let output = command.output().unwrap();
-    let said = text(&output.stderr);
-    assert!(!output.status.success() && said.contains(why), "{why:?} is not in: {said}");
+    let printed = text(&output.stderr);
+    assert!(!output.status.success() && printed.contains(why), "{why:?} is not in: {printed}");
 }
 
 #[test]
@@ -176,7 +177,7 @@ fn the_image_finds_a_relative_data_directory_below_the_root() {
 }
 
 #[test]
-fn members_join_and_move_and_a_wiped_one_founds_no_second_cluster() {
+fn members_join_and_move_and_a_wiped_one_bootstraps_no_second_cluster() {
     const EXISTING: &[&str] = &["--initial-cluster-state=existing"];
     let mut members = Members::new(3);
     members.start(0, &members.list([0]), &[]);
@@ -211,7 +212,7 @@ fn members_join_and_move_and_a_wiped_one_founds_no_second_cluster() {
 }
 
 #[test]
-fn a_wiped_member_that_has_served_alone_pauses_while_its_peers_call() {
+fn a_wiped_member_that_has_served_alone_pauses_while_its_old_peers_connect() {
     let mut members = Members::new(2);
     let list = members.list(0..2);
     (0..2).for_each(|n| members.start(n, &list, &[]));
@@ -229,7 +230,7 @@ fn a_wiped_member_that_has_served_alone_pauses_while_its_peers_call() {
 }
 
 #[test]
-fn the_clone_of_a_member_that_joined_calls_the_addresses_in_its_flags() {
+fn the_clone_of_a_joined_member_dials_the_addresses_in_its_flags() {
     let mut members = Members::new(2);
     members.start(0, &members.list([0]), &[]);
     members.until_ready(0);
@@ -242,7 +243,7 @@ fn the_clone_of_a_member_that_joined_calls_the_addresses_in_its_flags() {
     let original = members.peers[0].replace("http://", "");
     members.peers = (0..2).map(|_| format!("http://{}", members.cluster.address())).collect();
     members.start(0, &members.list([0]), &[]);
-    until("its listening time", || members.log(0).find("waits for a peer to call"));
+    until("its listening time", || members.log(0).find("waits for a peer to connect"));
     members.start(1, &members.list(0..2), &[]);
     until("the clones to serve", || members.has(1, "old").then_some(()));
     let log = members.log(1);
@@ -251,7 +252,7 @@ fn the_clone_of_a_member_that_joined_calls_the_addresses_in_its_flags() {
 }
 
 #[test]
-fn the_clone_of_a_founder_calls_no_founder_that_its_flags_leave_out() {
+fn the_clone_of_an_initial_member_dials_no_member_that_its_flags_omit() {
     let mut members = Members::new(2);
     (0..2).for_each(|n| members.start(n, &members.list(0..2), &[]));
     crate::identity::until_whole(&members.cluster, 2);
@@ -259,12 +260,12 @@ fn the_clone_of_a_founder_calls_no_founder_that_its_flags_leave_out() {
     members.cluster.kill(1);
     members.peers[1] = format!("http://{}", members.cluster.address());
     members.start(1, &members.list([1]), &[]);
-    until("its listening time", || members.log(1).find("waits for a peer to call"));
+    until("its listening time", || members.log(1).find("waits for a peer to connect"));
     assert!(!members.log(0).contains(&members.peers[1].replace("http://", "")));
 }
 
 #[test]
-fn a_survivor_goes_on_with_its_flags_and_fences_a_member_that_is_wiped_later() {
+fn a_recovered_survivor_starts_with_its_old_flags_and_fences_a_member_that_is_wiped_later() {
     // The two tokens differ only beyond what fits into the name of a restored cluster.
     let token = "--initial-cluster-token=etcd-cluster-of-the-shop-in-production-1";
     let another = "--initial-cluster-token=etcd-cluster-of-the-shop-in-production-2";
@@ -275,8 +276,8 @@ fn a_survivor_goes_on_with_its_flags_and_fences_a_member_that_is_wiped_later() {
     members.put(1, "old");
     members.put(1, "saves the decision of the first");
     (0..3).for_each(|n| members.cluster.kill(n));
-    let said = node(&members.cluster, &["recover", "m1.etcd", "--into", "new", "--accept-lost-writes"]);
-    assert!(said.contains("\npaxos-etcd ITS-OTHER-FLAGS --data-dir") && !said.contains("node join"), "{said}");
+    let output = node(&members.cluster, &["recover", "m1.etcd", "--into", "new", "--accept-lost-writes"]);
+    assert!(output.contains("\npaxos-etcd ITS-OTHER-FLAGS --data-dir") && !output.contains("node join"), "{output}");
     members.start(1, &list, &["--data-dir=new", "--election-timeout=1s", token]);
     members.until_ready(1);
     assert!(members.has(1, "old"));
@@ -298,7 +299,7 @@ fn a_survivor_goes_on_with_its_flags_and_fences_a_member_that_is_wiped_later() {
 }
 
 #[test]
-fn lost_members_that_return_empty_found_no_cluster_beside_the_recovered_one() {
+fn lost_members_that_return_empty_do_not_bootstrap_beside_the_recovered_cluster() {
     let mut members = Members::new(3);
     let list = members.list(0..3);
     (0..3).for_each(|n| members.start(n, &list, &[]));
@@ -318,7 +319,7 @@ fn lost_members_that_return_empty_found_no_cluster_beside_the_recovered_one() {
 }
 
 #[test]
-fn members_that_a_recovery_has_fenced_go_on_after_the_command_that_they_name() {
+fn members_fenced_by_a_recovery_serve_again_after_the_suggested_command() {
     let mut members = Members::new(3);
     // The name of a recovered cluster ends like this token.
     let list = members.list(0..2);
@@ -345,7 +346,7 @@ fn members_that_a_recovery_has_fenced_go_on_after_the_command_that_they_name() {
     let empty = members.cluster.node(&["init", ".", "--force"]);
     assert!(String::from_utf8_lossy(&empty.stderr).contains("holds no store"), "{empty:?}");
 
-    // Member 1 is a founder, and member 2 has joined.
+    // Member 1 is an initial member, and member 2 joined later.
     for n in 1..3 {
         let data = format!("m{n}.etcd");
         assert!(node(&members.cluster, &["init", &data, "--force"]).contains("is not fenced"));
@@ -369,7 +370,8 @@ fn a_member_is_added_although_its_likely_client_port_is_taken() {
     let list = members.list(0..2);
     (0..2).for_each(|n| members.start(n, &list, &[]));
     (0..2).for_each(|n| members.until_ready(n));
-    // Member 0 guesses by its own two ports, and arrives at the peer port of member 1.
+    // Member 0 guesses the new client port from the distance between its own two ports. Here the
+    // guess is the peer port of member 1.
     let port = |address: &str| address.rsplit_once(':').unwrap().1.parse::<i32>().unwrap();
     let distance = port(&members.peers[0]) - port(&members.cluster.stores[0]);
     let rpc = format!("127.0.0.1:{}", port(&members.peers[1]) + distance);
@@ -381,7 +383,7 @@ fn a_member_is_added_although_its_likely_client_port_is_taken() {
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn founders_with_different_lists_form_no_cluster() {
+fn initial_members_with_different_lists_form_no_cluster() {
     let mut members = Members::new(3);
     members.start(0, &members.list(0..2), &[]);
     members.start(1, &members.list(0..3), &[]);
@@ -390,7 +392,7 @@ fn founders_with_different_lists_form_no_cluster() {
 }
 
 #[test]
-fn the_files_of_etcd_are_left_alone_and_ours_are_in_its_way() {
+fn the_files_of_etcd_are_not_touched_and_our_placeholder_blocks_etcd() {
     let mut members = Members::new(1);
     let list = members.list([0]);
     let member = members.cluster.directory.path().join("m0.etcd/member");
@@ -406,7 +408,7 @@ fn the_files_of_etcd_are_left_alone_and_ours_are_in_its_way() {
 }
 
 #[test]
-fn a_flag_that_would_not_protect_ends_the_start() {
+fn an_ineffective_or_invalid_flag_prevents_the_start() {
     let members = Members::new(1);
     fs::write(members.cluster.directory.path().join("empty.yaml"), "").unwrap();
     for (flags, why) in [
@@ -429,7 +431,7 @@ fn a_flag_that_would_not_protect_ends_the_start() {
 }
 
 #[test]
-fn the_manual_has_every_flag_with_its_fate() {
+fn the_manual_lists_every_flag_as_the_help_does() {
     let help = text(&Command::new(program("paxos-etcd")).arg("--help").output().unwrap().stdout);
     let rows = help.split("\n\n").skip(2).map(|group| {
         let mut lines = group.lines();
@@ -473,7 +475,7 @@ fn the_history_is_compacted_as_the_flag_says() {
 }
 
 #[test]
-fn a_founder_comes_late_with_the_state_existing_and_a_failed_start_decides_nothing() {
+fn a_late_initial_member_starts_with_state_existing_and_a_failed_start_saves_nothing() {
     let mut members = Members::new(3);
     let list = members.list(0..3);
     let taken = std::net::TcpListener::bind(&members.cluster.stores[2]).unwrap();
@@ -500,22 +502,22 @@ fn a_token_expires_as_the_flags_say() {
         assert_eq!(members.post(n, &format!("auth/{path}"), root.clone())["code"], Value::Null);
     }
     let log_in = |n| (n, members.post(n, "auth/authenticate", root.clone())["token"].as_str().unwrap().to_owned());
-    let counts = |(n, token): &(usize, String)| {
+    let is_valid = |(n, token): &(usize, String)| {
         let mut curl = Command::new("curl");
         curl.args(["-sf", "--noproxy", "*", "-d", "{}", "-H", &format!("authorization: {token}")]);
         curl.arg(format!("http://{}/v3/auth/user/list", members.cluster.stores[*n])).output().unwrap().status.success()
     };
     let [unused, used, fixed] = [0, 0, 1].map(log_in);
-    assert!(counts(&fixed));
+    assert!(is_valid(&fixed));
     until("the fixed time to end, however the token is used", || {
-        assert!(counts(&used), "a token that is in use has expired");
-        (!counts(&fixed)).then_some(())
+        assert!(is_valid(&used), "a token that is in use has expired");
+        (!is_valid(&fixed)).then_some(())
     });
-    assert!(counts(&used) && !counts(&unused) && counts(&log_in(0)));
+    assert!(is_valid(&used) && !is_valid(&unused) && is_valid(&log_in(0)));
 }
 
 #[test]
-fn a_certificate_of_the_ca_or_nothing() {
+fn client_cert_auth_admits_only_valid_certificates_of_the_ca() {
     let mut cluster = Cluster::new(1, &[("tls", tls("required", "required"))]);
     crate::access::security::certify(&cluster);
     let url = format!("https://{}", cluster.stores[0]);
@@ -567,7 +569,7 @@ fn a_fenced_node_answers_a_probe_that_offers_both_versions_of_http() {
 }
 
 #[test]
-fn a_founder_that_was_down_does_not_vouch_for_a_wiped_one() {
+fn an_initial_member_that_was_down_does_not_let_a_wiped_member_rejoin() {
     let mut members = Members::new(3);
     let list = members.list(0..3);
     (0..2).for_each(|n| members.start(n, &list, &[]));

@@ -1,4 +1,4 @@
-//! `paxos-etcd` on Unix sockets.
+//! Tests `paxos-etcd` when it listens on Unix sockets.
 
 use super::swap::{Members, assert_refused};
 use paxos_harness::{program, text, until};

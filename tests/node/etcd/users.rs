@@ -1,4 +1,4 @@
-//! Permissions hold on every call.
+//! Tests that every gRPC call checks the caller's permissions.
 
 use super::grpc::{Client, PUT, RANGE, WATCH, message};
 use super::one_node;
@@ -17,7 +17,7 @@ fn a_token_is_the_password_and_every_call_needs_one() {
     assert_eq!(login("shop", "any"), Err((9, "etcdserver: authentication is not enabled".into())));
     let admin = users::Client::admin(&cluster);
     let token =
-        admin.done("PUT", "/users/shop", r#"{"rights": ["write:shop/"]}"#)["token"].as_str().unwrap().to_owned();
+        admin.expect_ok("PUT", "/users/shop", r#"{"rights": ["write:shop/"]}"#)["token"].as_str().unwrap().to_owned();
     assert_eq!([login("shop", "wrong"), login("admin", &token)].map(|it| it.unwrap_err().0), [3, 3]);
     let shop = anonymous.with("token", &login("shop", &token).unwrap().text(2));
     shop.put("shop/a", "v");
@@ -65,7 +65,7 @@ fn a_token_is_the_password_and_every_call_needs_one() {
         assert_eq!((code(&anonymous.with("token", "wrong")), code(&shop)), expected, "{path}");
     }
 
-    // A stranger learns that it must log in, but not the revision.
+    // An anonymous client learns that it must log in, but not the revision.
     let auth_status = |client: &Client| {
         let answer = client.call("/etcdserverpb.Auth/AuthStatus", nothing());
         answer.map(|it| (it.number(2), it.revision() > 0)).map_err(|(code, _)| code)
@@ -79,14 +79,14 @@ fn a_token_is_the_password_and_every_call_needs_one() {
         stream.send(message().with(1, message().with(1, key)));
         assert_eq!(stream.next().unwrap().text(6), why);
     }
-    admin.done("PUT", "/users/shop", r#"{"rights": ["write:other/"]}"#);
-    admin.done("PUT", "/kvstore/shop/a", r#"{"val": "not for shop"}"#);
+    admin.expect_ok("PUT", "/users/shop", r#"{"rights": ["write:other/"]}"#);
+    admin.expect_ok("PUT", "/kvstore/shop/a", r#"{"val": "not for shop"}"#);
     let last = stream.next().unwrap();
     assert_eq!((last.number(4), last.text(6), last.all(11).len()), (1, denied.into(), 0));
 }
 
 #[test]
-fn with_tls_whoever_offers_http_2_gets_it_and_others_are_told_to_encrypt() {
+fn with_tls_alpn_selects_http_2_and_plaintext_clients_are_advised_to_use_https() {
     const SCRIPT: &str = include_str!("alpn.py");
     let mut cluster = Cluster::new(1, &[("tls", tls("required", "required"))]);
     node(&cluster, &["certs", "config.json"]);
@@ -102,14 +102,14 @@ fn with_tls_whoever_offers_http_2_gets_it_and_others_are_told_to_encrypt() {
 }
 
 #[test]
-fn allowed_renewals_count_beside_a_refused_one() {
+fn allowed_renewals_succeed_in_a_batch_with_a_denied_one() {
     let cluster = one_node();
     let anonymous = Client::at(&cluster.stores[0]);
     for (id, key) in [(1, "shop/a"), (2, "secret"), (3, "shop/b")] {
         anonymous.grant(id);
         anonymous.call(PUT, message().with(1, key).with_number(3, id)).unwrap();
     }
-    let user = users::Client::admin(&cluster).done("PUT", "/users/shop", r#"{"rights": ["write:shop/"]}"#);
+    let user = users::Client::admin(&cluster).expect_ok("PUT", "/users/shop", r#"{"rights": ["write:shop/"]}"#);
     let shop = anonymous.with("token", user["token"].as_str().unwrap());
     let mut renewals = shop.open("/etcdserverpb.Lease/LeaseKeepAlive");
     // The three messages are in one frame, so they arrive together.

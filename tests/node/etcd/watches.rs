@@ -1,4 +1,4 @@
-//! Streams of watches.
+//! Tests gRPC watch streams: the options of each watch, progress notifications and fragments.
 
 use super::grpc::{Client, Message, Stream, TXN, WATCH, message};
 use super::one_node;
@@ -9,7 +9,7 @@ fn create(stream: &mut Stream, request: Message) -> Message {
     stream.next().unwrap()
 }
 
-/// The ID of the watch, and each event's key and value.
+/// Returns the ID of the watch, and each event's key and value.
 fn events(answer: &Message) -> (i64, Vec<(String, String)>) {
     (answer.number(2), answer.all(11).iter().map(|event| (event.at(2).text(1), event.at(2).text(5))).collect())
 }
@@ -79,7 +79,7 @@ fn progress_comes_after_all_events_up_to_it_and_before_all_later_ones() {
 }
 
 #[test]
-fn a_quiet_watch_is_told_its_progress_and_one_of_the_future_is_not() {
+fn a_quiet_watch_gets_progress_but_a_watch_of_a_future_revision_does_not() {
     let mut cluster = Cluster::new(1, &[]);
     cluster.start_with(0, &["--watch-progress-ms", "20"]);
     crate::levels::until_ready(&cluster, 0);
@@ -89,11 +89,11 @@ fn a_quiet_watch_is_told_its_progress_and_one_of_the_future_is_not() {
     create(&mut stream, message().with(1, "quiet").with_number(4, 1));
     stream.send(message().with(3, ""));
     let revision = client.put("other", "v");
-    let mut told = 0;
-    while told < 3 {
+    let mut progress_reports = 0;
+    while progress_reports < 3 {
         let answer = stream.next().unwrap();
         assert_eq!(events(&answer), (1, Vec::new()));
-        told += usize::from(answer.revision() == revision);
+        progress_reports += usize::from(answer.revision() == revision);
     }
 }
 

@@ -1,4 +1,5 @@
-//! A cluster under attack: how the attacker reaches its ports, and what its operator sees.
+//! Test helpers: a local cluster that receives hostile input, functions that send such input to its
+//! ports, and assertions on its metrics and logs.
 
 use paxos::storage::identity::StoreId;
 use paxos::transport::Rejection;
@@ -23,7 +24,7 @@ pub(crate) struct Attacked {
 
 impl Attacked {
     /// Configures three nodes, and starts those in `started`. The cluster is at feature level 0,
-    /// because [`introduction`] has the form of the first release, which level 1 refuses outright.
+    /// because [`handshake_frame`] uses the format of the first release, which level 1 refuses.
     pub(crate) fn new(started: &[usize], fields: &[(&str, Value)]) -> Attacked {
         let mut cluster = Cluster::new(3, &[fields, &[("initial_feature_level", 0.into())]].concat());
         let text = std::fs::read_to_string(&cluster.config).expect("a configuration");
@@ -47,14 +48,15 @@ impl Attacked {
         (attacked, leader)
     }
 
-    /// The introduction of node `from` to node `to`, with the number of the real store of `from`.
+    /// Returns the handshake message from node `from` to node `to`, with the real disk ID of
+    /// `from`.
     pub(crate) fn hello(&self, from: usize, to: usize) -> Hello {
         let status = until("the store's number", || self.cluster.status(from));
         let store = status["store"].as_str().and_then(|store| u128::from_str_radix(store, 16).ok());
         hello(from as u64, to as u64, store.expect("a number"))
     }
 
-    /// The value of one sample of a node's metrics, or 0 if the node has no such sample.
+    /// Returns the value of one sample of a node's metrics, or 0 if the node has no such sample.
     pub(crate) fn received(&self, node: usize, name: &str) -> u64 {
         let text = until("metrics", || self.cluster.ask(node, "GET", "/metrics", None)).body;
         let text = text.as_str().expect("text");
@@ -62,21 +64,21 @@ impl Attacked {
         value.unwrap_or(0.0) as u64
     }
 
-    /// How many messages and connections a node has dropped for `reason`.
-    pub(crate) fn dropped(&self, node: usize, reason: &str) -> u64 {
+    /// Returns how many messages and connections a node has dropped for `reason`.
+    pub(crate) fn dropped_count(&self, node: usize, reason: &str) -> u64 {
         self.received(node, &format!("paxos_dropped_total{{reason=\"{reason}\"}}"))
     }
 
     /// Waits until a node has dropped `count` messages or connections for `reason`.
     pub(crate) fn drops(&self, node: usize, reason: &str, count: u64) {
-        until(&format!("{count} dropped for {reason:?}"), || (self.dropped(node, reason) >= count).then_some(()));
+        until(&format!("{count} dropped for {reason:?}"), || (self.dropped_count(node, reason) >= count).then_some(()));
     }
 
     fn log(&self, node: usize) -> String {
         std::fs::read_to_string(self.cluster.log(node)).expect("a log")
     }
 
-    /// How many lines of a node's log contain `words`.
+    /// Returns how many lines of a node's log contain `words`.
     fn lines(&self, node: usize, words: &str) -> u64 {
         self.log(node).lines().filter(|line| line.contains(words)).count() as u64
     }
@@ -87,7 +89,7 @@ impl Attacked {
         self.logged_once(node, &format!("reason=\"{reason}\""));
     }
 
-    /// The same for the lines that contain `words`.
+    /// Asserts that `node` has logged `words`: at least once, and at most once per `QUIET_SECONDS`.
     pub(crate) fn logged_once(&self, node: usize, words: &str) {
         // A thread of its own writes the log, so a line may follow its counter.
         let lines = until(words, || Some(self.lines(node, words)).filter(|lines| *lines > 0));
@@ -95,8 +97,8 @@ impl Attacked {
         assert!(lines <= most, "{words} was logged {lines} times:\n{}", self.log(node));
     }
 
-    /// How many files and sockets a node has open.
-    pub(crate) fn files(&self, node: usize) -> usize {
+    /// Returns how many files and sockets a node has open.
+    pub(crate) fn open_files(&self, node: usize) -> usize {
         std::fs::read_dir(format!("/proc/{}/fd", self.cluster.pid(node))).expect("the program runs").count()
     }
 
@@ -117,8 +119,9 @@ impl Attacked {
         self.stops_well(mib_max);
     }
 
-    /// Like [`Attacked::ends_well`], but does not assert that the nodes still serve. A hostile peer
-    /// can keep a node from serving with messages that the node has to accept.
+    /// Like [`Attacked::ends_well`],
+    /// but does not assert that the nodes still serve. A hostile peer can keep a node from serving
+    /// with messages that the node has to accept.
     pub(crate) fn stops_well(&mut self, mib_max: u64) {
         for node in (0..3).filter(|node| self.cluster.runs(*node)).collect::<Vec<_>>() {
             let kib = self.cluster.memory_kib(node, "VmHWM");
@@ -148,7 +151,7 @@ pub(crate) fn framed(seal: Seal, body: &[u8]) -> Vec<u8> {
     bytes
 }
 
-pub(crate) fn introduction(hello: &Hello) -> Vec<u8> {
+pub(crate) fn handshake_frame(hello: &Hello) -> Vec<u8> {
     framed(Seal::NONE, &postcard::to_stdvec(hello).expect("the value can be encoded"))
 }
 
@@ -160,10 +163,10 @@ pub(crate) fn socket() -> UdpSocket {
     UdpSocket::bind("127.0.0.1:0").expect("a port")
 }
 
-/// Opens a connection and introduces itself by `hello`. Also returns the node's answer.
+/// Opens a connection and sends `hello` as the handshake. Also returns the node's answer.
 pub(crate) fn introduce(address: SocketAddr, hello: &Hello) -> (TcpStream, Result<Hello, Rejection>) {
     let mut stream = connect(address);
-    stream.write_all(&introduction(hello)).expect("the connection takes all bytes");
+    stream.write_all(&handshake_frame(hello)).expect("the connection takes all bytes");
     let answer = postcard::from_bytes(&read_frame(&mut stream, Seal::NONE)).expect("an answer");
     (stream, answer)
 }
@@ -186,7 +189,7 @@ pub(crate) fn offer(mut stream: TcpStream, bytes: &[u8]) {
     assert!(closes(&mut stream), "the connection is not given up");
 }
 
-/// Whether the other side closes the connection before the read timeout of `stream`.
+/// Returns whether the other side closes the connection before the read timeout of `stream`.
 pub(crate) fn closes(stream: &mut TcpStream) -> bool {
     let mut rest = [0; 4096];
     loop {
@@ -198,7 +201,7 @@ pub(crate) fn closes(stream: &mut TcpStream) -> bool {
     }
 }
 
-/// Whether a node answers a request that does not need the other nodes.
+/// Returns whether a node answers a request that does not need the other nodes.
 pub(crate) fn is_alive(store: &str) -> bool {
     let request = b"GET /healthz HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
     raw(store, request).is_some_and(|answer| answer.status == 200)

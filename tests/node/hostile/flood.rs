@@ -1,4 +1,4 @@
-//! Attackers that send without a pause: connections, messages and datagrams.
+//! Tests a node against floods of connections, messages and datagrams.
 
 use super::attacked::{Attacked, datagram, framed, introduce, socket};
 use paxos::model::replica::ballot::Ballot;
@@ -23,11 +23,11 @@ impl Drop for Ends<'_> {
 }
 
 #[test]
-fn connections_of_one_who_does_not_stop() {
+fn a_node_survives_a_flood_of_connections() {
     let (mut attacked, leader) = Attacked::served(&[]);
     let peer = (leader + 1) % 3;
     let at = attacked.rpc[leader];
-    let before = attacked.files(leader);
+    let before = attacked.open_files(leader);
     let stop = AtomicBool::new(false);
     let count = AtomicU64::new(0);
     std::thread::scope(|scope| {
@@ -50,7 +50,7 @@ fn connections_of_one_who_does_not_stop() {
         };
         flooded(250);
         attacked.serves("beside the flood");
-        let files = attacked.files(leader);
+        let files = attacked.open_files(leader);
         assert!(files < before + tcp::STRANGERS_MAX + 40, "they are bounded: {files} after {before}");
         // A peer that was restarted gets a connection in spite of the flood.
         attacked.cluster.kill(peer);
@@ -60,7 +60,7 @@ fn connections_of_one_who_does_not_stop() {
     });
     let taken = count.into_inner();
     // A node that has fallen behind finds connections that the attacker has closed already.
-    let dropped = || attacked.dropped(leader, "strangers") + attacked.dropped(leader, "introduction");
+    let dropped = || attacked.dropped_count(leader, "strangers") + attacked.dropped_count(leader, "introduction");
     until("half of the connections to be dropped", || (dropped() >= taken / 2).then_some(()));
     attacked.drops(leader, "strangers", 1);
     attacked.said_once(leader, "strangers");
@@ -68,7 +68,7 @@ fn connections_of_one_who_does_not_stop() {
 }
 
 #[test]
-fn messages_of_one_who_does_not_stop() {
+fn a_node_survives_a_flood_of_messages() {
     let (attacked, leader) = Attacked::served(&[]);
     let peer = (leader + 1) % 3;
     let hello = attacked.hello(peer, leader);

@@ -1,4 +1,5 @@
-//! Attackers that pretend to be another node, and attackers that send again what nodes have sent.
+//! Tests a node against senders that impersonate a peer, or replay messages that real nodes have
+//! sent.
 
 use super::attacked::{Attacked, datagram, framed, hello, introduce, is_alive, read_frame, socket};
 use paxos::model::replica::ballot::Ballot;
@@ -14,20 +15,19 @@ use std::time::Duration;
 
 const MIB_MAX: u64 = 64;
 
-/// A prepare with such a high ballot that any leader would step down, if the node accepted the
-/// message.
+/// Returns a prepare whose ballot is so high that any leader that accepted it would step down.
 fn prepare(node: usize) -> Vec<u8> {
     let ballot = Ballot { round: 1 << 40, node: node.into() };
     codec::encode(&Message::Prepare { ballot }).expect("the message is small enough")
 }
 
-/// The round of a node's ballot, from its metrics.
+/// Returns the round of a node's ballot, from its metrics.
 fn round(attacked: &Attacked, node: usize) -> u64 {
     attacked.received(node, &format!("paxos_ballot_round{{node=\"{node}\"}}"))
 }
 
 #[test]
-fn another_cluster_another_number_another_store() {
+fn a_handshake_with_a_wrong_cluster_node_number_or_disk_id_is_refused() {
     let (attacked, leader) = Attacked::served(&[]);
     let peer = (leader + 1) % 3;
     let peer_number = peer as u64;
@@ -67,11 +67,11 @@ fn another_cluster_another_number_another_store() {
 }
 
 #[test]
-fn an_introduction_that_is_said_again_and_again() {
+fn replayed_handshakes_leave_one_connection_per_peer() {
     let (attacked, leader) = Attacked::served(&[]);
     let peers = [(leader + 1) % 3, (leader + 2) % 3];
     let hellos = peers.map(|peer| attacked.hello(peer, leader));
-    let before = attacked.files(leader);
+    let before = attacked.open_files(leader);
     let mut held = Vec::new();
     for _ in 0..200 {
         for hello in &hellos {
@@ -80,7 +80,7 @@ fn an_introduction_that_is_said_again_and_again() {
             held.push(stream);
         }
     }
-    assert!(attacked.files(leader) < before + 8, "one connection for each peer");
+    assert!(attacked.open_files(leader) < before + 8, "one connection for each peer");
     attacked.drops(leader, "replaced", 390);
     attacked.said_once(leader, "replaced");
     attacked.serves("beside those that are held");
@@ -89,7 +89,7 @@ fn an_introduction_that_is_said_again_and_again() {
 }
 
 #[test]
-fn datagrams_that_are_sent_again_and_again() {
+fn replayed_datagrams_change_nothing() {
     // Records what the other two nodes send to node 2 before it is started. They send datagrams
     // only while they are connected, so the test answers their handshakes.
     let mut attacked = Attacked::new(&[], &[("transport", json!("udp"))]);
@@ -109,21 +109,21 @@ fn datagrams_that_are_sent_again_and_again() {
     });
     (0..5).for_each(|turn| attacked.serves(&format!("heard {turn}")));
     let mut buffer = vec![0; 1 << 16];
-    let mut record = |heard: &mut Vec<Vec<u8>>| {
+    let mut record = |captured: &mut Vec<Vec<u8>>| {
         let length = absent.recv(&mut buffer).expect("a datagram");
-        heard.push(buffer[..length].to_vec());
+        captured.push(buffer[..length].to_vec());
     };
-    let mut heard = Vec::new();
-    (0..50).for_each(|_| record(&mut heard));
+    let mut captured = Vec::new();
+    (0..50).for_each(|_| record(&mut captured));
     drop((absent, listener, connected));
     attacked.cluster.start(2);
     attacked.serves("newer");
     let socket = socket();
     for turn in 0..60 {
         // Every second time the datagrams are sent in reverse order.
-        for at in 0..heard.len() {
-            let at = if turn % 2 == 0 { at } else { heard.len() - 1 - at };
-            socket.send_to(&heard[at], attacked.rpc[2]).expect("the datagram is sent");
+        for at in 0..captured.len() {
+            let at = if turn % 2 == 0 { at } else { captured.len() - 1 - at };
+            socket.send_to(&captured[at], attacked.rpc[2]).expect("the datagram is sent");
         }
         std::thread::park_timeout(Duration::from_millis(10));
         assert!(is_alive(&attacked.cluster.stores[2]));
@@ -133,10 +133,10 @@ fn datagrams_that_are_sent_again_and_again() {
     attacked.ends_well(MIB_MAX);
 }
 
-/// A node pins each peer's store: it records on disk the first store ID that it sees for that node
-/// number. If it cannot write the record, it must refuse the peer, and log that once.
+/// A node saves each peer's disk ID: the first one that it sees for that node number. If it cannot
+/// save the ID, it must refuse the peer, and log that once.
 #[test]
-fn a_store_that_cannot_be_pinned_is_refused_and_said_once() {
+fn a_peer_whose_disk_id_cannot_be_saved_is_refused_and_logged_once() {
     let mut attacked = Attacked::new(&[0], &[]);
     let moved = attacked.cluster.data(0).with_extension("moved");
     std::fs::rename(attacked.cluster.data(0), &moved).expect("the directory can be moved");
@@ -149,9 +149,9 @@ fn a_store_that_cannot_be_pinned_is_refused_and_said_once() {
     }
     attacked.drops(0, "store", 101);
     attacked.said_once(0, "store");
-    attacked.logged_once(0, "cannot pin");
+    attacked.logged_once(0, "cannot save the disk ID of a peer");
     std::fs::rename(moved, attacked.cluster.data(0)).expect("the directory can be moved");
-    // A datagram may arrive only now, and pin a store of node 1.
+    // Use node 2, because a late datagram may make the node save a disk ID for node 1.
     assert!(introduce(attacked.rpc[0], &hello(2, 0, 7)).1.is_ok());
     attacked.stops_well(MIB_MAX);
 }

@@ -1,5 +1,5 @@
-//! A peer that the node accepts sends messages that no honest peer would send. The node's log may
-//! then be wrong, but the node must keep running.
+//! Tests a node against an accepted peer that sends messages that no correct peer would send. The
+//! node's log may then be wrong, but the node must keep running.
 
 use super::attacked::{Attacked, closes, datagram, framed, hello, introduce, is_alive, offer, socket};
 use super::mutation::altered;
@@ -81,9 +81,9 @@ impl Wild {
             3 => Act::Apply(Command::Collect { keep: self.number() }),
             4 => Act::Apply(Command::RaiseFloor { to: self.number() }),
             _ => {
-                let put = |wild: &mut Wild| {
-                    let ver = wild.chance().then(|| wild.number());
-                    Put { key: wild.text(), val: wild.text(), ver }
+                let put = |generator: &mut Wild| {
+                    let ver = generator.chance().then(|| generator.number());
+                    Put { key: generator.text(), val: generator.text(), ver }
                 };
                 Act::Apply(Command::Write { puts: self.several(put), atomic: self.chance() })
             }
@@ -141,7 +141,11 @@ impl Wild {
             4 => Message::PreVoted { ballot: self.ballot() },
             5 => Message::Prepare { ballot: self.ballot() },
             6 => {
-                let vote = |wild: &mut Wild| Vote { slot: wild.number(), ballot: wild.ballot(), entry: wild.entry() };
+                let vote = |generator: &mut Wild| Vote {
+                    slot: generator.number(),
+                    ballot: generator.ballot(),
+                    entry: generator.entry(),
+                };
                 Message::Promise { ballot: self.ballot(), first: self.number(), votes: self.several(vote) }
             }
             7 => Message::Accept { ballot: self.ballot(), slot: self.number(), entry: self.entry() },
@@ -149,12 +153,13 @@ impl Wild {
             9 => Message::Heartbeat { ballot: self.ballot(), decided: self.number(), round: self.number() },
             10 => Message::HeartbeatAck { ballot: self.ballot(), round: self.number() },
             11 => {
-                let arriving = |wild: &mut Wild| Arrived { slot: wild.number(), after: wild.maybe_place() };
+                let arriving =
+                    |generator: &mut Wild| Arrived { slot: generator.number(), after: generator.maybe_place() };
                 Message::Fetch { from: self.number(), arriving: self.chance().then(|| arriving(self)) }
             }
             12 => Message::Decided { from: self.number(), entries: self.several(Wild::entry) },
             _ => {
-                let pieces = self.several(|wild| (wild.place(), wild.piece()));
+                let pieces = self.several(|generator| (generator.place(), generator.piece()));
                 Message::Part { slot: self.number(), after: self.maybe_place(), pieces, last: self.chance() }
             }
         }
@@ -162,28 +167,28 @@ impl Wild {
 }
 
 /// Runs one node for a while and sends it random messages. The test can pose as both of the node's
-/// peers, because a node trusts the first store ID that it sees for each node number.
-fn life(wild: &mut Wild) {
+/// peers, because a node trusts the first disk ID that it sees for each node number.
+fn life(generator: &mut Wild) {
     let mut attacked = Attacked::new(&[0], &[]);
     let socket = socket();
     for turn in 0..20 {
-        wild.from = 1 + turn % 2;
-        let hello = hello(wild.from as u64, 0, wild.from as u128);
+        generator.from = 1 + turn % 2;
+        let hello = hello(generator.from as u64, 0, generator.from as u128);
         let seal = Seal::of(&hello);
         let (mut stream, answer) = introduce(attacked.rpc[0], &hello);
         assert!(answer.is_ok(), "the introduction is accepted");
         for _ in 0..60 {
-            let bytes = codec::encode(&wild.message()).expect("the message is small enough");
+            let bytes = codec::encode(&generator.message()).expect("the message is small enough");
             // A message that the node's machine refuses would end the connection.
             if codec::decode_for::<Mvcc>(&bytes).is_some() {
                 stream.write_all(&framed(seal, &bytes)).expect("the connection takes all bytes");
             }
-            let bytes = codec::encode(&wild.message()).expect("the message is small enough");
+            let bytes = codec::encode(&generator.message()).expect("the message is small enough");
             socket.send_to(&datagram(&hello, &bytes), attacked.rpc[0]).expect("the datagram is sent");
         }
         // A complete frame whose body is almost a message.
-        let message = codec::encode(&wild.message()).expect("the message is small enough");
-        let nearly = framed(seal, &altered(&mut wild.random, &message));
+        let message = codec::encode(&generator.message()).expect("the message is small enough");
+        let nearly = framed(seal, &altered(&mut generator.random, &message));
         offer(stream, &nearly);
         assert!(is_alive(&attacked.cluster.stores[0]));
     }
@@ -192,20 +197,20 @@ fn life(wild: &mut Wild) {
 }
 
 #[test]
-fn messages_that_no_honest_peer_sends() {
+fn a_node_survives_random_messages_from_a_peer() {
     for stream in 0..6 {
         // A random snapshot takes the node to a distant slot, where most other messages have no
         // effect. So half of the runs do without snapshots.
         let kinds = if stream % 2 == 0 { 13 } else { 14 };
-        let mut wild = Wild { random: Random::new(seed(), 20 + stream), from: 1, kinds };
-        life(&mut wild);
+        let mut generator = Wild { random: Random::new(seed(), 20 + stream), from: 1, kinds };
+        life(&mut generator);
     }
 }
 
 /// A command that a peer forwards ends up in the log of every node. So the leader must apply the
 /// same limits to it as to a command from a client.
 #[test]
-fn a_key_that_no_client_may_write_is_not_forwarded_either() {
+fn a_forwarded_write_with_an_invalid_key_is_dropped() {
     let (attacked, leader) = Attacked::served(&[("snapshot_every", json!(8))]);
     let opened = until("a session", || attacked.cluster.ask(leader, "POST", "/session", None));
     let name = opened.body["session"].as_str().expect("the name of the session").to_owned();
@@ -237,7 +242,7 @@ fn a_key_that_no_client_may_write_is_not_forwarded_either() {
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn messages_that_would_unfold_are_given_up() {
+fn messages_that_would_decode_to_huge_values_are_dropped() {
     let mut attacked = Attacked::new(&[0], &[]);
     let hello = hello(1, 0, 1);
     let open: Operation<Command> = Operation::Open { node: 0.into(), incarnation: 0 };

@@ -14,7 +14,7 @@ mod member;
 mod mutation;
 mod rubbish;
 mod slow;
-/// The seed of all random input. The test program shows this line if the test fails.
+/// Returns the seed of all random input, and prints it. The test runner shows it on a failure.
 fn seed() -> u64 {
     let seed = std::env::var("TEST_SEED").map_or(1, |seed| seed.parse().expect("a number"));
     println!("TEST_SEED={seed}");

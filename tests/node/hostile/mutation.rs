@@ -1,13 +1,13 @@
-//! Random bytes, and bytes that are almost correct.
+//! Generates test input: random bytes, and random corruptions of valid input.
 
 use paxos_harness::random::Random;
 
-/// Random bytes, at most `length_max`.
+/// Returns up to `length_max` random bytes.
 pub(crate) fn noise(random: &mut Random, length_max: u64) -> Vec<u8> {
     (0..random.below(length_max + 1)).map(|_| random.next_u64() as u8).collect()
 }
 
-/// `bytes` with up to four random changes.
+/// Returns `bytes` with up to four random changes.
 pub(crate) fn altered(random: &mut Random, bytes: &[u8]) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
     for _ in 0..random.below(5) {

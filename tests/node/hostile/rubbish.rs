@@ -1,6 +1,6 @@
-//! Random and almost correct bytes, sent to every port.
+//! Tests a node against random bytes and slightly corrupted input on each of its ports.
 
-use super::attacked::{Attacked, connect, datagram, framed, introduce, introduction, offer, socket};
+use super::attacked::{Attacked, connect, datagram, framed, handshake_frame, introduce, offer, socket};
 use super::mutation::{altered, noise};
 use super::seed;
 use paxos::model::replica::ballot::Ballot;
@@ -14,14 +14,14 @@ use std::time::Duration;
 /// allows for the node's queues.
 const MIB_MAX: u64 = 64;
 
-/// A message that changes nothing, since its ballot is the lowest.
+/// Returns a message that changes nothing, since its ballot is the lowest.
 fn stale() -> Vec<u8> {
     let heartbeat = Message::Heartbeat { ballot: Ballot { round: 0, node: 1.into() }, decided: 0, round: 0 };
     codec::encode(&heartbeat).expect("the message is small enough")
 }
 
 #[test]
-fn introductions_and_frames_that_are_none_or_nearly_right() {
+fn random_and_corrupted_handshakes_and_frames_are_dropped() {
     let (attacked, leader) = Attacked::served(&[]);
     let peer = (leader + 1) % 3;
     let at = attacked.rpc[leader];
@@ -29,19 +29,19 @@ fn introductions_and_frames_that_are_none_or_nearly_right() {
     let bytes = postcard::to_stdvec(&hello).expect("the value can be encoded");
     let mut random = Random::new(seed(), 1);
     for case in 0..1500 {
-        let rubbish = match case % 3 {
+        let garbage = match case % 3 {
             0 => noise(&mut random, 6000),
             1 => framed(Seal::NONE, &altered(&mut random, &bytes)),
-            _ => altered(&mut random, &introduction(&hello)),
+            _ => altered(&mut random, &handshake_frame(&hello)),
         };
-        offer(connect(at), &rubbish);
+        offer(connect(at), &garbage);
     }
     let seal = Seal::of(&hello);
     let frames = framed(seal, &stale()).repeat(3);
     for case in 0..500 {
         let (stream, _) = introduce(at, &hello);
-        let rubbish = if case % 5 == 0 { noise(&mut random, 3000) } else { altered(&mut random, &frames) };
-        offer(stream, &rubbish);
+        let garbage = if case % 5 == 0 { noise(&mut random, 3000) } else { altered(&mut random, &frames) };
+        offer(stream, &garbage);
     }
     attacked.drops(leader, "introduction", 800);
     attacked.drops(leader, "frame", 200);
@@ -51,7 +51,7 @@ fn introductions_and_frames_that_are_none_or_nearly_right() {
 }
 
 #[test]
-fn datagrams_that_are_none_or_nearly_right() {
+fn random_and_corrupted_datagrams_are_dropped() {
     let (attacked, leader) = Attacked::served(&[("transport", json!("udp"))]);
     let peer = (leader + 1) % 3;
     let hello = attacked.hello(peer, leader);
@@ -60,14 +60,14 @@ fn datagrams_that_are_none_or_nearly_right() {
     let socket = socket();
     let mut random = Random::new(seed(), 2);
     for case in 0..6000 {
-        let rubbish = match case % 4 {
+        let garbage = match case % 4 {
             0 => noise(&mut random, if case % 400 == 0 { 65_507 } else { 600 }),
             1 => framed(Seal::NONE, &altered(&mut random, &introduction)),
-            // The introduction is accepted, but the rest is no message.
+            // The handshake is valid, but the bytes after it are not a message.
             2 => datagram(&hello, &[&[0xff], &noise(&mut random, 300)[..]].concat()),
             _ => altered(&mut random, &whole),
         };
-        socket.send_to(&rubbish, attacked.rpc[leader]).expect("the datagram is sent");
+        socket.send_to(&garbage, attacked.rpc[leader]).expect("the datagram is sent");
         if case % 50 == 0 {
             // Pause so that the node keeps up. The kernel drops datagrams that arrive faster than
             // the node reads them, and these would be missing from the counts checked below.
@@ -82,7 +82,7 @@ fn datagrams_that_are_none_or_nearly_right() {
 }
 
 #[test]
-fn requests_that_are_none_or_nearly_right() {
+fn a_node_survives_random_and_corrupted_http_requests() {
     let (attacked, leader) = Attacked::served(&[("request_timeout_ms", json!(1000))]);
     let at = attacked.cluster.stores[leader].parse().expect("an address");
     let close = "host: x\r\nconnection: close\r\n";
@@ -107,14 +107,14 @@ fn requests_that_are_none_or_nearly_right() {
             scope.spawn(move || {
                 let mut random = Random::new(seed(), 10 + stream);
                 for case in 0..400 {
-                    let rubbish = match case % 8 {
+                    let garbage = match case % 8 {
                         0 => noise(&mut random, 3000),
                         _ => {
                             let whole = random.pick(seeds);
                             altered(&mut random, whole.as_bytes())
                         }
                     };
-                    offer(connect(at), &rubbish);
+                    offer(connect(at), &garbage);
                 }
             });
         }

@@ -1,7 +1,7 @@
 //! Tests a node against attackers that leave their input unfinished, send very slowly, or do not
 //! read their answers.
 
-use super::attacked::{Attacked, closes, connect, framed, hello, introduce, introduction, is_alive, read_frame};
+use super::attacked::{Attacked, closes, connect, framed, handshake_frame, hello, introduce, is_alive, read_frame};
 use paxos::transport::Rejection;
 use paxos::transport::codec::{self, Hello, MESSAGE_MAX, Seal};
 use paxos_harness::until;
@@ -12,14 +12,14 @@ use std::time::{Duration, Instant};
 
 const MIB_MAX: u64 = 64;
 
-/// Longer than a peer may take to introduce itself, with time to spare for a loaded machine.
+/// Longer than the handshake timeout, with time to spare for a loaded machine.
 const LATE: Duration = Duration::from_secs(15);
 
 #[test]
-fn introductions_that_do_not_come_to_an_end() {
+fn unfinished_handshakes_time_out() {
     let (mut attacked, leader) = Attacked::served(&[]);
     let peer = (leader + 1) % 3;
-    let bytes = introduction(&attacked.hello(peer, leader));
+    let bytes = handshake_frame(&attacked.hello(peer, leader));
     let mut slow: Vec<TcpStream> = (0..20).map(|_| connect(attacked.rpc[leader])).collect();
     let begun = Instant::now();
     // Meanwhile the real peer is restarted, and must get its connection.
@@ -39,7 +39,7 @@ fn introductions_that_do_not_come_to_an_end() {
 }
 
 #[test]
-fn frames_that_are_announced_and_do_not_come() {
+fn frames_that_are_announced_but_never_sent_use_little_memory() {
     let (attacked, leader) = Attacked::served(&[]);
     let peers = [(leader + 1) % 3, (leader + 2) % 3];
     let announce = |seal: Seal, length: usize| {
@@ -75,7 +75,7 @@ fn frames_that_are_announced_and_do_not_come() {
 }
 
 #[test]
-fn requests_that_do_not_come_to_an_end() {
+fn unfinished_requests_time_out_and_connections_are_limited() {
     let (attacked, leader) = Attacked::served(&[("connections_max", json!(300))]);
     let at = attacked.cluster.stores[leader].parse().expect("an address");
     let head = b"PUT /kvstore/k?timeout_ms=700 HTTP/1.1\r\nhost: x\r\ncontent-length: 5000\r\n\r\n";
@@ -120,7 +120,7 @@ fn requests_that_do_not_come_to_an_end() {
 }
 
 #[test]
-fn answers_that_nobody_takes() {
+fn a_node_serves_while_clients_do_not_read_their_answers() {
     let (attacked, leader) = Attacked::served(&[]);
     let put = attacked.cluster.put(leader, "large", &"v".repeat(1 << 20), None);
     assert_eq!(put.expect("an answer").status, 200);
@@ -140,11 +140,11 @@ fn answers_that_nobody_takes() {
     attacked.ends_well(MIB_MAX + 60 * 4);
 }
 
-/// An answer that is not read costs a window, so nobody else is refused for it. The large value
-/// consists of control characters, each of which takes six bytes in JSON.
+/// An unread answer holds only a bounded buffer, so it causes no other client to be refused. The
+/// large value consists of control characters, each of which takes six bytes in JSON.
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn answers_that_nobody_takes_cost_little() {
+fn unread_answers_use_little_memory() {
     let (attacked, leader) = Attacked::served(&[]);
     let put = attacked.cluster.put(leader, "large", &"\u{1}".repeat(1 << 20), None);
     assert_eq!(put.expect("an answer").status, 200);
@@ -166,7 +166,7 @@ fn answers_that_nobody_takes_cost_little() {
 /// peer is slow. To cover both cases, it soon opens another connection, and waits longer for the
 /// reply on each new one.
 #[test]
-fn a_link_is_tried_again_soon_and_then_more_patiently() {
+fn an_unanswered_handshake_is_retried_soon_and_then_with_longer_timeouts() {
     let mut attacked = Attacked::new(&[], &[]);
     // The test plays node 1. It accepts a connection, and does not answer at first.
     let listener = TcpListener::bind(attacked.rpc[1]).expect("the port is free");

@@ -1,11 +1,12 @@
-//! The parameters that `/kvstore/` has from feature level 2 on.
+//! Tests the parameters that `/kvstore/` has from feature level 2 on: `encoding`, `ttl` and
+//! `lease`.
 
 use super::{ask, one, send};
 use paxos_harness::until;
 use serde_json::json;
 
 #[test]
-fn bytes_that_are_no_text_are_shown_only_in_base64() {
+fn binary_keys_and_values_are_shown_only_in_base64() {
     let cluster = one();
     let put = |path: &str, body| ask(&cluster, "PUT", path, Some(body));
     let get = |path: &str| ask(&cluster, "GET", path, None);

@@ -1,6 +1,7 @@
-//! `If-Match` and `If-None-Match`: a write happens only if its condition holds at that moment.
+//! Tests `If-Match` and `If-None-Match`. A write must happen only if its condition holds at that
+//! moment.
 
-use super::{one_at, refused, send};
+use super::{assert_error, one_at, send};
 use paxos_harness::Cluster;
 use serde_json::json;
 
@@ -10,7 +11,7 @@ fn put(cluster: &Cluster, headers: &str, val: &str) -> (String, u16) {
 }
 
 #[test]
-fn a_write_heeds_its_conditions_and_an_answer_has_the_version_as_its_tag() {
+fn a_write_honours_its_conditions_and_the_etag_is_the_version() {
     for level in [1, 2] {
         let cluster = one_at(level);
         assert_eq!(put(&cluster, "if-match: *\r\n", "a").1, 412, "there is nothing");
@@ -37,11 +38,11 @@ fn a_write_heeds_its_conditions_and_an_answer_has_the_version_as_its_tag() {
             assert_eq!(put(&cluster, headers, "v").1, status, "{headers}");
         }
         let (_, answer) = send(&cluster, 0, "PUT /kvstore/k", "if-match: \"5\"\r\n", r#"{"val": "v", "ver": 7}"#);
-        refused(&answer, 400, &["ver"]);
+        assert_error(&answer, 400, &["ver"]);
         let (_, answer) = send(&cluster, 0, "POST /restore", "if-match: \"5\"\r\n", r#"{"entries": []}"#);
-        refused(&answer, 400, &["if-match"]);
+        assert_error(&answer, 400, &["if-match"]);
         let (_, answer) = send(&cluster, 0, "GET /kvstore/k", "if-match: \"4\"\r\n", "");
-        refused(&answer, 412, &["\"5\""]);
+        assert_error(&answer, 412, &["\"5\""]);
         let (head, answer) = send(&cluster, 0, "GET /kvstore/k", "if-none-match: W/\"5\"\r\n", "");
         assert!(answer.status == 304 && answer.body == "" && head.contains("etag: \"5\""), "{head}");
         assert_eq!(send(&cluster, 0, "DELETE /kvstore/k", "if-match: \"4\"\r\n", "").1.status, 412);

@@ -1,6 +1,6 @@
-//! Connections: how many there may be, and which ones give way.
+//! Tests the limit on client connections, and which connections are evicted when it is reached.
 
-use super::{ask, one, refused, send};
+use super::{ask, assert_error, one, send};
 use paxos_harness::{Cluster, raw, until};
 use rlimit::Resource;
 use serde_json::json;
@@ -10,14 +10,15 @@ use std::time::Duration;
 
 const POLL: &[u8] = b"GET /kvstore/k?wait_ver_gt=9&timeout_ms=60000 HTTP/1.1\r\nhost: x\r\n\r\n";
 
-/// A client that waits for a version.
+/// Opens a connection whose request waits for a version of a key.
 fn poll(cluster: &Cluster) -> TcpStream {
     let mut stream = TcpStream::connect(&cluster.stores[0]).expect("the node listens");
     stream.write_all(POLL).expect("the connection takes all bytes");
     stream
 }
 
-/// A poll that was not refused. A connection that is still closing keeps its place for a moment.
+/// Repeats [`poll`] until the node accepts it. A connection that is still closing counts towards
+/// the limit for a moment.
 fn admitted_poll(cluster: &Cluster) -> TcpStream {
     until("a place", || {
         let stream = poll(cluster);
@@ -26,7 +27,7 @@ fn admitted_poll(cluster: &Cluster) -> TcpStream {
     })
 }
 
-/// Waits until `count` connections are open, that of the question included.
+/// Waits until `count` connections are open, including the one that fetches the metrics.
 fn open(cluster: &Cluster, count: usize) {
     let line = format!("\npaxos_http_connections {count}\n");
     until(&format!("{count} connections"), || {
@@ -35,21 +36,21 @@ fn open(cluster: &Cluster, count: usize) {
 }
 
 #[test]
-fn connections_over_the_limit_are_told_so_and_the_operator_is_answered() {
+fn connections_over_the_limit_get_503_but_operator_requests_are_served() {
     let cluster = Cluster::started(1, &[("connections_max", json!(4))]);
     let status = |path: &str| send(&cluster, 0, &format!("GET {path}"), "", "").1.status;
     until("a leader", || (status("/readyz") == 200).then_some(()));
     let held = [(); 4].map(|()| admitted_poll(&cluster));
     until("a refusal", || (status("/kvstore/k") == 503).then_some(()));
     let large = json!({"val": "v".repeat(1 << 20)}).to_string();
-    refused(&send(&cluster, 0, "PUT /kvstore/k", "", &large).1, 503, &["4 connections", "not carried out"]);
+    assert_error(&send(&cluster, 0, "PUT /kvstore/k", "", &large).1, 503, &["4 connections", "not carried out"]);
     assert_eq!(["/healthz", "/readyz", "/metrics", "/status", "/range?key=k"].map(status), [200, 200, 200, 200, 503]);
     drop(held);
     until("a place", || (status("/kvstore/k") == 200).then_some(()));
 }
 
 #[test]
-fn a_client_that_is_gone_takes_no_place_from_others() {
+fn a_vanished_client_does_not_block_a_new_connection() {
     let cluster = Cluster::started(1, &[("connections_max", json!(4))]);
     let status = || send(&cluster, 0, "GET /kvstore/k", "", "").1.status;
     until("a leader", || (status() == 200).then_some(()));
@@ -62,7 +63,7 @@ fn a_client_that_is_gone_takes_no_place_from_others() {
     drop(reset);
     open(&cluster, 1);
     // These clients close their sending direction, which to the node looks like a killed client
-    // process. Their connections count towards `connections_max` until a new client needs room. The
+    // process. Their connections count towards `connections_max` until a new client needs one. The
     // node then evicts them and answers their requests with `too_many_connections`.
     let mut half_closed = [(); 3].map(|()| poll(&cluster));
     for stream in &half_closed {
@@ -74,13 +75,13 @@ fn a_client_that_is_gone_takes_no_place_from_others() {
     idle.peek(&mut [0]).expect("an answer");
     let polls = [(); 4].map(|()| admitted_poll(&cluster));
     for stream in &mut half_closed {
-        let mut told = String::new();
-        stream.read_to_string(&mut told).expect("an answer");
-        assert!(told.contains(" 503 ") && told.contains("too_many_connections"), "{told}");
+        let mut response = String::new();
+        stream.read_to_string(&mut response).expect("an answer");
+        assert!(response.contains(" 503 ") && response.contains("too_many_connections"), "{response}");
     }
-    let mut told = String::new();
-    idle.read_to_string(&mut told).expect("the connection is closed in order");
-    assert!(told.ends_with("{\"alive\":true}"), "{told}");
+    let mut response = String::new();
+    idle.read_to_string(&mut response).expect("the connection is closed in order");
+    assert!(response.ends_with("{\"alive\":true}"), "{response}");
     drop(polls);
 }
 
@@ -88,7 +89,7 @@ fn a_client_that_is_gone_takes_no_place_from_others() {
 /// TCP keepalive to detect it. In `/proc/net/tcp`, a timer field that begins with `02` means that
 /// the connection's keepalive timer is running.
 #[test]
-fn a_client_that_waits_is_asked_whether_it_is_still_there() {
+fn a_waiting_connection_has_tcp_keepalive() {
     let cluster = one();
     let waiting = poll(&cluster);
     let ports = [waiting.peer_addr(), waiting.local_addr()].map(|address| address.expect("it is open").port());
@@ -102,7 +103,7 @@ fn a_client_that_waits_is_asked_whether_it_is_still_there() {
 }
 
 #[test]
-fn connections_that_cannot_be_taken_are_logged_once_and_taken_later() {
+fn failures_to_accept_a_connection_are_logged_once_and_retried() {
     let cluster = one();
     let node = cluster.pid(0);
     let files = || std::fs::read_dir(format!("/proc/{node}/fd")).expect("the program runs").count() as u64;

@@ -1,6 +1,6 @@
-//! Keys and entries: they are written, read, deleted and listed.
+//! Tests writing, reading, deleting and listing keys under `/kvstore/`.
 
-use super::{ask, one, refused, send};
+use super::{ask, assert_error, one, send};
 use paxos_harness::{Answer, raw};
 use serde_json::{Value, json};
 
@@ -56,10 +56,10 @@ fn keys_are_listed_in_order_from_a_start_with_a_prefix_and_up_to_a_limit() {
         assert_eq!(ask(&cluster, "GET", &format!("/kvstore/{query}"), None).body, expected, "{query}");
     }
     assert_eq!(ask(&cluster, "GET", "/kvstore", None).body.as_array().map(Vec::len), Some(5));
-    refused(&ask(&cluster, "GET", "/kvstore/?limit=many", None), 400, &["limit", "many"]);
-    refused(&ask(&cluster, "GET", "/kvstore/?limit=-1", None), 400, &["limit", "-1"]);
-    refused(&ask(&cluster, "GET", "/kvstore/?from=a", None), 400, &["from", "prefix, start, limit"]);
-    refused(&ask(&cluster, "GET", "/kvstore/?start=%ff", None), 400, &["UTF-8"]);
+    assert_error(&ask(&cluster, "GET", "/kvstore/?limit=many", None), 400, &["limit", "many"]);
+    assert_error(&ask(&cluster, "GET", "/kvstore/?limit=-1", None), 400, &["limit", "-1"]);
+    assert_error(&ask(&cluster, "GET", "/kvstore/?from=a", None), 400, &["from", "prefix, start, limit"]);
+    assert_error(&ask(&cluster, "GET", "/kvstore/?start=%ff", None), 400, &["UTF-8"]);
 }
 
 #[test]
@@ -83,20 +83,20 @@ fn keys_are_percent_decoded_utf8_of_up_to_511_bytes() {
     assert_eq!(ask(&cluster, "PUT", &long(511), Some(json!({"val": "v"}))).status, 200);
     for method in ["GET", "PUT", "DELETE"] {
         let body = (method == "PUT").then(|| json!({"val": "v"}));
-        refused(&ask(&cluster, method, &long(512), body), 400, &["key", "512", "511"]);
+        assert_error(&ask(&cluster, method, &long(512), body), 400, &["key", "512", "511"]);
     }
     for bad in ["%ff", "a%C3", "%C0%80"] {
-        refused(&ask(&cluster, "GET", &format!("/kvstore/{bad}"), None), 400, &["key", "UTF-8"]);
+        assert_error(&ask(&cluster, "GET", &format!("/kvstore/{bad}"), None), 400, &["key", "UTF-8"]);
     }
     for bad in ["%", "%2", "a%zz"] {
         let request = format!("GET /kvstore/{bad} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
-        refused(&raw(&cluster.stores[0], request.as_bytes()).expect("an answer"), 400, &["key", "hexadecimal"]);
+        assert_error(&raw(&cluster.stores[0], request.as_bytes()).expect("an answer"), 400, &["key", "hexadecimal"]);
     }
 }
 
 /// Clients and proxies remove the segments `.` and `..` from a path, and write another key.
 #[test]
-fn a_key_may_be_named_after_the_path_where_nobody_changes_it() {
+fn a_key_in_the_query_string_may_contain_dot_segments() {
     let cluster = one();
     let body = || Some(json!({"val": "v"}));
     for (encoded, key) in [("a%2F..%2Fb", "a/../b"), ("..", ".."), ("a%20b%2Bc", "a b+c"), ("a//b", "a//b")] {
@@ -112,14 +112,14 @@ fn a_key_may_be_named_after_the_path_where_nobody_changes_it() {
         for method in ["GET", "PUT", "DELETE"] {
             let sent = if method == "PUT" { r#"{"val": "v"}"# } else { "" };
             let (_, answer) = send(&cluster, 0, &format!("{method} /kvstore/{segment}"), "", sent);
-            refused(&answer, 400, &["?key="]);
+            assert_error(&answer, 400, &["?key="]);
         }
     }
-    refused(&ask(&cluster, "PUT", "/kvstore/?key=a+b", body()), 400, &["%20", "%2B"]);
-    refused(&ask(&cluster, "GET", "/kvstore/?key=", None), 400, &["empty"]);
-    refused(&ask(&cluster, "GET", "/kvstore/?key=a&prefix=b", None), 400, &["prefix"]);
-    refused(&ask(&cluster, "GET", "/kvstore/a?key=b", None), 400, &["key"]);
-    refused(&ask(&cluster, "PATCH", "/kvstore/?key=b", None), 405, &["PUT"]);
+    assert_error(&ask(&cluster, "PUT", "/kvstore/?key=a+b", body()), 400, &["%20", "%2B"]);
+    assert_error(&ask(&cluster, "GET", "/kvstore/?key=", None), 400, &["empty"]);
+    assert_error(&ask(&cluster, "GET", "/kvstore/?key=a&prefix=b", None), 400, &["prefix"]);
+    assert_error(&ask(&cluster, "GET", "/kvstore/a?key=b", None), 400, &["key"]);
+    assert_error(&ask(&cluster, "PATCH", "/kvstore/?key=b", None), 405, &["PUT"]);
     assert_eq!(ask(&cluster, "GET", "/kvstore/", None).body, json!([]));
 }
 

@@ -1,6 +1,6 @@
-//! Requests that the node refuses, and what it says about them.
+//! Tests the status codes and error messages of requests that the node refuses.
 
-use super::{VALUE_MAX, ask, codes, error, one, refused, send};
+use super::{VALUE_MAX, ask, assert_error, codes, error, one, send};
 use paxos_harness::raw;
 use serde_json::json;
 
@@ -15,9 +15,9 @@ fn the_table_of_codes_in_the_documentation_is_that_of_the_node() {
     assert_eq!(documented, codes);
 }
 
-/// A browser sends the requests of a page with the rights of the person who reads it.
+/// A browser sends a page's requests with the permissions of the person who views the page.
 #[test]
-fn no_web_page_of_another_site_writes() {
+fn cross_origin_writes_are_refused() {
     let cluster = one();
     let own = &cluster.stores[0];
     for (headers, status) in [
@@ -39,7 +39,7 @@ fn no_web_page_of_another_site_writes() {
 }
 
 #[test]
-fn what_is_malformed_is_said() {
+fn malformed_bodies_and_parameters_are_reported() {
     let cluster = one();
     let put = |body: &str| {
         let length = body.len();
@@ -72,39 +72,43 @@ fn what_is_malformed_is_said() {
         ("{\"val\": \"\\ud800\", \"ver\": 1}", &["body"]),
         ("{\"key\": \"other\", \"val\": \"v\"}", &["key", "path"]),
     ] {
-        refused(&put(body), 400, words);
+        assert_error(&put(body), 400, words);
     }
     let bytes =
         b"PUT /kvstore/k HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: 11\r\n\r\n{\"val\":\"\xff\"}";
-    refused(&raw(&cluster.stores[0], bytes).expect("an answer"), 400, &["column 9", "0xff", "UTF-8"]);
+    assert_error(&raw(&cluster.stores[0], bytes).expect("an answer"), 400, &["column 9", "0xff", "UTF-8"]);
     let body = || Some(json!({"val": "v", "ver": 7}));
-    refused(&ask(&cluster, "PUT", "/kvstore/k?ver=7", body()), 400, &["\"ver\""]);
-    refused(&ask(&cluster, "DELETE", "/kvstore/k", body()), 400, &["body", "?ver="]);
-    refused(&ask(&cluster, "DELETE", "/kvstore/k?ver=x", None), 400, &["ver", "\"x\""]);
-    refused(&ask(&cluster, "DELETE", "/kvstore/k?ver=9007199254740992", None), 400, &["ver", "9007199254740991"]);
-    refused(&ask(&cluster, "DELETE", "/kvstore/k?ver=1&ver=2", None), 400, &["ver", "twice"]);
-    refused(&ask(&cluster, "GET", "/kvstore/k?consistency=none", None), 400, &["consistency", "none", "local"]);
-    refused(&ask(&cluster, "GET", "/kvstore/k?wait_ver_gt=-1", None), 400, &["wait_ver_gt", "-1"]);
+    assert_error(&ask(&cluster, "PUT", "/kvstore/k?ver=7", body()), 400, &["\"ver\""]);
+    assert_error(&ask(&cluster, "DELETE", "/kvstore/k", body()), 400, &["body", "?ver="]);
+    assert_error(&ask(&cluster, "DELETE", "/kvstore/k?ver=x", None), 400, &["ver", "\"x\""]);
+    assert_error(&ask(&cluster, "DELETE", "/kvstore/k?ver=9007199254740992", None), 400, &["ver", "9007199254740991"]);
+    assert_error(&ask(&cluster, "DELETE", "/kvstore/k?ver=1&ver=2", None), 400, &["ver", "twice"]);
+    assert_error(&ask(&cluster, "GET", "/kvstore/k?consistency=none", None), 400, &["consistency", "none", "local"]);
+    assert_error(&ask(&cluster, "GET", "/kvstore/k?wait_ver_gt=-1", None), 400, &["wait_ver_gt", "-1"]);
     for bad in ["0", "-5", "1.5", "x", "600001"] {
         let answer = ask(&cluster, "GET", &format!("/kvstore/k?timeout_ms={bad}"), None);
-        refused(&answer, 400, &["timeout_ms", bad, "600000"]);
+        assert_error(&answer, 400, &["timeout_ms", bad, "600000"]);
     }
     for path in ["/healthz", "/readyz", "/metrics", "/status"] {
         assert_eq!(ask(&cluster, "GET", &format!("{path}?timeout_ms=15000"), None).status, 200, "{path}");
-        refused(&ask(&cluster, "GET", &format!("{path}?talkative=1"), None), 400, &["\"talkative\"", "timeout_ms"]);
-        refused(&ask(&cluster, "GET", &format!("{path}?timeout_ms=x"), None), 400, &["timeout_ms", "\"x\""]);
+        assert_error(
+            &ask(&cluster, "GET", &format!("{path}?talkative=1"), None),
+            400,
+            &["\"talkative\"", "timeout_ms"],
+        );
+        assert_error(&ask(&cluster, "GET", &format!("{path}?timeout_ms=x"), None), 400, &["timeout_ms", "\"x\""]);
     }
     assert_eq!(ask(&cluster, "GET", "/kvstore/k", None).body["ver"], 0, "none of these requests was carried out");
 }
 
 #[test]
-fn unknown_paths_and_methods_are_said() {
+fn unknown_paths_and_methods_are_reported() {
     let cluster = one();
     for path in ["/console/mod.rs", "/kvstores", "/kv/k", "/status/", "/session/", "/metricsx"] {
         let expected = if path == "/session/" { 405 } else { 404 };
         assert_eq!(error(&ask(&cluster, "GET", path, None)).0, expected, "{path}");
     }
-    refused(&ask(&cluster, "GET", "/nothing", None), 404, &["/nothing"]);
+    assert_error(&ask(&cluster, "GET", "/nothing", None), 404, &["/nothing"]);
     for (method, path, allow) in [
         ("PATCH", "/kvstore/k", "GET, PUT, POST, DELETE"),
         ("OPTIONS", "/kvstore/k", "GET, PUT, POST, DELETE"),
@@ -120,7 +124,7 @@ fn unknown_paths_and_methods_are_said() {
         ("GET", "/restore", "POST"),
         ("PUT", "/session/1.0", "DELETE"),
     ] {
-        refused(&ask(&cluster, method, path, None), 405, &[allow]);
+        assert_error(&ask(&cluster, method, path, None), 405, &[allow]);
     }
 }
 
@@ -155,7 +159,7 @@ fn values_and_bodies_are_bounded_also_in_chunks() {
     assert_eq!(ask(&cluster, "PUT", "/kvstore/k", Some(json!({"val": value}))).status, 200);
     assert_eq!(ask(&cluster, "GET", "/kvstore/k", None).body["val"].as_str().map(str::len), Some(VALUE_MAX));
     let longer = ask(&cluster, "PUT", "/kvstore/k", Some(json!({"val": value.clone() + "v"})));
-    refused(&longer, 413, &["value", "1048577", "1048576"]);
+    assert_error(&longer, 413, &["value", "1048577", "1048576"]);
     // If every byte is escaped, the body is as long as it can be for a value of this length.
     let escaped = format!("{{\"val\": \"{}\"}}", "\\u0041".repeat(VALUE_MAX));
     let chunked = |body: &str| {
@@ -171,6 +175,10 @@ fn values_and_bodies_are_bounded_also_in_chunks() {
     };
     assert_eq!(chunked(&escaped).status, 200);
     let too_long = format!("{{\"val\": \"{}\"}}", "v".repeat(8 * VALUE_MAX));
-    refused(&chunked(&too_long), 413, &["body", "6295552"]);
-    refused(&ask(&cluster, "PUT", "/kvstore/k", Some(json!({"val": "v".repeat(8 * VALUE_MAX)}))), 413, &["6295552"]);
+    assert_error(&chunked(&too_long), 413, &["body", "6295552"]);
+    assert_error(
+        &ask(&cluster, "PUT", "/kvstore/k", Some(json!({"val": "v".repeat(8 * VALUE_MAX)}))),
+        413,
+        &["6295552"],
+    );
 }

@@ -1,4 +1,4 @@
-//! Leases: their grant, renewal, revocation and expiry.
+//! Tests how leases are granted, renewed, revoked and expired.
 
 use super::watches::Watch;
 use super::{ask, code, done, each, one, send};

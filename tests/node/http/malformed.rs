@@ -1,5 +1,6 @@
-//! Requests that violate HTTP or reach its limits, sent byte by byte to a real node. Each gets an
-//! answer that says what is wrong. Earlier answers on the same connection are not damaged.
+//! Tests requests that violate HTTP or reach its limits, sent as raw bytes to a real node. Each
+//! must get an answer that says what is wrong, and earlier answers on the same connection must stay
+//! intact.
 
 use paxos_harness::{Answer, Cluster, PATIENCE, until};
 use serde_json::{Value, json};
@@ -23,7 +24,7 @@ fn connect(cluster: &Cluster) -> TcpStream {
     stream
 }
 
-/// Reads all answers until the connection ends. The head of each answer tells its length.
+/// Reads all answers until the connection ends. The head of each answer states its length.
 fn answers(mut stream: impl Read) -> Vec<Answer> {
     let mut bytes = Vec::new();
     stream.read_to_end(&mut bytes).expect("the connection is closed in order");
@@ -54,7 +55,7 @@ fn sent(cluster: &Cluster, bytes: &[u8], ends: bool) -> Vec<Answer> {
 
 /// Asserts that there is one answer, an error with this status, whose message contains all of
 /// `words`.
-fn refused(answers: &[Answer], status: u16, words: &[&str]) {
+fn assert_error(answers: &[Answer], status: u16, words: &[&str]) {
     let [answer] = answers else { panic!("one answer, not {answers:?}") };
     let why = answer.body["error"].as_str().unwrap_or_else(|| panic!("an error says what was wrong: {answer:?}"));
     assert_eq!(answer.status, status, "{why}");
@@ -72,7 +73,7 @@ fn put(key: &str, headers: &str, body: &str) -> String {
 }
 
 #[test]
-fn what_is_no_request_is_said() {
+fn invalid_http_is_reported() {
     let cluster = one();
     for (bytes, words) in [
         ("nonsense\r\n\r\n", &["HTTP/1.1"][..]),
@@ -92,13 +93,13 @@ fn what_is_no_request_is_said() {
         (&put("k", "transfer-encoding: chunked, gzip\r\n", ""), &["transfer-encoding"]),
         ("PUT /kvstore/k HTTP/1.0\r\ntransfer-encoding: chunked\r\n\r\n0\r\n\r\n", &["transfer-encoding"]),
     ] {
-        refused(&sent(&cluster, bytes.as_bytes(), false), 400, words);
+        assert_error(&sent(&cluster, bytes.as_bytes(), false), 400, words);
     }
     // No body may have such a length. The sum of such a length and another number can overflow.
     for length in [u64::MAX, u64::MAX - 1] {
         for body in [r#"{"val": "v"}"#, "", &"a: b\r\n".repeat(HEADERS_MAX + 1)] {
             let request = put("k", &format!("content-length: {length}\r\n"), body);
-            refused(&sent(&cluster, request.as_bytes(), false), 413, &["content-length"]);
+            assert_error(&sent(&cluster, request.as_bytes(), false), 413, &["content-length"]);
         }
     }
     // The error is found, too, if the request arrives in small pieces.
@@ -108,9 +109,9 @@ fn what_is_no_request_is_said() {
         stream.write_all(&[*byte]).expect("the connection takes all bytes");
         std::thread::park_timeout(Duration::from_millis(1));
     }
-    refused(&answers(stream), 400, &["header"]);
+    assert_error(&answers(stream), 400, &["header"]);
     for half in ["G", "GET /kvstore/k HTTP/1.1\r\nhost:"] {
-        refused(&sent(&cluster, half.as_bytes(), true), 400, &["head", "broke off"]);
+        assert_error(&sent(&cluster, half.as_bytes(), true), 400, &["head", "broke off"]);
     }
     assert_eq!(sent(&cluster, b"", true), [], "a client that sends nothing gets no answer");
     let metrics = cluster.ask(0, "GET", "/metrics", None).expect("an answer").body;
@@ -119,86 +120,90 @@ fn what_is_no_request_is_said() {
 }
 
 #[test]
-fn heads_are_bounded_and_the_bound_is_said() {
+fn request_heads_are_limited_and_the_error_names_the_limit() {
     let cluster = one();
     let target = |length: usize| format!("GET /{} HTTP/1.1\r\nconnection: close\r\n\r\n", "x".repeat(length - 1));
-    refused(&sent(&cluster, target(TARGET_MAX).as_bytes(), false), 404, &[]);
-    refused(&sent(&cluster, target(TARGET_MAX + 1).as_bytes(), false), 414, &["target", &TARGET_MAX.to_string()]);
+    assert_error(&sent(&cluster, target(TARGET_MAX).as_bytes(), false), 404, &[]);
+    assert_error(&sent(&cluster, target(TARGET_MAX + 1).as_bytes(), false), 414, &["target", &TARGET_MAX.to_string()]);
     let headers = |count: usize| get(&("connection: close\r\n".to_owned() + &"a: b\r\n".repeat(count - 2)));
     assert_eq!(sent(&cluster, headers(HEADERS_MAX).as_bytes(), false)[0].status, 200);
-    refused(&sent(&cluster, headers(HEADERS_MAX + 1).as_bytes(), false), 431, &[&HEADERS_MAX.to_string()]);
-    refused(&sent(&cluster, get(&format!("{}: b\r\n", "a".repeat(1 << 16))).as_bytes(), false), 431, &["head"]);
+    assert_error(&sent(&cluster, headers(HEADERS_MAX + 1).as_bytes(), false), 431, &[&HEADERS_MAX.to_string()]);
+    assert_error(&sent(&cluster, get(&format!("{}: b\r\n", "a".repeat(1 << 16))).as_bytes(), false), 431, &["head"]);
     let long = |length: usize| {
         let without = get("connection: close\r\na: \r\n").len();
         get(&format!("connection: close\r\na: {}\r\n", "b".repeat(length - without)))
     };
     assert_eq!(sent(&cluster, long(HEAD_MAX).as_bytes(), false)[0].status, 200);
     let bound = HEAD_MAX.to_string();
-    refused(&sent(&cluster, long(HEAD_MAX + 1).as_bytes(), false), 431, &["head", &bound]);
-    refused(&sent(&cluster, &long(8 << 20).as_bytes()[..4 << 20], false), 431, &["head", &bound]);
+    assert_error(&sent(&cluster, long(HEAD_MAX + 1).as_bytes(), false), 431, &["head", &bound]);
+    assert_error(&sent(&cluster, &long(8 << 20).as_bytes()[..4 << 20], false), 431, &["head", &bound]);
 }
 
 #[test]
-fn bodies_that_are_not_as_their_heads_say_are_said() {
+fn bodies_that_do_not_match_their_headers_are_reported() {
     let cluster = one();
     let json = r#"{"val": "v"}"#;
     for chunks in ["zz\r\n{}\r\n0\r\n\r\n", "ffffffffffffffffff\r\n", "3\r\n{}}x\r\n0\r\n\r\n"] {
         let request = put("k", "transfer-encoding: chunked\r\n", chunks);
-        refused(&sent(&cluster, request.as_bytes(), false), 400, &["body", "broke off"]);
+        assert_error(&sent(&cluster, request.as_bytes(), false), 400, &["body", "broke off"]);
     }
-    refused(&sent(&cluster, put("k", "content-length: 99\r\n", json).as_bytes(), true), 400, &["body", "broke off"]);
-    refused(
+    assert_error(
+        &sent(&cluster, put("k", "content-length: 99\r\n", json).as_bytes(), true),
+        400,
+        &["body", "broke off"],
+    );
+    assert_error(
         &sent(&cluster, put("k", "transfer-encoding: chunked\r\n", "f\r\n{").as_bytes(), true),
         400,
         &["broke off"],
     );
     // The bytes after the announced length are taken for the next request.
-    let told =
+    let responses =
         sent(&cluster, put("k", "content-length: 12\r\n", &(json.to_owned() + "more\r\n\r\n")).as_bytes(), false);
-    assert_eq!((told.len(), told[0].status), (2, 200), "{told:?}");
-    refused(&told[1..], 400, &["HTTP/1.1"]);
+    assert_eq!((responses.len(), responses[0].status), (2, 200), "{responses:?}");
+    assert_error(&responses[1..], 400, &["HTTP/1.1"]);
     // If a head has both lengths, the chunks count, and the connection ends after the answer.
     let both = put("k", "content-length: 5\r\ntransfer-encoding: chunked\r\n", &format!("c\r\n{json}\r\n0\r\n\r\n"));
-    let told = sent(&cluster, (both + &get("")).as_bytes(), false);
-    assert_eq!((told.len(), told[0].status, &told[0].body["ver"]), (1, 200, &json!(2)), "{told:?}");
+    let responses = sent(&cluster, (both + &get("")).as_bytes(), false);
+    assert_eq!((responses.len(), responses[0].status, &responses[0].body["ver"]), (1, 200, &json!(2)), "{responses:?}");
     // The node answers `expect: 100-continue` with `100 Continue`. It ignores other values of the
     // `expect` header.
     let mut stream = connect(&cluster);
     stream
         .write_all(put("k", "connection: close\r\nexpect: 100-continue\r\ncontent-length: 12\r\n", "").as_bytes())
         .expect("the connection takes all bytes");
-    let mut go_on = [0; 25];
-    stream.read_exact(&mut go_on).expect("an answer");
-    assert_eq!(&go_on, b"HTTP/1.1 100 Continue\r\n\r\n");
+    let mut interim_response = [0; 25];
+    stream.read_exact(&mut interim_response).expect("an answer");
+    assert_eq!(&interim_response, b"HTTP/1.1 100 Continue\r\n\r\n");
     stream.write_all(json.as_bytes()).expect("the connection takes all bytes");
     assert_eq!(answers(stream)[0].body["ver"], 3);
     // If the body would be too long, the client need not send it.
     let long = put("k", "expect: 100-continue\r\ncontent-length: 99999999\r\n", "");
-    refused(&sent(&cluster, long.as_bytes(), false), 413, &["body", "6295552"]);
+    assert_error(&sent(&cluster, long.as_bytes(), false), 413, &["body", "6295552"]);
     let cake = put("k", "connection: close\r\nexpect: cake\r\ncontent-length: 12\r\n", json);
     assert_eq!(sent(&cluster, cake.as_bytes(), false)[0].body["ver"], 4);
 }
 
 #[test]
-fn methods_and_versions_that_are_not_used_here_are_said() {
+fn unsupported_methods_are_refused_and_http_1_0_is_served() {
     let cluster = one();
     let line = |line: &str| sent(&cluster, format!("{line}\r\nhost: x\r\nconnection: close\r\n\r\n").as_bytes(), false);
-    refused(&line("BREW /kvstore/x HTTP/1.1"), 405, &["GET, PUT, POST, DELETE"]);
-    refused(&line("OPTIONS /kvstore/x HTTP/1.1"), 405, &["GET, PUT, POST, DELETE"]);
-    refused(&line("get /kvstore/x HTTP/1.1"), 405, &["GET, PUT, POST, DELETE"]);
-    refused(&line("TRACE /status HTTP/1.1"), 405, &["GET"]);
-    refused(&line("OPTIONS * HTTP/1.1"), 404, &["*"]);
-    refused(&line("CONNECT host:80 HTTP/1.1"), 404, &[]);
+    assert_error(&line("BREW /kvstore/x HTTP/1.1"), 405, &["GET, PUT, POST, DELETE"]);
+    assert_error(&line("OPTIONS /kvstore/x HTTP/1.1"), 405, &["GET, PUT, POST, DELETE"]);
+    assert_error(&line("get /kvstore/x HTTP/1.1"), 405, &["GET, PUT, POST, DELETE"]);
+    assert_error(&line("TRACE /status HTTP/1.1"), 405, &["GET"]);
+    assert_error(&line("OPTIONS * HTTP/1.1"), 404, &["*"]);
+    assert_error(&line("CONNECT host:80 HTTP/1.1"), 404, &[]);
     assert_eq!(line("GET http://elsewhere/kvstore/x HTTP/1.1")[0].status, 200);
     // An answer to `HEAD` has no body, although its head gives a length.
     let mut stream = connect(&cluster);
     stream
         .write_all(b"HEAD /session HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n")
         .expect("the connection takes all bytes");
-    let mut told = String::new();
-    stream.read_to_string(&mut told).expect("an answer");
-    let (head, body) = told.split_once("\r\n\r\n").expect("a head");
-    assert!(head.contains(" 405 ") && head.contains("allow: POST") && body.is_empty(), "{told}");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("an answer");
+    let (head, body) = response.split_once("\r\n\r\n").expect("a head");
+    assert!(head.contains(" 405 ") && head.contains("allow: POST") && body.is_empty(), "{response}");
     let old = sent(&cluster, b"GET /kvstore/x HTTP/1.0\r\n\r\n", false);
     assert_eq!(
         (old.len(), old[0].status, old[0].body["ver"].as_u64()),
@@ -207,11 +212,11 @@ fn methods_and_versions_that_are_not_used_here_are_said() {
     );
     let mixed = sent(&cluster, b"GET /kvstore/x HTTP/1.0\r\nconnection: keep-alive\r\n\r\nx\r\n\r\n", false);
     assert_eq!((mixed.len(), mixed[0].status), (2, 200), "{mixed:?}");
-    refused(&mixed[1..], 400, &["HTTP/1.1"]);
+    assert_error(&mixed[1..], 400, &["HTTP/1.1"]);
 }
 
 #[test]
-fn what_is_answered_before_stays_as_it_is() {
+fn a_malformed_request_does_not_damage_earlier_answers() {
     let cluster = one();
     // Store two values that could confuse the node's handling of errors. One is so large that its
     // answer is written in several pieces. The other looks like an HTTP error response.
@@ -229,29 +234,29 @@ fn what_is_answered_before_stays_as_it_is() {
         .expect("the connection takes all bytes");
     // By then the buffers between the node and this client are full.
     std::thread::park_timeout(Duration::from_millis(300));
-    let told = answers(stream);
-    assert_eq!(told.len(), keys.len() + 1, "later requests are not answered");
-    for (answer, key) in told.iter().zip(keys) {
+    let responses = answers(stream);
+    assert_eq!(responses.len(), keys.len() + 1, "later requests are not answered");
+    for (answer, key) in responses.iter().zip(keys) {
         let val = if key == "large" { &large } else { tricky };
         assert!(answer.status == 200 && answer.body["val"] == *val, "{key}");
     }
-    refused(&told[keys.len()..], 400, &["header"]);
+    assert_error(&responses[keys.len()..], 400, &["header"]);
 }
 
 /// A client such as `nc -N` closes its sending direction after the request. The node must still
 /// answer, so that the client knows whether the request was carried out.
 #[test]
-fn who_sends_no_more_after_its_request_is_answered() {
+fn a_half_closed_connection_still_gets_its_answers() {
     let cluster = one();
     let json = r#"{"val": "v"}"#;
     let length = format!("content-length: {}\r\n", json.len());
-    let told = sent(&cluster, put("k", &length, json).as_bytes(), true);
-    assert_eq!((told.len(), told[0].status, &told[0].body["ver"]), (1, 200, &json!(1)), "{told:?}");
-    let told = sent(&cluster, get("").as_bytes(), true);
-    assert_eq!((told.len(), &told[0].body), (1, &json!({"key": "k", "val": "v", "ver": 1})), "{told:?}");
-    let told = sent(&cluster, (get("") + &put("k", &length, json) + &get("")).as_bytes(), true);
-    let versions: Vec<_> = told.iter().map(|answer| answer.body["ver"].as_u64()).collect();
-    assert_eq!(versions, [Some(1), Some(2), Some(2)], "{told:?}");
+    let responses = sent(&cluster, put("k", &length, json).as_bytes(), true);
+    assert_eq!((responses.len(), responses[0].status, &responses[0].body["ver"]), (1, 200, &json!(1)), "{responses:?}");
+    let responses = sent(&cluster, get("").as_bytes(), true);
+    assert_eq!((responses.len(), &responses[0].body), (1, &json!({"key": "k", "val": "v", "ver": 1})), "{responses:?}");
+    let responses = sent(&cluster, (get("") + &put("k", &length, json) + &get("")).as_bytes(), true);
+    let versions: Vec<_> = responses.iter().map(|answer| answer.body["ver"].as_u64()).collect();
+    assert_eq!(versions, [Some(1), Some(2), Some(2)], "{responses:?}");
     // A half-closed connection also gets the answer to a request with `wait_ver_gt`: when the key
     // reaches a higher version, or when the request times out.
     let mut waiting = connect(&cluster);
@@ -260,18 +265,18 @@ fn who_sends_no_more_after_its_request_is_answered() {
         .expect("the connection takes all bytes");
     waiting.shutdown(Shutdown::Write).expect("the connection is open");
     assert_eq!(cluster.put(0, "k", "w", Some(3)).expect("an answer").status, 200);
-    let told = answers(waiting);
-    assert_eq!((told.len(), &told[0].body), (1, &json!({"key": "k", "val": "w", "ver": 3})), "{told:?}");
+    let responses = answers(waiting);
+    assert_eq!((responses.len(), &responses[0].body), (1, &json!({"key": "k", "val": "w", "ver": 3})), "{responses:?}");
     let late = b"GET /kvstore/k?wait_ver_gt=3&timeout_ms=200 HTTP/1.1\r\nhost: x\r\n\r\n";
     // A loaded node may not even read the key in this time.
     assert_eq!(until("a read in time", || sent(&cluster, late, true)[0].body["ver"].as_u64()), 3);
     // A broken request after complete ones is still answered.
-    let told = sent(&cluster, (get("") + "GET /kvstore/k HTTP/1.1\r\nhost:").as_bytes(), true);
-    assert_eq!((told.len(), told[0].status), (2, 200), "{told:?}");
-    refused(&told[1..], 400, &["head", "broke off"]);
-    refused(&sent(&cluster, get("no colon\r\n").as_bytes(), true), 400, &["header"]);
+    let responses = sent(&cluster, (get("") + "GET /kvstore/k HTTP/1.1\r\nhost:").as_bytes(), true);
+    assert_eq!((responses.len(), responses[0].status), (2, 200), "{responses:?}");
+    assert_error(&responses[1..], 400, &["head", "broke off"]);
+    assert_error(&sent(&cluster, get("no colon\r\n").as_bytes(), true), 400, &["header"]);
     // The node keeps the connection of a vanished client open until the request times out, or until
-    // the node needs room for another connection. Here the request times out after 200 ms, and the
+    // the node evicts it for another connection. Here the request times out after 200 ms, and the
     // node must then close the connection.
     let mut gone = connect(&cluster);
     gone.write_all(late).expect("the connection takes all bytes");

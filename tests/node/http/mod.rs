@@ -1,4 +1,4 @@
-//! Every kind of request and every error of the HTTP interface, at a real node.
+//! Tests every kind of request and every error of the HTTP API against a real node.
 
 #![allow(clippy::disallowed_methods, reason = "how long an answer takes is tested")]
 
@@ -28,7 +28,7 @@ fn one() -> Cluster {
     one_at(paxos_model::mvcc::NEWEST_LEVEL)
 }
 
-/// A ready node at this feature level.
+/// Starts a single node at this feature level, and waits until it is ready.
 fn one_at(level: u32) -> Cluster {
     let cluster = Cluster::started(1, &[("initial_feature_level", level.into())]);
     until("a leader", || cluster.ask(0, "GET", "/readyz", None).filter(|answer| answer.status == 200));
@@ -39,7 +39,7 @@ fn ask(cluster: &Cluster, method: &str, path: &str, body: Option<Value>) -> Answ
     cluster.ask(0, method, path, body).unwrap_or_else(|| panic!("{method} {path} is not answered"))
 }
 
-/// The body of the 200 that a request gets, however slow the machine is.
+/// Sends a request with a long timeout, asserts status 200, and returns the body.
 fn done(cluster: &Cluster, method: &str, path: &str, body: Option<Value>) -> Value {
     let path = format!("{path}{}timeout_ms=20000", if path.contains('?') { '&' } else { '?' });
     let answer = ask(cluster, method, &path, body);
@@ -53,12 +53,12 @@ fn put_all(cluster: &Cluster, entries: &[(&str, &str)]) -> i64 {
     done(cluster, "POST", "/txn", Some(json!({"success": puts})))["revision"].as_i64().expect("a revision")
 }
 
-/// One field of each element of an array.
+/// Returns an array with one field of each element of `array`.
 fn each(array: &Value, field: &str) -> Value {
     array.as_array().unwrap_or_else(|| panic!("{array} is no array")).iter().map(|it| it[field].clone()).collect()
 }
 
-/// The code of an error.
+/// Returns the code of an error.
 fn code(answer: &Answer) -> &str {
     error(answer);
     answer.body["code"].as_str().unwrap_or_default()
@@ -82,13 +82,13 @@ fn send(cluster: &Cluster, node: usize, request: &str, headers: &str, body: &str
     (head, answer)
 }
 
-/// The name and the status of every code.
+/// Returns the name and the HTTP status of every error code.
 fn codes() -> impl Iterator<Item = (&'static str, u16)> {
     let of_store = StoreCode::ALL.iter().map(|code| (code.name(), code.status()));
     ErrorCode::ALL.iter().map(|code| (code.name(), code.status())).chain(of_store)
 }
 
-/// The status and the message of an error. Its code must belong to the status.
+/// Returns the status and the message of an error. Asserts that its code matches the status.
 fn error(answer: &Answer) -> (u16, &str) {
     let code = codes().find(|(name, _)| answer.body["code"] == *name);
     assert_eq!(code.map(|(_, status)| status), Some(answer.status), "{answer:?}");
@@ -97,7 +97,7 @@ fn error(answer: &Answer) -> (u16, &str) {
 }
 
 /// Asserts that `answer` is an error with this status, whose message contains all of `words`.
-fn refused(answer: &Answer, status: u16, words: &[&str]) {
+fn assert_error(answer: &Answer, status: u16, words: &[&str]) {
     let (found, why) = error(answer);
     assert_eq!(found, status, "{why}");
     for word in words {

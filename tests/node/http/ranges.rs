@@ -1,6 +1,6 @@
-//! Ranges at present and old revisions, compaction, and the size of the history.
+//! Tests ranges at current and old revisions, compaction, and the limit on the history's size.
 
-use super::{ask, code, done, each, one, put_all, refused, send};
+use super::{ask, assert_error, code, done, each, one, put_all, send};
 use paxos_harness::{Cluster, until};
 use paxos_model::mvcc::limits;
 use serde_json::json;
@@ -66,13 +66,13 @@ fn bytes_that_are_not_text_are_shown_only_in_base64() {
     done(&cluster, "POST", "/txn?encoding=base64", Some(json!({"success": [{"put": {"key": "/wE=", "val": "/g=="}}]})));
     let found = done(&cluster, "GET", "/range?prefix=%2Fw%3D%3D&encoding=base64", None);
     assert_eq!(json!([found["records"][0]["key"], found["records"][0]["val"]]), json!(["/wE=", "/g=="]));
-    refused(&ask(&cluster, "GET", "/range?prefix=", None), 406, &["encoding=base64"]);
+    assert_error(&ask(&cluster, "GET", "/range?prefix=", None), 406, &["encoding=base64"]);
     let get = json!({"get": {"prefix": ""}});
     assert_eq!(
         code(&ask(&cluster, "POST", "/txn", Some(json!({"success": [{"txn": {"success": [get]}}]})))),
         "not_text"
     );
-    refused(&ask(&cluster, "GET", "/range?key=a!&encoding=base64", None), 400, &["base64"]);
+    assert_error(&ask(&cluster, "GET", "/range?key=a!&encoding=base64", None), 400, &["base64"]);
     let deleted =
         done(&cluster, "POST", "/txn", Some(json!({"success": [{"delete": {"prefix": "", "previous": true}}]})));
     let previous = &deleted["responses"][0]["delete"]["previous"][0];
@@ -84,7 +84,7 @@ fn the_history_is_compacted_beyond_its_setting() {
     let cluster = one();
     assert_eq!(done(&cluster, "GET", "/config", None)["settings"]["history_mib"], 0, "it is kept by age");
     for wrong in [json!({"history_mib": 65_537}), json!({"history_mib": 1, "window": 2}), json!({"history": 1})] {
-        refused(&ask(&cluster, "PUT", "/config", Some(wrong)), 400, &["history_mib"]);
+        assert_error(&ask(&cluster, "PUT", "/config", Some(wrong)), 400, &["history_mib"]);
     }
     assert_eq!(done(&cluster, "PUT", "/config", Some(json!({"history_mib": 1})))["settings"]["history_mib"], 1);
     assert_eq!(done(&cluster, "PUT", "/config", Some(json!({"window": 2})))["settings"]["history_mib"], 1);
@@ -111,7 +111,7 @@ fn below_feature_level_2_the_routes_say_what_to_do() {
         ("PUT", "/leases/1", None),
         ("PUT", "/config", Some(json!({"history_mib": 1}))),
     ] {
-        refused(&ask(&cluster, method, path, body), 403, &["kv upgrade finish"]);
+        assert_error(&ask(&cluster, method, path, body), 403, &["kv upgrade finish"]);
     }
     assert_eq!(done(&cluster, "GET", "/status", None).get("revision"), Some(&json!(null)));
 }

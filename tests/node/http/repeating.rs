@@ -1,6 +1,6 @@
-//! Writes that are sent again, and done once.
+//! Tests that a retried write is applied only once, if it has a session or an idempotency key.
 
-use super::{refused, send};
+use super::{assert_error, send};
 use paxos_harness::{Answer, Cluster, raw, until};
 use serde_json::json;
 
@@ -26,19 +26,19 @@ fn sessions_let_a_write_be_sent_again_and_be_done_once() {
     let restored = super::send(&cluster, 1, "POST /restore", &named, r#"{"entries": []}"#).1;
     assert_eq!(restored.body, json!({"restored": 1, "present": 0}), "what became of operation 2");
     assert_eq!(cluster.get(0, "k").expect("an answer").body["ver"], 2, "applied at node 0, too");
-    refused(&send(0, "1", "a"), 504, &["acknowledged"]);
+    assert_error(&send(0, "1", "a"), 504, &["acknowledged"]);
     for bad in ["0", "x", "-1"] {
-        refused(&send(0, bad, "c"), 400, &["paxos-sequence", bad]);
+        assert_error(&send(0, bad, "c"), 400, &["paxos-sequence", bad]);
     }
     for (twice, name) in [("3\r\npaxos-sequence: 4", "paxos-sequence"), ("3\r\npaxos-session: 1.0", "paxos-session")] {
-        refused(&send(0, twice, "c"), 400, &[name, "twice"]);
+        assert_error(&send(0, twice, "c"), 400, &[name, "twice"]);
     }
     assert_eq!(cluster.ask(2, "DELETE", &format!("/session/{session}"), None).expect("an answer").status, 200);
-    refused(&send(0, "3", "c"), 504, &["not open"]);
+    assert_error(&send(0, "3", "c"), 504, &["not open"]);
     assert_eq!(cluster.get(0, "k").expect("an answer").body["ver"], 2);
-    refused(&cluster.ask(0, "DELETE", "/session/x", None).expect("an answer"), 400, &["slot.position"]);
+    assert_error(&cluster.ask(0, "DELETE", "/session/x", None).expect("an answer"), 400, &["slot.position"]);
     let half = b"PUT /kvstore/k HTTP/1.1\r\nhost: x\r\nconnection: close\r\npaxos-session: 1.0\r\ncontent-length: 13\r\n\r\n{\"val\": \"v\"}\n";
-    refused(&raw(&cluster.stores[0], half).expect("an answer"), 400, &["go together"]);
+    assert_error(&raw(&cluster.stores[0], half).expect("an answer"), 400, &["go together"]);
     assert!(cluster.terminate(0).success());
 }
 
@@ -64,7 +64,7 @@ fn a_write_with_an_idempotency_key_is_done_once_whichever_node_gets_it_again() {
             cluster.ask(2, "GET", "/kvstore/k?consistency=local", None).filter(|answer| answer.body["ver"] == 1)
         });
         assert_eq!(put(&cluster, 2, "a", "1"), (first.clone(), true));
-        refused(&put(&cluster, 1, "a", "2").0, 422, &["idempotency-key"]);
+        assert_error(&put(&cluster, 1, "a", "2").0, 422, &["idempotency-key"]);
         assert_eq!(put(&cluster, 1, "b", "2").0.body["ver"], 2);
         // The node that got the first attempts is killed. Afterwards it knows them, too.
         cluster.kill(0);
@@ -94,9 +94,9 @@ fn a_write_with_an_idempotency_key_is_done_once_whichever_node_gets_it_again() {
         };
         assert_eq!([change(0).status, change(1).status], [200, 200]);
         for (name, why) in [("", "255"), (&*"x".repeat(256), "255"), ("x\r\nidempotency-key: y", "twice")] {
-            refused(&put(&cluster, 0, name, "1").0, 400, &["idempotency-key", why]);
+            assert_error(&put(&cluster, 0, name, "1").0, 400, &["idempotency-key", why]);
         }
-        refused(&put(&cluster, 0, "x\r\npaxos-session: 1.0\r\npaxos-sequence: 1", "1").0, 400, &["session"]);
+        assert_error(&put(&cluster, 0, "x\r\npaxos-session: 1.0\r\npaxos-sequence: 1", "1").0, 400, &["session"]);
     }
 }
 

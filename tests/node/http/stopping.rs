@@ -1,6 +1,6 @@
-//! What a node tells its operator, and how it stops.
+//! Tests a node's status report and its graceful shutdown.
 
-use super::{ask, one, refused};
+use super::{ask, assert_error, one};
 use paxos_harness::background::until_registered;
 use paxos_harness::{Answer, Cluster, answer, until};
 use serde_json::json;
@@ -9,7 +9,7 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 #[test]
-fn the_node_tells_its_state() {
+fn the_node_reports_its_status() {
     let cluster = one();
     cluster.put(0, "k", "a", None).expect("an answer");
     assert_eq!(ask(&cluster, "GET", "/readyz", None), Answer { status: 200, body: json!({"ready": true}) });
@@ -33,7 +33,7 @@ fn the_node_tells_its_state() {
 }
 
 #[test]
-fn a_signal_stops_the_node_which_finishes_what_is_open() {
+fn a_signal_stops_the_node_after_it_has_answered_open_requests() {
     for signal in ["TERM", "INT"] {
         let mut cluster = Cluster::started(1, &[]);
         cluster.put(0, "k", "a", Some(1)).expect("an answer");
@@ -49,7 +49,7 @@ fn a_signal_stops_the_node_which_finishes_what_is_open() {
             metrics.body.as_str()?.contains("paxos_http_connections 3").then_some(())
         });
         assert!(cluster.end(0, signal).success(), "{signal}");
-        refused(&answer(waiting).expect("an answer"), 503, &["is shutting down"]);
+        assert_error(&answer(waiting).expect("an answer"), 503, &["is shutting down"]);
         assert!(begin.elapsed() < Duration::from_secs(10), "{:?}", begin.elapsed());
         assert!(TcpStream::connect(&address).is_err(), "nobody listens");
         drop(kept);
@@ -59,8 +59,8 @@ fn a_signal_stops_the_node_which_finishes_what_is_open() {
 }
 
 #[test]
-fn what_is_open_at_a_stop_is_refused_if_it_is_a_read_and_unknown_if_it_is_a_write() {
-    // First, `/readyz` makes node 0 confirm with a quorum that its copy of the users' access rights
+fn at_shutdown_open_reads_are_refused_and_open_writes_have_an_unknown_outcome() {
+    // First, `/readyz` makes node 0 confirm with a quorum that its copy of the users' permissions
     // is current. Without a recent confirmation, node 0 would neither propose nor forward the write
     // below. Then nodes 1 and 2 hang, so that nothing can be decided.
     let mut cluster = Cluster::started(3, &[]);
@@ -90,14 +90,14 @@ fn what_is_open_at_a_stop_is_refused_if_it_is_a_read_and_unknown_if_it_is_a_writ
     assert!(cluster.end(0, "TERM").success());
     for (read, (method, path)) in reads.into_iter().zip(paths) {
         let answer = answer(read).unwrap_or_else(|| panic!("{method} {path} is not answered"));
-        refused(&answer, 503, &["interrupted", "nothing was changed"]);
+        assert_error(&answer, 503, &["interrupted", "nothing was changed"]);
     }
-    refused(&answer(ready).expect("an answer"), 503, &["not ready", "interrupted"]);
-    refused(&answer(write).expect("an answer"), 504, &["interrupted", "unknown"]);
+    assert_error(&answer(ready).expect("an answer"), 503, &["not ready", "interrupted"]);
+    assert_error(&answer(write).expect("an answer"), 504, &["interrupted", "unknown"]);
 }
 
 #[test]
-fn a_stop_has_a_deadline_whoever_is_slow() {
+fn a_slow_client_cannot_delay_a_shutdown_beyond_its_deadline() {
     let mut cluster = Cluster::started(1, &[]);
     let mut half = TcpStream::connect(&cluster.stores[0]).expect("the node listens");
     let head = b"PUT /kvstore/k?timeout_ms=60000 HTTP/1.1\r\nhost: x\r\ncontent-length: 99\r\n\r\n{";

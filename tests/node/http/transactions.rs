@@ -1,6 +1,6 @@
-//! Transactions: their branches, their repetition, their limits and their permissions.
+//! Tests the branches, retries, limits and permissions of transactions.
 
-use super::{ask, code, done, each, one, put_all, refused, send};
+use super::{ask, assert_error, code, done, each, one, put_all, send};
 use crate::access::security::node;
 use paxos_harness::{Cluster, until};
 use serde_json::{Value, json};
@@ -76,7 +76,7 @@ fn a_transaction_without_writes_is_a_read() {
     assert_eq!(local["responses"][0]["get"]["records"][0]["val"], "v");
     assert!(matches!(ask(&cluster, "POST", "/txn?timeout_ms=300", Some(read)).status, 408 | 503 | 504));
     let write = json!({"failure": [{"delete": {"key": "k"}}]});
-    refused(&ask(&cluster, "POST", "/txn?consistency=local", Some(write)), 400, &["local"]);
+    assert_error(&ask(&cluster, "POST", "/txn?consistency=local", Some(write)), 400, &["local"]);
 }
 
 #[test]
@@ -112,15 +112,21 @@ fn a_wrong_deep_or_huge_transaction_is_refused_whole() {
     ] {
         let answer = post(&body);
         assert_eq!(code(&answer), expected, "{answer:?}");
-        refused(&answer, answer.status, &[word]);
+        assert_error(&answer, answer.status, &[word]);
     }
     for body in [nested(16), many(128), json!({"success": [{"get": {"key": "\"{".repeat(5000)}}]}).to_string()] {
         assert_eq!(post(&body).body["revision"], 1, "nothing was written");
     }
 }
 
-/// Makes an administrator, and the user `app` with this permission. Returns their headers.
-pub(super) fn admin_and_app(cluster: &Cluster, permission: &str) -> [String; 2] {
+/// The `authorization` header line of each of two users.
+pub(super) struct AuthHeaders {
+    pub(super) admin: String,
+    pub(super) app: String,
+}
+
+/// Creates an administrator, and the user `app` with this permission.
+pub(super) fn admin_and_app(cluster: &Cluster, permission: &str) -> AuthHeaders {
     let header = |token: &str| format!("authorization: Bearer {token}\r\n");
     let admin = header(&node(cluster, &["token", "config.json", "0"]));
     until("the token to count", || {
@@ -128,7 +134,7 @@ pub(super) fn admin_and_app(cluster: &Cluster, permission: &str) -> [String; 2] 
     });
     let made =
         send(cluster, 0, "PUT /users/app?timeout_ms=20000", &admin, &json!({"rights": [permission]}).to_string());
-    [admin, header(made.1.body["token"].as_str().expect("a token"))]
+    AuthHeaders { admin, app: header(made.1.body["token"].as_str().expect("a token")) }
 }
 
 #[test]
@@ -136,7 +142,7 @@ fn every_branch_range_and_lease_needs_its_permission() {
     let cluster = one();
     done(&cluster, "POST", "/leases", Some(json!({"ttl": 600, "id": 1})));
     done(&cluster, "POST", "/txn", Some(json!({"success": [{"put": {"key": "secret", "val": "v", "lease": 1}}]})));
-    let [_, app] = admin_and_app(&cluster, "write:a/");
+    let app = admin_and_app(&cluster, "write:a/").app;
     for (request, body, status) in [
         ("GET /range?prefix=a/", "", 200),
         ("GET /range?key=a/1&end=b", "", 403),

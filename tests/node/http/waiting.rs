@@ -1,6 +1,6 @@
-//! Requests that wait: for a version, a quorum, or the rest of a body.
+//! Tests the deadlines of requests that wait for a version, a quorum, or the rest of their body.
 
-use super::{VALUE_MAX, ask, error, one_at, refused};
+use super::{VALUE_MAX, ask, assert_error, error, one_at};
 use paxos_harness::{Answer, Cluster, answer, until};
 use serde_json::{Value, json};
 use std::io::Write;
@@ -43,7 +43,7 @@ fn a_wait_ends_when_the_version_is_greater_or_the_time_is_up() {
 }
 
 #[test]
-fn requests_end_by_their_deadline_whatever_is_lacking() {
+fn requests_end_by_their_deadline_without_a_quorum_or_a_complete_body() {
     // One node of three has no quorum, so only local requests can succeed.
     let mut cluster = Cluster::new(3, &[("request_timeout_ms", json!(400))]);
     cluster.start(0);
@@ -73,7 +73,7 @@ fn requests_end_by_their_deadline_whatever_is_lacking() {
         let status = error(&answer).0;
         assert!(status == 503 || status == 504, "{method} {path}: {answer:?}");
         if method == "PUT" {
-            refused(&answer, 503, &["not carried out"]);
+            assert_error(&answer, 503, &["not carried out"]);
         }
     }
     assert_eq!(ask(&cluster, "GET", "/healthz", None), Answer { status: 200, body: json!({"alive": true}) });
@@ -87,7 +87,7 @@ fn requests_end_by_their_deadline_whatever_is_lacking() {
         stream.write_all(head).expect("the connection takes all bytes");
         answer(stream).expect("an answer")
     });
-    refused(&stalled, 408, &["body", "not carried out"]);
+    assert_error(&stalled, 408, &["body", "not carried out"]);
 }
 
 #[test]

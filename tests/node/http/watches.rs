@@ -1,7 +1,7 @@
-//! Watches: what they show, how they end, and what they cost others.
+//! Tests `/watch`: which events a watch delivers, how it ends, and its effect on other clients.
 
-use super::transactions::admin_and_app;
-use super::{ask, code, done, each, one, put_all, refused, send};
+use super::transactions::{AuthHeaders, admin_and_app};
+use super::{ask, assert_error, code, done, each, one, put_all, send};
 use paxos_harness::{Cluster, PATIENCE, until};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -15,12 +15,19 @@ pub(super) struct Watch {
     next: i64,
 }
 
+/// How a watch ended.
+struct WatchEnd {
+    error: Value,
+    /// The events that arrived before the error.
+    events: Vec<Value>,
+}
+
 impl Watch {
     pub(super) fn open(cluster: &Cluster, node: usize, query: &str) -> Watch {
         until("the watch to begin", || Watch::try_open(cluster, node, query, ""))
     }
 
-    /// `None` if the node answers with 503 or 504.
+    /// Opens a watch. Returns `None` if the node answers with 503 or 504.
     fn try_open(cluster: &Cluster, node: usize, query: &str, headers: &str) -> Option<Watch> {
         let mut stream = TcpStream::connect(&cluster.stores[node]).expect("the node listens");
         stream.set_read_timeout(Some(PATIENCE)).expect("a read timeout can be set");
@@ -38,7 +45,8 @@ impl Watch {
         Some(watch)
     }
 
-    /// The next line, or `None` at the orderly end of the body. A line ends with a chunk.
+    /// Returns the next line, or `None` at the orderly end of the body. Each line ends where a
+    /// chunk ends.
     fn line(&mut self) -> Option<Value> {
         let mut bytes = Vec::new();
         while !bytes.ends_with(b"\n") {
@@ -62,7 +70,7 @@ impl Watch {
         Some(line)
     }
 
-    /// The next `count` events, which must end with a line.
+    /// Returns the next `count` events. The last of them must be the last event of its line.
     pub(super) fn events(&mut self, count: usize) -> Value {
         let mut events = Vec::new();
         until("events", || {
@@ -75,15 +83,15 @@ impl Watch {
         events.into()
     }
 
-    /// The error that ends the stream, and the events before it.
-    fn end(&mut self) -> (Value, Vec<Value>) {
+    /// Reads the stream to its end, which must be an error.
+    fn end(&mut self) -> WatchEnd {
         let mut events = Vec::new();
         let begin = Instant::now();
         loop {
             let line = self.line().expect("an error before the end");
             if line["error"].is_string() {
                 assert_eq!(self.line(), None);
-                return (line, events);
+                return WatchEnd { error: line, events };
             }
             events.extend(line["events"].as_array().into_iter().flatten().cloned());
             assert!(begin.elapsed() < 3 * PATIENCE, "the watch does not end");
@@ -98,7 +106,7 @@ fn a_watch_shows_whole_revisions_in_order_and_its_progress() {
     let mut live = Watch::open(&cluster, 0, "prefix=a/&previous=true&timeout_ms=1000");
     let mut future = Watch::open(&cluster, 0, "key=a/1&revision=5");
     assert_eq!((live.next, future.next), (3, 5));
-    // Longer than a part of a line, with characters of several bytes across its cuts.
+    // The value is long enough to be sent in parts, which split some of its multi-byte characters.
     let long = format!("\"{}", "é€\n".repeat(10_000));
     put_all(&cluster, &[("a/1", &long), ("b", "v"), ("a/2", "")]);
     put_all(&cluster, &[("b", "v")]);
@@ -147,19 +155,19 @@ fn a_watch_ends_when_its_node_stops_or_is_cut_off_and_resumes_at_another() {
     write(&cluster, 1);
     assert_eq!(each(&watch.events(1), "ver"), json!([1]));
     assert!(cluster.terminate(2).success());
-    assert_eq!(watch.end().0["code"], "stopping");
+    assert_eq!(watch.end().error["code"], "stopping");
     write(&cluster, 2);
     let mut resumed = Watch::open(&cluster, 1, &format!("key=k&revision={}", watch.next));
     write(&cluster, 3);
     assert_eq!(each(&resumed.events(2), "ver"), json!([2, 3]));
     cluster.kill(0);
-    assert_eq!(resumed.end().0["code"], "no_leader");
+    assert_eq!(resumed.end().error["code"], "no_leader");
 }
 
 #[test]
 fn a_watch_ends_with_its_permission() {
     let cluster = one();
-    let [admin, app] = admin_and_app(&cluster, "read:a/");
+    let AuthHeaders { admin, app } = admin_and_app(&cluster, "read:a/");
     let open = |query| until("the watch to begin", || Watch::try_open(&cluster, 0, query, &app));
     let mut kept = open("prefix=a/kept/");
     let mut lost = open("prefix=a/");
@@ -168,18 +176,18 @@ fn a_watch_ends_with_its_permission() {
     };
     as_admin("PUT /users/app", r#"{"rights": ["read:a/kept/"]}"#);
     as_admin("PUT /kvstore/a/kept/1", r#"{"val": "v"}"#);
-    let (error, events) = lost.end();
+    let WatchEnd { error, events } = lost.end();
     assert_eq!((&error["code"], events.len()), (&json!("forbidden"), 0));
     assert_eq!(each(&kept.events(1), "key"), json!(["a/kept/1"]));
     as_admin("DELETE /users/app", "");
-    assert_eq!(kept.end().0["code"], "unauthorized");
+    assert_eq!(kept.end().error["code"], "unauthorized");
 }
 
 #[test]
 fn watches_are_limited_and_keep_their_connections() {
     let cluster = Cluster::started(1, &[("connections_max", json!(8))]);
     let mut watches: Vec<Watch> = (0..6).map(|_| Watch::open(&cluster, 0, "key=k")).collect();
-    refused(&ask(&cluster, "GET", "/watch?key=k", None), 503, &["6 watches", "connections_max"]);
+    assert_error(&ask(&cluster, "GET", "/watch?key=k", None), 503, &["6 watches", "connections_max"]);
     // These take the other connections. Further clients evict them, although the watches have been
     // silent for longer at times.
     let connect = || TcpStream::connect(&cluster.stores[0]).expect("the node listens");
@@ -198,7 +206,7 @@ fn watches_are_limited_and_keep_their_connections() {
 }
 
 #[test]
-fn watchers_that_do_not_read_delay_nobody_and_are_told_what_they_missed() {
+fn watchers_that_do_not_read_delay_nobody_and_end_with_a_compaction_error() {
     let mut cluster = one();
     done(&cluster, "PUT", "/config", Some(json!({"history_mib": 2})));
     let mut slow = Watch::open(&cluster, 0, "key=large");
@@ -210,7 +218,7 @@ fn watchers_that_do_not_read_delay_nobody_and_are_told_what_they_missed() {
         put_all(&cluster, &[("large", &large), ("small", "v")]);
         quick.events(1);
     }
-    let (error, events) = slow.end();
+    let WatchEnd { error, events } = slow.end();
     assert_eq!(error["code"], "compacted", "{error}");
     assert!(error["oldest"].as_i64() > Some(slow.next), "{error}");
     assert_eq!(each(&events.into(), "mod_revision"), (2..slow.next).collect::<Value>());

@@ -1,4 +1,4 @@
-//! The way back from a lost majority, and what becomes of the old cluster.
+//! Tests recovery after a majority of the nodes is lost, and what happens to the old cluster.
 
 use crate::access::security::{node, tls};
 use crate::access::users::Client;
@@ -28,14 +28,14 @@ pub(super) fn start(cluster: &Cluster, command: &str) -> Started {
     started
 }
 
-/// The printed commands that begin with `words`.
-fn commands(said: &str, words: &str) -> Vec<String> {
-    said.lines().filter(|line| line.starts_with(words)).map(|line| line.replace('\'', "")).collect()
+/// Returns the printed commands that begin with `words`.
+fn commands(output: &str, words: &str) -> Vec<String> {
+    output.lines().filter(|line| line.starts_with(words)).map(|line| line.replace('\'', "")).collect()
 }
 
 pub(super) fn recover(cluster: &Cluster) -> String {
-    let said = node(cluster, &["recover", "config.json", "0", "--into", "new", "--accept-lost-writes"]);
-    commands(&said, "node join").remove(0)
+    let output = node(cluster, &["recover", "config.json", "0", "--into", "new", "--accept-lost-writes"]);
+    commands(&output, "node join").remove(0)
 }
 
 pub(super) fn stopped_after_a_write() -> Cluster {
@@ -57,8 +57,8 @@ fn old_nodes_that_return_are_fenced_and_the_old_command_line_starts_nothing() {
     cluster.kill(1);
     cluster.start(1);
     until_fenced(&cluster, 1);
-    let (status, _, said) = kv(&cluster.stores[1..2], &["--timeout-ms=1000", "backup", "--local", "-"]);
-    assert!(status == 1 && said.contains("is fenced") && said.contains("kv backup --data"), "{said}");
+    let (status, _, output) = kv(&cluster.stores[1..2], &["--timeout-ms=1000", "backup", "--local", "-"]);
+    assert!(status == 1 && output.contains("is fenced") && output.contains("kv backup --data"), "{output}");
     let old = cluster.node(&["config.json", "0"]);
     assert!(old.status.code() == Some(1) && text(&old.stderr).contains(&command), "{}", text(&old.stderr));
     let _recovered = start(&cluster, &command);
@@ -66,7 +66,7 @@ fn old_nodes_that_return_are_fenced_and_the_old_command_line_starts_nothing() {
 }
 
 #[test]
-fn a_drill_at_other_addresses_fences_nobody() {
+fn a_recovery_drill_at_other_addresses_fences_no_node() {
     let mut cluster = stopped_after_a_write();
     let mut command: Vec<String> = recover(&cluster).split(' ').map(str::to_owned).collect();
     for option in ["--rpc", "--http"] {
@@ -83,8 +83,8 @@ fn a_drill_at_other_addresses_fences_nobody() {
 fn lost_writes_are_accepted_only_by_a_recovery_once_there_are_revisions() {
     let cluster = stopped_after_a_write();
     let refused = cluster.node(&["replace", "config.json", "0", "1", "--accept-lost-writes"]);
-    let said = text(&refused.stderr);
-    assert!(refused.status.code() == Some(1) && said.contains("`node recover config.json 0 --into"), "{said}");
+    let output = text(&refused.stderr);
+    assert!(refused.status.code() == Some(1) && output.contains("`node recover config.json 0 --into"), "{output}");
 }
 
 #[test]
@@ -128,21 +128,21 @@ fn a_backup_is_taken_without_a_quorum_and_from_a_stopped_node() {
     let stopped = file("stopped");
     let data = cluster.data(0).display().to_string();
     let at = [cluster.stores[0].clone()];
-    let (status, _, said) = kv(&at, &["backup", "--data", &data, &stopped]);
-    assert!(status == 0 && said.contains("lacks the writes that this node has missed"), "{said}");
+    let (status, _, output) = kv(&at, &["backup", "--data", &data, &stopped]);
+    assert!(status == 0 && output.contains("lacks the writes that this node has missed"), "{output}");
     cluster.start(0);
-    let (status, _, said) = kv(&at, &["--timeout-ms=300", "backup", &local]);
-    assert!(status == 1 && said.contains("kv backup --local"), "{said}");
-    let (status, _, said) = kv(&at, &["backup", "--local", &local]);
-    assert!(status == 0 && said.contains("no quorum has confirmed"), "{said}");
+    let (status, _, output) = kv(&at, &["--timeout-ms=300", "backup", &local]);
+    assert!(status == 1 && output.contains("kv backup --local"), "{output}");
+    let (status, _, output) = kv(&at, &["backup", "--local", &local]);
+    assert!(status == 0 && output.contains("no quorum has confirmed"), "{output}");
     for backup in [local, stopped] {
         let target = Cluster::started(1, &[]);
         until("a leader", || target.ask(0, "GET", "/readyz", None).filter(|answer| answer.status == 200));
-        let (status, printed, said) = kv(&target.stores, &["restore", &backup]);
+        let (status, printed, output) = kv(&target.stores, &["restore", &backup]);
         assert_eq!(
             (status, serde_json::from_str::<Value>(&printed).unwrap()["restored"].clone()),
             (0, json!(1)),
-            "{said}"
+            "{output}"
         );
         are_healthy(&target, &[0], "old");
     }
@@ -153,15 +153,15 @@ fn a_local_backup_skips_a_node_that_has_lost_its_disk() {
     let mut cluster = stopped_after_a_write();
     fs::remove_dir_all(cluster.data(0)).unwrap();
     cluster.start(0);
-    let (status, _, said) = kv(&cluster.stores[..1], &["backup", "--local", "-"]);
-    assert!(status == 1 && said.contains("has no data"), "{said}");
+    let (status, _, output) = kv(&cluster.stores[..1], &["backup", "--local", "-"]);
+    assert!(status == 1 && output.contains("has no data"), "{output}");
     cluster.start(1);
     let file = cluster.directory.path().join("backup").display().to_string();
-    let (status, printed, said) = kv(&cluster.stores, &["backup", "--local", &file]);
-    assert!(status == 0 && printed.contains(r#""entries":1,"#), "{printed} {said}");
+    let (status, printed, output) = kv(&cluster.stores, &["backup", "--local", &file]);
+    assert!(status == 0 && printed.contains(r#""entries":1,"#), "{printed} {output}");
 }
 
-/// The service's own tests have the times at which a node gives up asking.
+/// The service's unit tests cover the timeouts after which a node stops asking its peers.
 #[test]
 fn a_node_that_was_down_asks_its_peers_before_it_gives_a_local_backup() {
     for (is_removed, code) in [(false, "unauthorized"), (true, "removed")] {
@@ -193,13 +193,13 @@ fn a_node_that_was_down_asks_its_peers_before_it_gives_a_local_backup() {
         }
         assert!(run(&["--timeout-ms=60000", "user", "remove", "eve"]));
         cluster.start(2);
-        let said = backup(&cluster);
-        assert!(said.contains(&format!(r#""code":"{code}""#)), "{said}");
+        let output = backup(&cluster);
+        assert!(output.contains(&format!(r#""code":"{code}""#)), "{output}");
     }
 }
 
 fn sessions(client: &Client<'_>, count: usize) -> Vec<Value> {
-    (0..count).map(|_| client.done("POST", "/session", "")).collect()
+    (0..count).map(|_| client.expect_ok("POST", "/session", "")).collect()
 }
 
 /// Opens sessions with the IDs of `old` ones. The old names must neither use nor end them.
@@ -223,7 +223,8 @@ fn a_rebuilt_cluster_knows_no_lease_or_session_of_the_old_one() {
     for (method, path, body) in
         [("POST", "/leases", r#"{"ttl": 600}"#), ("PUT", "/kvstore/t?ttl=600", r#"{"val": "v"}"#)]
     {
-        let [lease, _] = [&old, &new].map(|client| client.done(method, path, body)["lease"].as_i64().expect("an ID"));
+        let [lease, _] =
+            [&old, &new].map(|client| client.expect_ok(method, path, body)["lease"].as_i64().expect("an ID"));
         assert_eq!(new.ask("PUT", &format!("/leases/{lease}"), "").status, 404);
     }
     assert_sessions_are_apart(&new, &sessions(&old, 20));

@@ -1,6 +1,6 @@
-//! A node is its number and its store. Disks are wiped, copied and restored here, and removed nodes
-//! return. No second cluster may serve, no answered write may be lost, and no healthy node may be
-//! fenced.
+//! Tests node identity, which consists of a node's number and its disk ID. The tests wipe, copy and
+//! restore disks, and restart removed nodes. No second cluster may serve, no acknowledged write may
+//! be lost, and no healthy node may be fenced.
 
 pub(crate) mod lost_majority;
 pub(crate) mod recovered_again;
@@ -8,7 +8,7 @@ mod repair;
 pub(crate) mod replaced;
 
 use crate::access::security::ask;
-use crate::cluster::members::{add, member, wait};
+use crate::cluster::members::{add, member, until_members_settled};
 use crate::levels::until_ready;
 use paxos_harness::background::until_known;
 use paxos_harness::programs::copy_data;
@@ -19,33 +19,35 @@ use std::path::PathBuf;
 
 const KEY: &str = "k";
 
-/// Three ready nodes that were made by `node init`, with their stores in the log.
+/// Starts three nodes created by `node init`. Waits until they are ready and the log has their disk
+/// IDs.
 pub(crate) fn three(fields: &[(&str, Value)]) -> Cluster {
     let cluster = Cluster::started(3, fields);
     until_whole(&cluster, 3);
     cluster
 }
 
-/// A cluster whose file has `file` nodes, and that has grown to three.
-pub(crate) fn grown(file: usize) -> Cluster {
-    let mut cluster = Cluster::started(file, &[]);
-    until_whole(&cluster, file);
-    for _ in file..3 {
+/// Starts a cluster of `initial_count` nodes, and adds members until it has three.
+pub(crate) fn grown(initial_count: usize) -> Cluster {
+    let mut cluster = Cluster::started(initial_count, &[]);
+    until_whole(&cluster, initial_count);
+    for _ in initial_count..3 {
         add(&mut cluster, &["add"]);
-        wait(&cluster);
+        until_members_settled(&cluster);
     }
     until_whole(&cluster, 3);
     cluster
 }
 
-/// Waits until the nodes below `count` are ready, and each knows that all vote with their stores.
+/// Waits until the nodes below `count` are ready, and each lists `count` voters with disk IDs.
 pub(crate) fn until_whole(cluster: &Cluster, count: usize) {
     for node in 0..count {
         until_ready(cluster, node);
         until("all nodes to vote", || {
-            let told = cluster.ask(node, "GET", "/members", None)?.body;
+            let answer = cluster.ask(node, "GET", "/members", None)?.body;
             let votes = |member: &&Value| member["role"] == "voter" && member["store"].is_string();
-            (told["settled"] == true && told["members"].as_array()?.iter().filter(votes).count() == count).then_some(())
+            (answer["settled"] == true && answer["members"].as_array()?.iter().filter(votes).count() == count)
+                .then_some(())
         });
     }
 }
@@ -81,17 +83,17 @@ fn run(cluster: &Cluster, command: &str, arguments: &[&str]) -> (i32, String) {
 }
 
 fn succeed(cluster: &Cluster, command: &str, arguments: &[&str]) {
-    let (status, said) = run(cluster, command, arguments);
-    assert_eq!(status, 0, "node {command} {arguments:?}: {said}");
+    let (status, output) = run(cluster, command, arguments);
+    assert_eq!(status, 0, "node {command} {arguments:?}: {output}");
 }
 
-/// The value of the sample of a metric whose line begins with `name`.
+/// Returns the value of the first sample in the node's metrics whose line begins with `name`.
 pub(crate) fn metric(cluster: &Cluster, node: usize, name: &str) -> Option<f64> {
     let metrics = cluster.ask(node, "GET", "/metrics", None)?.body;
     metrics.as_str()?.lines().find(|line| line.starts_with(name))?.rsplit(' ').next()?.parse().ok()
 }
 
-/// Requires that a read, a local read, a listing and a write are refused. Returns their codes.
+/// Asserts that a read, a local read, a listing and a write are refused. Returns their error codes.
 fn serves_nobody(cluster: &Cluster, node: usize, timeout_ms: u64) -> [Value; 4] {
     let write = Some(json!({"val": "of a second cluster"}));
     let requests = [
@@ -107,8 +109,8 @@ fn serves_nobody(cluster: &Cluster, node: usize, timeout_ms: u64) -> [Value; 4] 
     })
 }
 
-/// Waits until a node is fenced, and requires that it says so wherever a client or an operator
-/// looks. Returns the cause and the remedy that it gives.
+/// Waits until a node is fenced, and asserts that its answers, probes and metrics all show this.
+/// Returns the node's message, with the cause and the remedy.
 pub(crate) fn until_fenced(cluster: &Cluster, node: usize) -> String {
     let why = until("a node to be fenced", || cluster.status(node)?["fenced"].as_str().map(str::to_owned));
     assert_eq!(serves_nobody(cluster, node, 1000), ["not_ready"; 4].map(Value::from), "{why}");
@@ -118,7 +120,7 @@ pub(crate) fn until_fenced(cluster: &Cluster, node: usize) -> String {
     why
 }
 
-/// Requires that each of `nodes` serves `value`, and is not fenced.
+/// Asserts that each of `nodes` serves `value`, and is not fenced.
 pub(crate) fn are_healthy(cluster: &Cluster, nodes: &[usize], value: &str) {
     for node in nodes {
         assert_eq!(read(cluster, *node), value, "at node {node}");
@@ -127,13 +129,13 @@ pub(crate) fn are_healthy(cluster: &Cluster, nodes: &[usize], value: &str) {
     }
 }
 
-/// What `node` has saved of its identity.
+/// Returns the record in the `identity.json` of `node`.
 pub(crate) fn record(cluster: &Cluster, node: usize) -> Option<Value> {
     let saved: Value = serde_json::from_slice(&fs::read(cluster.data(node).join("identity.json")).ok()?).ok()?;
     Some(saved["content"]["record"].clone())
 }
 
-/// Waits until `node` has met the latest run of `peer`.
+/// Waits until `node` has recorded a handshake with the latest incarnation of `peer`.
 pub(crate) fn until_met(cluster: &Cluster, node: usize, peer: usize) {
     until("a handshake", || {
         (record(cluster, node)?["pins"][peer.to_string()]["runs"] == record(cluster, peer)?["runs"]).then_some(())
@@ -141,10 +143,11 @@ pub(crate) fn until_met(cluster: &Cluster, node: usize, peer: usize) {
 }
 
 #[test]
-fn a_node_that_requires_init_founds_only_after_it_and_not_again_after_a_loss() {
+fn with_require_init_a_node_bootstraps_only_after_init_and_not_after_a_disk_loss() {
     let mut cluster = Cluster::new(1, &[]);
     cluster.start_with(0, &["--require-init"]);
-    // Together these wait for longer than a node listens before it founds by itself.
+    // Together these requests take longer than a node waits for peers before it bootstraps by
+    // itself.
     serves_nobody(&cluster, 0, 800);
     until("the remedy", || fs::read_to_string(cluster.log(0)).ok()?.find("node init"));
     assert_eq!(run(&cluster, "init", &["0"]).0, 1, "the node runs");
@@ -178,7 +181,7 @@ fn a_fenced_node_does_not_blame_the_quorum_or_its_peers() {
 }
 
 #[test]
-fn the_founder_of_a_cluster_that_grew_is_fenced_on_an_empty_disk_until_it_is_replaced() {
+fn the_initial_member_of_a_grown_cluster_is_fenced_on_an_empty_disk_until_it_is_replaced() {
     let mut cluster = grown(1);
     write(&cluster, 0, "answered");
     wipe(&mut cluster, 0);
@@ -187,7 +190,7 @@ fn the_founder_of_a_cluster_that_grew_is_fenced_on_an_empty_disk_until_it_is_rep
     assert!(why.contains("replace"), "{why}");
     are_healthy(&cluster, &[1, 2], "answered");
 
-    // The fence lasts without a witness, and `node init` does not lift it.
+    // The node stays fenced while its peers are down, and `node init` does not change that.
     (0..3).for_each(|node| cluster.kill(node));
     assert_eq!(run(&cluster, "init", &["0"]).0, 1);
     assert_eq!(run(&cluster, "token", &["0"]).0, 1);
@@ -206,7 +209,7 @@ fn the_founder_of_a_cluster_that_grew_is_fenced_on_an_empty_disk_until_it_is_rep
 /// Nodes 1 and 2 come back empty beside node 0. The operator then admits them at the survivor.
 fn two_empty_disks(fields: &[(&str, Value)]) {
     let mut cluster = Cluster::started(3, fields);
-    // With later votes, every node saves that the first write is decided.
+    // Each node saves that the first write is decided only when it votes on a later write.
     [0, 1, 2, 0].into_iter().for_each(|node| write(&cluster, node, "held"));
     (1..3).for_each(|peer| until_known(&cluster, 0, peer));
     (1..3).for_each(|node| wipe(&mut cluster, node));
@@ -240,23 +243,23 @@ fn with_a_survivor_that_is_down(level: u64) -> Cluster {
 }
 
 #[test]
-fn a_cluster_that_empty_disks_have_founded_and_the_survivor_only_report_each_other() {
+fn a_survivor_and_a_cluster_bootstrapped_on_empty_disks_only_report_each_other() {
     let mut cluster = with_a_survivor_that_is_down(3);
     (1..3).for_each(|node| cluster.start(node));
-    // Nobody can tell this from a first start.
+    // The two nodes cannot distinguish this from the first start of a cluster.
     write(&cluster, 1, "of a second cluster");
     cluster.start(0);
     for (node, other) in [(0, 1), (1, 0)] {
-        let heard =
+        let reported =
             until("a count", || Some(cluster.status(node)?["other_clusters"][0].clone()).filter(|it| it["keys"] == 1));
         let status = cluster.status(other).expect("an answer");
-        assert_eq!((&heard["cluster_id"], &status["fenced"]), (&status["cluster_id"], &Value::Null));
+        assert_eq!((&reported["cluster_id"], &status["fenced"]), (&status["cluster_id"], &Value::Null));
     }
     are_healthy(&cluster, &[1, 2], "of a second cluster");
 }
 
 #[test]
-fn empty_disks_that_require_init_found_nothing_while_the_survivor_is_down() {
+fn empty_disks_with_require_init_do_not_bootstrap_while_the_survivor_is_down() {
     let mut cluster = with_a_survivor_that_is_down(1);
     (1..3).for_each(|node| cluster.start_with(node, &["--require-init"]));
     serves_nobody(&cluster, 1, 800);
@@ -266,7 +269,7 @@ fn empty_disks_that_require_init_found_nothing_while_the_survivor_is_down() {
 }
 
 #[test]
-fn another_cluster_does_not_fence_one_that_the_operator_has_founded() {
+fn another_cluster_does_not_fence_one_that_the_operator_has_initialized() {
     let mut cluster = grown(1);
     write(&cluster, 0, "old");
     (1..3).for_each(|node| cluster.kill(node));
@@ -318,7 +321,7 @@ fn a_lost_disk_is_replaced_although_the_file_has_the_old_address_of_another_node
     edit(&cluster, |config| config["nodes"][1]["store"] = json!(new));
     cluster.start(1);
     until("the new address", || {
-        cluster.ask(0, "GET", "/members", None).filter(|told| told.body["members"][1]["http"] == new)
+        cluster.ask(0, "GET", "/members", None).filter(|answer| answer.body["members"][1]["http"] == new)
     });
     // With this vote, node 0 has saved the new address.
     write(&cluster, 0, "after the move");
@@ -329,7 +332,7 @@ fn a_lost_disk_is_replaced_although_the_file_has_the_old_address_of_another_node
 }
 
 #[test]
-fn a_member_that_is_added_to_copies_does_not_call_the_original() {
+fn a_member_that_is_added_to_a_cloned_cluster_does_not_dial_the_original() {
     let mut live = three(&[]);
     let mut copies = Cluster::new(3, &[]);
     write(&live, 0, "real");
@@ -340,9 +343,10 @@ fn a_member_that_is_added_to_copies_does_not_call_the_original() {
     (0..2).for_each(|node| live.start(node));
     (0..2).for_each(|node| copies.start(node));
     write(&copies, 0, "of a test");
-    // The log of the copies has the address of the original node 2, which is told of its removal.
+    // The log of the copies has the address of the original node 2, and a removed node is normally
+    // notified of its removal.
     add(&mut copies, &["replace", "2"]);
-    wait(&copies);
+    until_members_settled(&copies);
     are_healthy(&copies, &[0, 1, 3], "of a test");
     are_healthy(&live, &[0, 1, 2], "real");
     let original = file(&live)["nodes"][2]["rpc"].as_str().expect("text").to_owned();
@@ -350,7 +354,7 @@ fn a_member_that_is_added_to_copies_does_not_call_the_original() {
 }
 
 #[test]
-fn a_store_with_the_log_of_a_second_cluster_is_not_admitted_in_place_of_a_lost_one() {
+fn a_disk_with_the_log_of_a_second_cluster_is_not_admitted_in_place_of_a_lost_one() {
     let mut cluster = Cluster::started(3, &[("initial_feature_level", json!(0))]);
     [0, 1, 2, 0].into_iter().for_each(|node| write(&cluster, node, "held"));
     (1..3).for_each(|peer| until_known(&cluster, 0, peer));
@@ -476,13 +480,13 @@ fn replace_counts_the_members_of_a_cluster_that_grew() {
     cluster.kill(2);
     wipe(&mut cluster, 1);
     cluster.start(1);
-    let (status, said) = run(&cluster, "replace", &["0", "1"]);
-    assert!(status == 1 && said.contains("node 2 does not answer"), "{said}");
+    let (status, output) = run(&cluster, "replace", &["0", "1"]);
+    assert!(status == 1 && output.contains("node 2 does not answer"), "{output}");
     cluster.start(2);
     succeed(&cluster, "replace", &["0", "1"]);
     cluster.start(0);
     are_healthy(&cluster, &[0, 1, 2], "answered");
-    // Node 2 was not told, and takes the new store as a voter.
+    // `node replace` did not run at node 2, which still accepts the new disk as a voter.
     until_whole(&cluster, 3);
     cluster.kill(0);
     write(&cluster, 1, "later");
@@ -505,20 +509,20 @@ fn a_node_that_joined_is_replaced_under_its_number() {
 }
 
 #[test]
-fn the_founder_is_replaced_at_a_node_that_joined() {
+fn the_initial_member_is_replaced_at_a_node_that_joined_later() {
     for count in [2, 3] {
         let mut cluster = Cluster::started(1, &[]);
         until_whole(&cluster, 1);
         for _ in 1..count {
             add(&mut cluster, &["add"]);
-            wait(&cluster);
+            until_members_settled(&cluster);
         }
         until_whole(&cluster, count);
         [0, 1, 1].into_iter().for_each(|node| write(&cluster, node, "answered"));
         let replace = |cluster: &Cluster, arguments: &[&str], status: i32, words: &str| {
             let output = cluster.node(&[&["--log-level=error", "replace"], arguments].concat());
-            let said = text(&[output.stdout, output.stderr].concat());
-            assert!(output.status.code() == Some(status) && said.contains(words), "{arguments:?}: {said}");
+            let printed = text(&[output.stdout, output.stderr].concat());
+            assert!(output.status.code() == Some(status) && printed.contains(words), "{arguments:?}: {printed}");
         };
         replace(&cluster, &["data/node1", "1", "0"], 1, "in use");
         cluster.kill(1);
@@ -529,7 +533,7 @@ fn the_founder_is_replaced_at_a_node_that_joined() {
         replace(&cluster, &["config.json", "1", "0"], 1, "name its data directory");
         replace(&cluster, &["data/node1", "2", "0"], 1, "the data of node 1");
         replace(&cluster, &["data/node1", "1", "3"], 1, "no member 3");
-        replace(&cluster, &["data/node1", "1", "0", "--config", "config.json"], 0, "will take the next store");
+        replace(&cluster, &["data/node1", "1", "0", "--config", "config.json"], 0, "will accept the next store");
         cluster.start(1);
         cluster.start_with(0, &["--require-init"]);
         are_healthy(&cluster, &[0, 1], "answered");
@@ -581,17 +585,19 @@ fn a_removed_node_makes_no_token_whether_or_not_it_knows_of_its_removal() {
     cluster.start(2);
     until("node 2 to know", || cluster.status(2).filter(|status| status["removed"] == true));
     assert_eq!(serves_nobody(&cluster, 2, 1000), ["removed"; 4].map(Value::from));
-    let (status, said) = run(&cluster, "token", &["2"]);
-    assert!(status == 1 && said.contains("removed"), "{said}");
+    let (status, output) = run(&cluster, "token", &["2"]);
+    assert!(status == 1 && output.contains("removed"), "{output}");
     cluster.kill(2);
     cluster.start(2);
-    // A token that a member makes later takes effect first: no other has closed the cluster.
+    // The token of a real member must be the first to take effect, so its user is the only one.
     let token = crate::access::security::node(&cluster, &["token", "config.json", "0", "--user", "member"]);
     let url = format!("http://{}/users", cluster.stores[0]);
     let users = until("the token to count", || {
-        (ask(&url, "GET", "", "").0 == 401).then(|| ask(&url, "GET", &token, "")).filter(|answer| answer.0 == 200)
+        (ask(&url, "GET", "", "").status == 401)
+            .then(|| ask(&url, "GET", &token, ""))
+            .filter(|answer| answer.status == 200)
     });
-    assert_eq!(users.1["users"].as_array().map(Vec::len), Some(1), "{users:?}");
+    assert_eq!(users.body["users"].as_array().map(Vec::len), Some(1), "{users:?}");
 }
 
 #[test]
@@ -602,7 +608,7 @@ fn a_healthy_node_is_not_removed_while_another_is_silent() {
     let refused = cluster.ask(0, "DELETE", "/members/1", None).expect("an answer");
     assert_eq!((refused.status, &refused.body["code"]), (503, &json!("too_few_voters")), "{refused:?}");
     write(&cluster, 1, "after");
-    // The silent one may go.
+    // The unresponsive node itself can be removed.
     until("the removal", || cluster.ask(0, "DELETE", "/members/2", None).filter(|answer| answer.status == 200));
     are_healthy(&cluster, &[0, 1], "after");
 }

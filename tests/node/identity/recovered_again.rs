@@ -1,4 +1,4 @@
-//! `node recover` when it is repeated, given up, or run on the wrong host.
+//! Tests `node recover` when it is repeated, abandoned, or run on the wrong host.
 
 use super::lost_majority::{recover, start, stopped_after_a_write};
 use crate::identity::{are_healthy, three, write};
@@ -14,7 +14,7 @@ fn assert_refused(cluster: &Cluster, command: &str, why: &str) {
 }
 
 #[test]
-fn a_survivor_keeps_what_it_has_caught_up_on() {
+fn a_recovery_keeps_the_writes_that_the_survivor_fetched_while_catching_up() {
     for is_killed in [false, true] {
         let mut cluster = three(&[]);
         assert!(cluster.terminate(0).success());
@@ -62,7 +62,7 @@ fn an_abandoned_attempt_neither_starts_nor_is_resumed() {
 }
 
 #[test]
-fn no_cluster_is_made_of_an_empty_disk_or_among_other_files() {
+fn a_recovery_refuses_an_empty_source_and_a_target_with_other_files() {
     let mut cluster = Cluster::new(1, &[]);
     let new = cluster.directory.path().join("new");
     cluster.init(0);

@@ -1,4 +1,5 @@
-//! A node whose store is damaged is repaired by its peers, and a scrub finds damage while it runs.
+//! Tests that a node with a damaged database is repaired by its peers, and that the scrub finds
+//! damage while the node runs.
 
 use crate::identity::{are_healthy, grown, metric, record, three, until_fenced, until_whole, write};
 use paxos_harness::programs::{copy_data, kv, workspace};
@@ -61,24 +62,24 @@ fn files(data: &Path) -> BTreeMap<&'static str, Option<Vec<u8>>> {
     ["journal", "data.mdb", "identity.json", "peers.json"].map(|name| (name, fs::read(data.join(name)).ok())).into()
 }
 
-fn store(cluster: &Cluster, node: usize) -> Option<Value> {
+fn disk_id(cluster: &Cluster, node: usize) -> Option<Value> {
     Some(cluster.status(node)?["store"].clone())
 }
 
-/// Stops `node`, once it has saved that it may be repaired. Returns the ID of its store.
+/// Stops `node`, once it has saved that it may be repaired. Returns its disk ID.
 fn stop(cluster: &mut Cluster, node: usize) -> Value {
     until("the record", || (record(cluster, node)?["is_repairable"] == true).then_some(()));
-    let store = store(cluster, node).expect("it runs");
+    let store = disk_id(cluster, node).expect("it runs");
     assert!(cluster.terminate(node).success());
     store
 }
 
 fn until_repaired(cluster: &Cluster, node: usize, old: &Value) {
-    until("a new store", || store(cluster, node).filter(|new| new != old));
+    until("a new store", || disk_id(cluster, node).filter(|new| new != old));
     until_whole(cluster, 3);
 }
 
-/// Runs `node`, which must end by itself and change no file. Returns what it says.
+/// Runs `node`, which must exit with an error and change no file. Returns its error output.
 fn refused(cluster: &Cluster, node: usize, flags: &[&str]) -> String {
     let before = files(&cluster.data(node));
     let output = cluster.command(node).args(flags).output().expect("the program is built");
@@ -105,8 +106,8 @@ fn repairs_each(damages: &[fn(&Path)]) {
         until_repaired(&cluster, node, &old);
         are_healthy(&cluster, &[node], &value);
         assert!(files(&data.join("damaged")) == damaged, "{value}: the files are set aside as they were");
-        let (_, said, _) = kv(&cluster.stores[..1], &["doctor"]);
-        assert!(said.contains(&format!("node {node} was repaired")), "{said}");
+        let (_, output, _) = kv(&cluster.stores[..1], &["doctor"]);
+        assert!(output.contains(&format!("node {node} was repaired")), "{output}");
         fs::remove_dir_all(data.join("damaged")).expect("it is there");
     }
     assert_eq!(cluster.get(0, "key59").expect("an answer").body["val"].as_str().map(str::len), Some(9009));
@@ -216,7 +217,7 @@ fn two_damaged_nodes_of_three_touch_nothing_and_lose_nothing() {
     }
     assert_ne!(cluster.ask(0, "GET", "/kvstore/k?timeout_ms=4000", None).expect("an answer").status, 200);
     assert!([1, 2].map(|node| files(&cluster.data(node))) == damaged && !cluster.data(1).join("damaged").exists());
-    // One alarm was false.
+    // The damage at node 1 turns out to be temporary: its journal is intact again.
     assert!(cluster.terminate(1).success());
     fs::write(cluster.data(1).join("journal"), sound["journal"].as_ref().expect("it was there")).expect("a file");
     cluster.start(1);
@@ -225,7 +226,7 @@ fn two_damaged_nodes_of_three_touch_nothing_and_lose_nothing() {
 }
 
 #[test]
-fn a_node_that_has_joined_is_repaired_unless_that_is_turned_off_or_files_lie_aside() {
+fn a_joined_node_is_repaired_unless_repair_is_off_or_files_of_an_earlier_repair_remain() {
     let mut cluster = grown(1);
     write(&cluster, 0, "v");
     let old = stop(&mut cluster, 2);
@@ -254,24 +255,24 @@ fn a_damaged_old_copy_is_not_repaired() {
     let calls = || metric(&cluster, 1, "paxos_dropped_total{reason=\"recipient\"}");
     until("more calls than a repair takes", || calls().filter(|calls| *calls >= 12.0));
     let members = cluster.ask(0, "GET", "/members", None).expect("an answer").body;
-    assert_eq!((&members["members"][1]["role"], store(&cluster, 1)), (&json!("voter"), Some(old)));
+    assert_eq!((&members["members"][1]["role"], disk_id(&cluster, 1)), (&json!("voter"), Some(old)));
 }
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn the_scrub_reports_damage_and_the_commit_that_meets_it_begins_the_repair() {
+fn the_scrub_reports_damage_and_the_next_affected_commit_begins_the_repair() {
     let cluster = three(&[("snapshot_every", json!(64))]);
     until("a scrub", || metric(&cluster, 1, "paxos_scrubs_total").filter(|scrubs| *scrubs > 0.0));
     assert_eq!(metric(&cluster, 1, "paxos_store_damaged"), Some(0.0));
-    let old = store(&cluster, 1).expect("it runs");
+    let old = disk_id(&cluster, 1).expect("it runs");
     let file = cluster.data(1).join("data.mdb");
     let file = fs::File::options().write(true).open(file).expect("the file is there");
     // The root of the list of tables, in both meta pages.
     [132, PAGE as u64 + 132].into_iter().for_each(|at| file.write_all_at(&[1], at).expect("it can be written"));
     until("the gauge", || metric(&cluster, 1, "paxos_store_damaged").filter(|damaged| *damaged == 1.0));
-    let (status, said, _) = kv(&cluster.stores[..1], &["doctor"]);
-    assert!(status == 1 && said.contains("node 1 has damaged files"), "{said}");
-    assert_eq!(store(&cluster, 1).as_ref(), Some(&old), "a scrub only reports");
+    let (status, output, _) = kv(&cluster.stores[..1], &["doctor"]);
+    assert!(status == 1 && output.contains("node 1 has damaged files"), "{output}");
+    assert_eq!(disk_id(&cluster, 1).as_ref(), Some(&old), "a scrub only reports");
     (0..140).for_each(|_| write(&cluster, 0, "v"));
     until_repaired(&cluster, 1, &old);
     are_healthy(&cluster, &[1], "v");

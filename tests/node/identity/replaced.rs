@@ -1,5 +1,6 @@
-//! A node loses its disk and comes back with an empty one, while another node lacks some
-//! acknowledged writes. No acknowledged write may be lost, whatever the operator does.
+//! Tests `node replace`. A node loses its disk and comes back with an empty one, while another node
+//! lacks some acknowledged writes. No acknowledged write may be lost unless the operator accepts
+//! the loss.
 
 use crate::levels::until_ready;
 use paxos_harness::background::until_known;
@@ -34,10 +35,10 @@ fn read_everywhere(cluster: &Cluster) {
 }
 
 #[test]
-fn a_new_store_gets_no_vote_before_a_node_that_admits_it_has_everything() {
+fn a_new_disk_cannot_vote_until_the_admitting_node_has_all_writes() {
     let mut cluster = with_a_write_that_one_node_has(3);
-    let (status, said) = replace(&cluster, &["1", "2"]);
-    assert_eq!((status, said.as_str()), (Some(0), "node 1 will take the next store that node 2 comes with\n"));
+    let (status, output) = replace(&cluster, &["1", "2"]);
+    assert_eq!((status, output.as_str()), (Some(0), "node 1 will accept the next store with which node 2 connects\n"));
     cluster.kill(0);
     cluster.start(1);
     cluster.start(2);
@@ -47,8 +48,8 @@ fn a_new_store_gets_no_vote_before_a_node_that_admits_it_has_everything() {
     });
     let alone = cluster.get(1, "k").expect("an answer");
     assert!(matches!(alone.status, 503 | 504), "{alone:?}");
-    let (status, said) = replace(&cluster, &["0", "2"]);
-    assert_eq!(status, Some(0), "{said}");
+    let (status, output) = replace(&cluster, &["0", "2"]);
+    assert_eq!(status, Some(0), "{output}");
     cluster.start(0);
     read_everywhere(&cluster);
 }
@@ -57,13 +58,13 @@ fn a_new_store_gets_no_vote_before_a_node_that_admits_it_has_everything() {
 fn a_node_is_not_replaced_while_another_one_is_missing_unless_the_loss_is_accepted() {
     let mut cluster = with_a_write_that_one_node_has(1);
     cluster.kill(0);
-    let (status, said) = replace(&cluster, &["1", "2"]);
+    let (status, output) = replace(&cluster, &["1", "2"]);
     assert!(
-        status == Some(1) && said.contains("node 0 does not answer") && said.contains("--accept-lost-writes"),
-        "{said}"
+        status == Some(1) && output.contains("node 0 does not answer") && output.contains("--accept-lost-writes"),
+        "{output}"
     );
-    let (status, said) = replace(&cluster, &["--accept-lost-writes", "1", "2"]);
-    assert_eq!(status, Some(0), "{said}");
+    let (status, output) = replace(&cluster, &["--accept-lost-writes", "1", "2"]);
+    assert_eq!(status, Some(0), "{output}");
     cluster.start(1);
     cluster.start(2);
     until("the two to go on without the write", || {
@@ -71,20 +72,20 @@ fn a_node_is_not_replaced_while_another_one_is_missing_unless_the_loss_is_accept
     });
 }
 
-/// Node 2 loses its disk. The operator tells node 1 to accept node 2's new store, but node 0 still
-/// refuses that store. All three nodes then run, but the cluster would not survive the loss of
-/// node 1. So `/readyz`, the status, the metrics and the log must report the refusal. It lasts at
-/// feature level 0 only: at level 1, node 0 learns of the new store from the log.
+/// Node 2 loses its disk. The operator runs `node replace` at node 1, but node 0 still refuses the
+/// new disk. All three nodes then run, but the cluster would not survive the loss of node 1. So
+/// `/readyz`, the status, the metrics and the log must report the refusal. It lasts at feature
+/// level 0 only: at level 1, node 0 learns the new disk ID from the log.
 #[test]
-fn a_node_that_refuses_a_new_store_is_named_wherever_an_operator_looks() {
+fn the_refusal_of_a_new_disk_shows_in_readiness_status_metrics_and_log() {
     let mut cluster = Cluster::started(3, &[("initial_feature_level", json!(0))]);
     until("a write", || cluster.put(0, "k", "yes", None).filter(|answer| answer.status == 200));
     (0..2).for_each(|node| until_known(&cluster, node, 2));
     cluster.kill(2);
     std::fs::remove_dir_all(cluster.data(2)).expect("the disk can be lost");
     assert!(cluster.terminate(1).success());
-    let (status, said) = replace(&cluster, &["1", "2"]);
-    assert_eq!(status, Some(0), "{said}");
+    let (status, output) = replace(&cluster, &["1", "2"]);
+    assert_eq!(status, Some(0), "{output}");
     cluster.start(1);
     cluster.start(2);
 
@@ -98,8 +99,8 @@ fn a_node_that_refuses_a_new_store_is_named_wherever_an_operator_looks() {
     }
     let advice = "`node replace CONFIG 0 2`";
     let refuses = |cluster: &Cluster, node| cluster.status(node).map(|status| status["refuses"].clone());
-    let told = until("node 0 to tell", || refuses(&cluster, 0).filter(|told| told[0]["node"] == 2));
-    assert!(told[0]["why"].as_str().is_some_and(|why| why.contains(advice)), "{told}");
+    let response = until("node 0 to tell", || refuses(&cluster, 0).filter(|response| response[0]["node"] == 2));
+    assert!(response[0]["why"].as_str().is_some_and(|why| why.contains(advice)), "{response}");
     assert_eq!(refuses(&cluster, 1), Some(json!([])));
     assert_eq!(cluster.status(2).expect("an answer")["refused_by"], json!([0]));
     for (node, refuses) in [(0, 1), (1, 0)] {
@@ -113,27 +114,27 @@ fn a_node_that_refuses_a_new_store_is_named_wherever_an_operator_looks() {
     assert!(rows[1].contains(advice) && rows[3].contains("no ") && rows[3].contains("refused by node 0"), "{table}");
 
     assert!(cluster.terminate(0).success());
-    let (status, said) = replace(&cluster, &["0", "2"]);
-    assert_eq!(status, Some(0), "{said}");
+    let (status, output) = replace(&cluster, &["0", "2"]);
+    assert_eq!(status, Some(0), "{output}");
     cluster.start(0);
     until("node 2 to be admitted", || ready(&cluster, 2).filter(|answer| answer.status == 200));
-    until("node 0 to refuse nobody", || refuses(&cluster, 0).filter(|told| *told == json!([])));
+    until("node 0 to refuse nobody", || refuses(&cluster, 0).filter(|response| *response == json!([])));
 }
 
 #[test]
-fn a_peer_that_still_has_its_store_is_not_replaced() {
+fn a_peer_that_still_has_its_disk_is_not_replaced() {
     let mut cluster = Cluster::started(3, &[]);
     until("a write", || cluster.put(0, "k", "yes", None).filter(|answer| answer.status == 200));
     until_known(&cluster, 0, 2);
     assert!(cluster.terminate(0).success());
-    let (status, said) = replace(&cluster, &["0", "2"]);
-    assert!(status == Some(1) && said.contains("still has the store"), "{said}");
+    let (status, output) = replace(&cluster, &["0", "2"]);
+    assert!(status == Some(1) && output.contains("still has the store"), "{output}");
     cluster.start(0);
     read_everywhere(&cluster);
 }
 
 #[test]
-fn one_of_two_nodes_is_replaced_although_the_log_names_its_old_store() {
+fn one_of_two_nodes_is_replaced_although_the_log_has_its_old_disk_id() {
     let mut cluster = Cluster::started(2, &[]);
     until("node 1 to register", || {
         cluster.ask(0, "GET", "/members", None)?.body["members"][1]["store"].as_str().map(drop)
@@ -142,14 +143,15 @@ fn one_of_two_nodes_is_replaced_although_the_log_names_its_old_store() {
     cluster.kill(1);
     std::fs::remove_dir_all(cluster.data(1)).expect("the disk can be lost");
     assert!(cluster.terminate(0).success());
-    let (status, said) = replace(&cluster, &["0", "1"]);
-    assert_eq!(status, Some(0), "{said}");
+    let (status, output) = replace(&cluster, &["0", "1"]);
+    assert_eq!(status, Some(0), "{output}");
     (0..2).for_each(|node| cluster.start(node));
     let read = until("a read", || cluster.get(1, "k").filter(|answer| answer.status == 200));
     assert_eq!(read.body["val"], "yes");
 }
 
-/// At level 0 no ID tells two clusters apart, so the disk and its new peers refuse each other.
+/// Level 0 has no cluster ID, so the node with the foreign disk and its new peers refuse each
+/// other.
 #[test]
 fn a_disk_of_another_cluster_leaves_its_peers_ready_and_they_name_it() {
     let [mut cluster, mut other] = ["yes", "other"].map(|value| {
@@ -169,8 +171,8 @@ fn a_disk_of_another_cluster_leaves_its_peers_ready_and_they_name_it() {
     std::fs::remove_dir_all(cluster.data(2)).expect("the disk can be lost");
     std::fs::rename(other.data(2), cluster.data(2)).expect("the disk can be moved");
     assert!(cluster.terminate(1).success());
-    let (status, said) = replace(&cluster, &["1", "2"]);
-    assert_eq!(status, Some(0), "{said}");
+    let (status, output) = replace(&cluster, &["1", "2"]);
+    assert_eq!(status, Some(0), "{output}");
     cluster.start(1);
     cluster.start(2);
 

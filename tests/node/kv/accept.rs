@@ -1,4 +1,5 @@
-//! `kv doctor --accept`.
+//! Tests `kv doctor --accept`, which shows a finding without counting it against the cluster's
+//! health.
 
 use super::requests::kv_in;
 use paxos_harness::programs::workspace;

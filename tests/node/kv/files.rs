@@ -1,4 +1,5 @@
-//! Values, backups and restores through files, pipes and the standard streams.
+//! Tests how `kv` reads and writes values and backups through files, pipes and the standard
+//! streams.
 
 use paxos_harness::background::until_idle;
 use paxos_harness::{Cluster, kv, program, text, until};
@@ -63,7 +64,7 @@ fn a_backup_is_private_and_goes_through_pipes() {
     let store = &cluster.stores[0];
     let directory = cluster.directory.path();
     until_idle(store);
-    until("a write", || cluster.put(0, "k", "v", Some(7)).filter(|told| matches!(told.status, 200 | 409)));
+    until("a write", || cluster.put(0, "k", "v", Some(7)).filter(|answer| matches!(answer.status, 200 | 409)));
     shell(store, directory, "umask 000; $kv backup file");
     let whole = fs::read_to_string(directory.join("file")).expect("a backup");
     let mode = |name: &str| fs::symlink_metadata(directory.join(name)).expect("a file").permissions().mode() & 0o777;
@@ -82,13 +83,15 @@ fn a_backup_is_private_and_goes_through_pipes() {
     shell(store, directory, "echo old > target; ln -s target link; $kv backup --force link; test -L link");
     assert_eq!((fs::read_to_string(directory.join("target")).expect("a backup"), mode("target")), (whole, 0o600));
     let full = kv(&cluster.stores, &["backup", "/dev/full"]);
-    assert!(full.0 == 1 && full.2.contains("no whole backup"), "{full:?}");
+    assert!(full.0 == 1 && full.2.contains("not a complete backup"), "{full:?}");
 }
 
 #[test]
 fn a_backup_that_an_editor_saved_is_restored() {
     let cluster = Cluster::started(1, &[]);
-    until("a write", || cluster.put(0, "k", "tür\r\n", Some(7)).filter(|told| matches!(told.status, 200 | 409)));
+    until("a write", || {
+        cluster.put(0, "k", "tür\r\n", Some(7)).filter(|response| matches!(response.status, 200 | 409))
+    });
     let backup = shell(&cluster.stores[0], cluster.directory.path(), "$kv backup -");
     let windows = format!("\u{feff}{}", backup.replace('\n', "\r\n"));
     let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();

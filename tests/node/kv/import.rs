@@ -1,4 +1,4 @@
-//! `kv import` from a mock of etcd's JSON gateway, and `kv restore` of the files that
+//! Tests `kv import` against a mock of etcd's JSON gateway, and `kv restore` with the files that
 //! `etcdctl snapshot save` writes.
 
 use super::proxy::{Way, way};
@@ -24,7 +24,7 @@ fn key(key: &[u8], value: &[u8], lease: i64) -> Value {
     fields
 }
 
-/// More keys than the first page has, in order.
+/// Returns the mock's keys in order. They fill more than one page.
 fn keys() -> Vec<Value> {
     let mut keys = vec![key(b"\0", b"\xff", 0), key(b"ended", b"v", 7)];
     keys.extend((10..50).map(|number| key(format!("key {number}").as_bytes(), b"v", 0)));
@@ -40,15 +40,15 @@ fn error(status: u16, code: u8, message: &str) -> Option<Way> {
     Some(answer(status, &json!({"code": code, "message": format!("etcdserver: {message}")}).to_string()))
 }
 
-/// Starts a gateway that has `keys`. `instead` sees each request first, and may answer it.
+/// Starts a gateway that has `keys`. `intercept` sees each request first, and may answer it.
 fn gateway(
     cluster: &Cluster,
     keys: Vec<Value>,
-    instead: impl Fn(&str) -> Option<Way> + Send + Sync + 'static,
+    intercept: impl Fn(&str) -> Option<Way> + Send + Sync + 'static,
 ) -> String {
     way(&cluster.stores[0], move |request| {
         let request = text(request);
-        if let Some(answer) = instead(&request) {
+        if let Some(answer) = intercept(&request) {
             return answer;
         }
         let asked: Value = serde_json::from_str(request.lines().last().unwrap_or_default()).unwrap_or_default();
@@ -77,7 +77,7 @@ pub(crate) fn etcd(cluster: &Cluster) -> String {
     gateway(cluster, keys(), |_| None)
 }
 
-fn started() -> Cluster {
+fn start_cluster() -> Cluster {
     let cluster = Cluster::started(1, &[]);
     until("a leader", || cluster.get(0, "k").filter(|answer| answer.status == 200));
     cluster
@@ -101,7 +101,7 @@ fn backup(cluster: &Cluster) -> String {
 
 #[test]
 fn an_import_copies_keys_with_their_revisions_and_leases() {
-    let cluster = started();
+    let cluster = start_cluster();
     // The first token expires, one request fails, and a client writes during the import.
     let logins = AtomicU64::new(0);
     let requests = AtomicU64::new(0);
@@ -122,8 +122,9 @@ fn an_import_copies_keys_with_their_revisions_and_leases() {
     let (status, out, err) = import(&cluster, &troubled, &["--etcd-user=root:a:b"]);
     let summary = json!({"revision": 90, "imported": 43, "present": 0, "expired": 1, "leases": 2});
     assert_eq!((status, out), (0, format!("{summary}\n")), "{err}");
-    for said in ["read 44 of 44 keys", "wrote 43 of 43 keys", "after revision 90 are not", "roles are not", "is open"] {
-        assert!(err.contains(said), "{err}: not {said:?}");
+    for output in ["read 44 of 44 keys", "wrote 43 of 43 keys", "after revision 90 are not", "roles are not", "is open"]
+    {
+        assert!(err.contains(output), "{err}: not {output:?}");
     }
     let lines: Vec<Value> = backup(&cluster).lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
     assert!(lines[1]["revision"].as_i64() > Some(91), "{}", lines[1]);
@@ -143,7 +144,7 @@ fn an_import_copies_keys_with_their_revisions_and_leases() {
 
 #[test]
 fn an_import_is_resumed_only_if_etcd_has_what_the_cluster_has() {
-    let cluster = started();
+    let cluster = start_cluster();
     let part = keys()[..20].to_vec();
     assert_eq!(import(&cluster, &gateway(&cluster, part, |_| None), &[]).0, 0);
     let whole = etcd(&cluster);
@@ -154,7 +155,7 @@ fn an_import_is_resumed_only_if_etcd_has_what_the_cluster_has() {
     changed[5]["mod_revision"] = "81".into();
     for keys in [deleted, changed] {
         let other = gateway(&cluster, keys, |_| None);
-        assert_refused(import(&cluster, &other, &["--resume"]), 1, "\"key 13\" is not as in etcd");
+        assert_refused(import(&cluster, &other, &["--resume"]), 1, "\"key 13\" differs from etcd");
     }
     let (status, out, err) = import(&cluster, &format!("http://{whole}/"), &["--resume", "--revision", REVISION]);
     assert!(status == 0 && out.contains(r#""imported":24,"leases":2,"present":19"#), "{status} {out} {err}");
@@ -163,22 +164,22 @@ fn an_import_is_resumed_only_if_etcd_has_what_the_cluster_has() {
 
 #[test]
 fn an_import_is_not_resumed_in_a_cluster_whose_only_key_has_a_lease() {
-    let cluster = started();
+    let cluster = start_cluster();
     let put = cluster.ask(0, "PUT", "/kvstore/lock?ttl=3600", Some(json!({"val": "held"})));
     assert_eq!(put.expect("an answer").status, 200);
-    assert_refused(import(&cluster, &etcd(&cluster), &["--resume"]), 1, "\"lock\" is not as in etcd");
+    assert_refused(import(&cluster, &etcd(&cluster), &["--resume"]), 1, "\"lock\" differs from etcd");
 }
 
 #[test]
 fn an_import_that_cannot_read_all_writes_nothing_and_says_why() {
-    let cluster = started();
-    let refused = |instead: fn(&str) -> Option<Way>, status, why| {
-        assert_refused(import(&cluster, &gateway(&cluster, keys(), instead), &[]), status, why);
+    let cluster = start_cluster();
+    let refused = |intercept: fn(&str) -> Option<Way>, status, why| {
+        assert_refused(import(&cluster, &gateway(&cluster, keys(), intercept), &[]), status, why);
     };
-    refused(|_| Some(answer(200, "<html>")), 1, "is no etcd");
+    refused(|_| Some(answer(200, "<html>")), 1, "is not an etcd server");
     refused(|request| request.contains("/v3/").then(|| answer(404, "404 page not found")), 1, "no JSON gateway");
     refused(|request| error(400, 3, "user name is empty").filter(|_| request.contains("/v3/")), 2, "--etcd-user");
-    refused(|request| request.contains("timetolive").then(|| answer(200, "{}")), 1, "etcd would not give");
+    refused(|request| request.contains("timetolive").then(|| answer(200, "{}")), 1, "not valid for etcd");
     refused(|request| request.contains("limit").then(|| answer(200, r#"{"header":{}}"#)), 1, "has sent 0");
     // The second page, in the older dialect of errors.
     const COMPACTED: &str =
@@ -196,8 +197,8 @@ fn an_import_that_cannot_read_all_writes_nothing_and_says_why() {
 
 #[test]
 fn a_snapshot_is_restored_only_with_its_hash() {
-    let from = started();
-    let to = started();
+    let from = start_cluster();
+    let to = start_cluster();
     assert_eq!(kv(&from.stores, &["put", "k", "v"]).0, 0);
     let padded = |rest: usize| {
         let mut bytes = backup(&from).into_bytes();

@@ -1,4 +1,4 @@
-//! `kv` at `paxos-etcd`, with a user and a password in its environment.
+//! Tests how `kv` logs in to `paxos-etcd` with a user and a password from its environment.
 
 use super::proxy::{Way, way};
 use super::requests::kv_in;
@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// One member of `paxos-etcd` that is ready.
+/// Starts one member of `paxos-etcd`, and waits until it is ready.
 pub(super) fn etcd_member(flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::new(1, &[]);
     let peer = format!("http://{}", cluster.address());

@@ -14,7 +14,7 @@ mod save_load;
 use paxos_harness::background::until_idle;
 use paxos_harness::programs::program;
 use paxos_harness::{Cluster, kv, text, until, wait};
-use proxy::{Way, is_write, lossy, way};
+use proxy::{Way, is_write, start_lossy_proxy, way};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -46,7 +46,7 @@ fn kv_ends_on_a_signal_as_process_1() {
 }
 
 #[test]
-fn kv_tells_the_outcome_by_its_exit_status() {
+fn kv_reports_the_outcome_in_its_exit_status() {
     let mut cluster = Cluster::started(3, &[]);
     let all = cluster.stores.clone();
     let entry = |val: &str, ver: u64| json!({"key": "a key", "val": val, "ver": ver}).to_string() + "\n";
@@ -134,18 +134,19 @@ fn kv_watches_a_key() {
 /// For each write that a proxy saw: the headers with its session and its sequence number.
 type Names = Arc<Mutex<Vec<Vec<String>>>>;
 
-/// Adds the session headers of `request` to `names`, if it is a write.
-fn note(names: &Names, request: &[u8]) {
+/// Adds the session headers of `request` to `session_headers`, if it is a write.
+fn note(session_headers: &Names, request: &[u8]) {
     if is_write(request) {
         let head = text(request).to_lowercase();
         let mut name: Vec<String> =
             head.lines().filter(|line| line.starts_with("paxos-s")).map(str::to_owned).collect();
         name.sort_unstable();
-        names.lock().expect("no thread panicked").push(name);
+        session_headers.lock().expect("no thread panicked").push(name);
     }
 }
 
-/// `kv` passes over an endpoint that is not ready, such as a new node that still registers.
+/// Starts three nodes, and waits until all are ready. `kv` skips an endpoint that is not ready,
+/// such as a new node that is still registering.
 fn three_ready() -> Cluster {
     let cluster = Cluster::started(3, &[]);
     for node in 0..3 {
@@ -155,14 +156,14 @@ fn three_ready() -> Cluster {
 }
 
 #[test]
-fn a_write_at_a_node_that_hangs_is_sent_to_the_next_under_the_same_name_and_done_once() {
+fn a_write_at_a_hanging_node_is_retried_at_the_next_in_the_same_session_and_applied_once() {
     let cluster = three_ready();
     until("a leader", || cluster.get(0, "k").filter(|answer| answer.status == 200));
     // A follower hangs, so that the write need not wait for an election.
     let leader = cluster.leader(0);
     let hangs = (leader + 1) % 3;
-    let names = Names::default();
-    let hanging = names.clone();
+    let session_headers = Names::default();
+    let hanging = session_headers.clone();
     let pid = cluster.pid(hangs).to_string();
     // The first node opens the session. It is made to hang just before it receives the write.
     let first = way(&cluster.stores[hangs], move |request| {
@@ -173,16 +174,16 @@ fn a_write_at_a_node_that_hangs_is_sent_to_the_next_under_the_same_name_and_done
         Way::Through
     });
     let second = way(&cluster.stores[leader], {
-        let names = names.clone();
+        let session_headers = session_headers.clone();
         move |request| {
-            note(&names, request);
+            note(&session_headers, request);
             Way::Through
         }
     });
     let (status, out, err) = kv(&[first, second.clone()], &["--timeout-ms=2000", "put", "k", "v"]);
     let entry = json!({"key": "k", "val": "v", "ver": 1}).to_string() + "\n";
     assert_eq!((status, out), (0, entry.clone()), "{err}");
-    let written = names.lock().expect("no thread panicked").clone();
+    let written = session_headers.lock().expect("no thread panicked").clone();
     assert_eq!(written.len(), 2, "{written:?}");
     assert!(written[0] == written[1] && written[0].len() == 2 && written[0][0] == "paxos-sequence: 1", "{written:?}");
     // A node that hangs from the beginning does not delay the client either.
@@ -199,7 +200,7 @@ fn a_write_at_a_node_that_hangs_is_sent_to_the_next_under_the_same_name_and_done
 fn a_write_whose_answer_is_lost_is_sent_again_and_done_once() {
     let cluster = three_ready();
     until("a leader", || cluster.get(0, "k").filter(|answer| answer.status == 200));
-    let lossy = lossy(&cluster.stores[0]);
+    let lossy = start_lossy_proxy(&cluster.stores[0]);
     let (status, out, err) = kv(&[lossy.clone(), cluster.stores[1].clone()], &["put", "k", "v"]);
     assert_eq!((status, out), (0, json!({"key": "k", "val": "v", "ver": 1}).to_string() + "\n"), "{err}");
     assert_eq!(cluster.get(2, "k").expect("an answer").body["ver"], 1, "done once");
@@ -217,17 +218,17 @@ fn a_write_whose_answer_is_lost_is_sent_again_and_done_once() {
         ("200 OK", "<html>"),
     ] {
         let answer = format!("HTTP/1.1 {answer}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-        let told = {
+        let choose_action = {
             let answer = answer.clone();
             move |request: &[u8]| if is_write(request) { Way::Answers(answer.clone()) } else { Way::Through }
         };
-        let (code, out, err) = kv(&[way(&cluster.stores[0], told)], &["put", "k", "x"]);
+        let (code, out, err) = kv(&[way(&cluster.stores[0], choose_action)], &["put", "k", "x"]);
         assert_eq!((code, out.as_str()), (4, ""), "{answer}: {err}");
     }
 }
 
 #[test]
-fn kv_revokes_no_lease_whose_digits_may_name_one_that_it_cannot_read() {
+fn kv_refuses_to_revoke_an_ambiguous_lease_id_that_it_cannot_look_up() {
     let cluster = Cluster::started(1, &[]);
     crate::levels::until_ready(&cluster, 0);
     let digits = "1000000000000010";
@@ -254,7 +255,7 @@ fn kv_leaves_no_session_behind() {
 fn a_restore_whose_answers_are_lost_is_done_once() {
     let from = Cluster::started(1, &[]);
     for key in ["a", "b", "c"] {
-        until("a write", || from.put(0, key, "v", Some(7)).filter(|told| matches!(told.status, 200 | 409)));
+        until("a write", || from.put(0, key, "v", Some(7)).filter(|response| matches!(response.status, 200 | 409)));
     }
     let file = from.directory.path().join("backup");
     let file = file.to_str().expect("text");
@@ -263,10 +264,15 @@ fn a_restore_whose_answers_are_lost_is_done_once() {
 
     let to = Cluster::started(3, &[]);
     until("a leader", || to.get(0, "k").filter(|answer| answer.status == 200));
-    let (status, out, err) = kv(&[lossy(&to.stores[0]), to.stores[1].clone()], &["restore", "--resume", file]);
+    let (status, out, err) =
+        kv(&[start_lossy_proxy(&to.stores[0]), to.stores[1].clone()], &["restore", "--resume", file]);
     assert_eq!((status, err.as_str()), (0, ""));
-    let told: Value = serde_json::from_str(&out).expect("JSON");
-    assert_eq!((&told["restored"], &told["present"]), (&json!(3), &json!(0)), "sent again, and answered as it was");
+    let response: Value = serde_json::from_str(&out).expect("JSON");
+    assert_eq!(
+        (&response["restored"], &response["present"]),
+        (&json!(3), &json!(0)),
+        "sent again, and answered as it was"
+    );
     assert_eq!(to.get(2, "b").expect("an answer").body, json!({"key": "b", "val": "v", "ver": 7}));
 }
 
@@ -274,10 +280,10 @@ fn a_restore_whose_answers_are_lost_is_done_once() {
 /// all absent keys show, and an entry with a version below the floor can no longer be written. So
 /// `kv` must restore the entries that have a value before the deleted keys.
 #[test]
-fn a_restore_begins_with_what_has_a_value() {
+fn a_restore_writes_live_keys_before_tombstones() {
     let from = Cluster::started(1, &[]);
     for (key, val) in [("a", "v"), ("b", "v"), ("a", "")] {
-        until("a write", || from.put(0, key, val, None).filter(|told| told.status == 200));
+        until("a write", || from.put(0, key, val, None).filter(|response| response.status == 200));
     }
     let file = from.directory.path().join("backup");
     let file = file.to_str().expect("text");
@@ -304,10 +310,10 @@ fn a_restore_begins_with_what_has_a_value() {
 }
 
 #[test]
-fn a_restore_that_is_refused_for_good_is_not_to_be_gone_on_with() {
+fn a_permanently_refused_restore_does_not_suggest_resume() {
     let from = Cluster::started(1, &[]);
     for key in ["a", "b"] {
-        until("a write", || from.put(0, key, "v", Some(7)).filter(|told| matches!(told.status, 200 | 409)));
+        until("a write", || from.put(0, key, "v", Some(7)).filter(|response| matches!(response.status, 200 | 409)));
     }
     let file = from.directory.path().join("backup");
     let file = file.to_str().expect("text");
@@ -316,24 +322,24 @@ fn a_restore_that_is_refused_for_good_is_not_to_be_gone_on_with() {
 
     let to = Cluster::started(1, &[]);
     until("a leader", || to.get(0, "k").filter(|answer| answer.status == 200));
-    let answering = |status: &'static str, times: usize| {
-        let told = AtomicUsize::new(0);
+    let failing_proxy = |status: &'static str, times: usize| {
+        let writes = AtomicUsize::new(0);
         let body = r#"{"error": "so it is"}"#;
         let length = body.len();
         way(&to.stores[0], move |request| {
-            if is_write(request) && told.fetch_add(1, Ordering::Relaxed) < times {
+            if is_write(request) && writes.fetch_add(1, Ordering::Relaxed) < times {
                 Way::Answers(format!("HTTP/1.1 {status}\r\ncontent-length: {length}\r\n\r\n{body}"))
             } else {
                 Way::Through
             }
         })
     };
-    let (status, out, err) = kv(&[answering("413 Content Too Large", 1)], &["restore", "--resume", file]);
+    let (status, out, err) = kv(&[failing_proxy("413 Content Too Large", 1)], &["restore", "--resume", file]);
     assert_eq!((status, out.as_str()), (2, ""), "{err}");
     assert!(err.contains("0 entries") && err.contains("for good: so it is") && !err.contains("--resume"), "{err}");
     // After status 408 a second attempt may succeed.
-    let (status, out, err) = kv(&[answering("408 Request Timeout", 2)], &["restore", "--resume", file]);
+    let (status, out, err) = kv(&[failing_proxy("408 Request Timeout", 2)], &["restore", "--resume", file]);
     assert_eq!((status, err.as_str()), (0, ""));
-    let told: Value = serde_json::from_str(&out).expect("JSON");
-    assert_eq!(told["restored"], 2, "{told}");
+    let response: Value = serde_json::from_str(&out).expect("JSON");
+    assert_eq!(response["restored"], 2, "{response}");
 }

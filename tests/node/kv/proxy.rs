@@ -1,4 +1,4 @@
-//! A proxy between `kv` and a node, which loses or invents answers.
+//! A test proxy between a client and a node, which can drop answers or send its own.
 
 use paxos_harness::text;
 use std::io::{Read, Write};
@@ -29,38 +29,38 @@ fn message(stream: &mut TcpStream) -> Option<Vec<u8>> {
 
 /// What the proxy does with a request.
 pub(crate) enum Way {
-    /// It passes on the request and the answer.
+    /// Forward the request and the answer.
     Through,
-    /// It passes on the request, and loses the answer.
+    /// Forward the request, and drop the answer.
     Loses,
-    /// It does not pass on the request, and gives this answer itself.
+    /// Send this answer instead of forwarding the request.
     Answers(String),
 }
 
-/// Starts a proxy in front of `node`. For each request, the proxy calls `becomes` with the
-/// request's bytes, and does as the returned `Way` says. Returns the address of the proxy.
-pub(crate) fn way(node: &str, becomes: impl Fn(&[u8]) -> Way + Send + Sync + 'static) -> String {
+/// Starts a proxy in front of `node`. For each request, the proxy calls `choose_action` with the
+/// request's bytes, and performs the returned `Way`. Returns the proxy's address.
+pub(crate) fn way(node: &str, choose_action: impl Fn(&[u8]) -> Way + Send + Sync + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
     let node = node.to_owned();
-    let becomes = Arc::new(becomes);
+    let choose_action = Arc::new(choose_action);
     std::thread::spawn(move || {
         for client in listener.incoming() {
             let mut client = client.expect("a connection");
             let node = node.clone();
-            let becomes = becomes.clone();
+            let choose_action = choose_action.clone();
             std::thread::spawn(move || {
                 let mut node = TcpStream::connect(node).expect("the node listens");
                 while let Some(request) = message(&mut client) {
-                    let way = becomes(&request);
-                    let answer = if let Way::Answers(answer) = &way {
+                    let action = choose_action(&request);
+                    let answer = if let Way::Answers(answer) = &action {
                         answer.clone().into_bytes()
                     } else {
                         node.write_all(&request).expect("the connection takes all bytes");
                         let Some(answer) = message(&mut node) else { return };
                         answer
                     };
-                    if matches!(way, Way::Loses) || client.write_all(&answer).is_err() {
+                    if matches!(action, Way::Loses) || client.write_all(&answer).is_err() {
                         return;
                     }
                 }
@@ -75,6 +75,6 @@ pub(crate) fn is_write(request: &[u8]) -> bool {
 }
 
 /// Starts a proxy in front of `node` that loses the answers to writes.
-pub(crate) fn lossy(node: &str) -> String {
+pub(crate) fn start_lossy_proxy(node: &str) -> String {
     way(node, |request| if is_write(request) { Way::Loses } else { Way::Through })
 }

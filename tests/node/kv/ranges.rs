@@ -1,4 +1,4 @@
-//! Keys with empty values, prefixes, and earlier revisions.
+//! Tests `kv` with keys that have empty values, with prefixes, and at earlier revisions.
 
 use super::proxy::{Way, way};
 use crate::levels::until_ready;

@@ -1,4 +1,4 @@
-//! How `kv` finds its nodes, and what it asks them.
+//! Tests how `kv` chooses its endpoints, and which requests it sends to them.
 
 use super::proxy::{Way, way};
 use crate::access::security::{certify, tls};
@@ -97,7 +97,7 @@ fn an_endpoint_that_hangs_costs_little_time() {
 }
 
 #[test]
-fn a_table_shows_all_nodes_whichever_is_asked() {
+fn the_status_table_shows_all_nodes_whichever_node_is_asked() {
     let mut cluster = Cluster::started(3, &[]);
     let rows = |asked: &[String]| {
         let (status, out, err) = kv(asked, &["status", "--table"]);
@@ -122,7 +122,7 @@ fn a_table_shows_all_nodes_whichever_is_asked() {
 }
 
 #[test]
-fn a_listing_goes_on_after_the_last_key_of_the_page_before() {
+fn a_listing_continues_after_the_last_key_of_the_previous_page() {
     let cluster = Cluster::started(1, &[]);
     let keys = ["a", "a\u{1}", "a b", "b", "z/.."];
     for key in keys {
@@ -153,7 +153,7 @@ fn a_key_with_dot_segments_is_not_changed_on_the_way() {
         assert_eq!(kv(&cluster.stores, &["delete", "--ver=2", key]), (0, entry("", 2), String::new()));
     }
     // A node of the first release knows no such parameter, and takes any path.
-    let released = |request: &[u8]| {
+    let legacy_node = |request: &[u8]| {
         let answer = |status: &str, body: Value| {
             let body = body.to_string();
             Way::Answers(format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}", body.len()))
@@ -169,16 +169,16 @@ fn a_key_with_dot_segments_is_not_changed_on_the_way() {
             Way::Through
         }
     };
-    let released = [way(&cluster.stores[0], released)];
+    let legacy_node = [way(&cluster.stores[0], legacy_node)];
     for command in [&["put", "a/../b", ""][..], &["get", "a/../b"], &["delete", "a/../b"]] {
-        assert_eq!(kv(&released, command).0, 0, "{command:?}");
+        assert_eq!(kv(&legacy_node, command).0, 0, "{command:?}");
     }
 }
 
 #[test]
 fn a_watch_survives_the_restart_of_its_node_and_shows_the_newest_value() {
     let mut cluster = Cluster::started(3, &[]);
-    until("a write", || cluster.put(0, "k", "1", Some(1)).filter(|told| matches!(told.status, 200 | 409)));
+    until("a write", || cluster.put(0, "k", "1", Some(1)).filter(|answer| matches!(answer.status, 200 | 409)));
     let endpoint = format!("--endpoint=http://{}", cluster.stores[1]);
     let mut child = Command::new(program("kv"))
         .args([endpoint.as_str(), "watch", "k"])
@@ -192,7 +192,7 @@ fn a_watch_survives_the_restart_of_its_node_and_shows_the_newest_value() {
     cluster.kill(1);
     for ver in [2, 3] {
         until("a write", || {
-            cluster.put(0, "k", &ver.to_string(), Some(ver)).filter(|told| matches!(told.status, 200 | 409))
+            cluster.put(0, "k", &ver.to_string(), Some(ver)).filter(|answer| matches!(answer.status, 200 | 409))
         });
     }
     cluster.start(1);

@@ -1,4 +1,4 @@
-//! `kv backup --into DIR --keep N`.
+//! Tests the rotation of backups by `kv backup --into DIR --keep N`.
 
 use crate::levels::until_ready;
 use paxos_harness::{Cluster, kv};
@@ -33,7 +33,8 @@ fn scheduled_backups_delete_only_their_own_older_files() {
     };
     let (first, _) = back_up("2");
 
-    // A copy, a file from the future, another cluster's backup, and what only has such a name.
+    // None of these may be deleted: a renamed copy, a backup dated in the future, another cluster's
+    // backup, and files that merely have the name of a backup.
     let backup = fs::read_to_string(directory.join(&first)).unwrap();
     let of_another_cluster = backup.replacen("\"paxos\"", "\"other\"", 1);
     assert_ne!(backup, of_another_cluster);

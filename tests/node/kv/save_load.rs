@@ -1,4 +1,4 @@
-//! `kv save` and `kv load`.
+//! Tests `kv save` and `kv load`, which export and import keys as lines of JSON.
 
 use super::files::kv_with;
 use super::logins::{PASSWORD, enable_authentication, etcd_member};

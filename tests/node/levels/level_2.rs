@@ -1,5 +1,5 @@
-//! What nodes do by themselves at feature level 2: they expire leases, free history on a full disk,
-//! forget idempotency keys, and leave revisions behind in a recovery.
+//! Tests what nodes do automatically at feature level 2: they expire leases, free history on a full
+//! disk, forget idempotency keys, and skip ahead to higher revisions in a recovery.
 
 #![allow(clippy::disallowed_methods, reason = "leases take real time")]
 
@@ -135,7 +135,7 @@ fn a_small_store_compacts_before_its_history_fills_it() {
 }
 
 #[test]
-fn a_sequence_number_of_another_kind_of_request_is_the_mistake_of_the_client() {
+fn reusing_a_sequence_number_for_another_kind_of_request_is_a_client_error() {
     let cluster = Cluster::started(1, &[]);
     let headers =
         json!({"paxos-session": done(&cluster, 0, "POST", "/session", None)["session"], "paxos-sequence": "1"});

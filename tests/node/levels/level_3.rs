@@ -1,5 +1,5 @@
-//! What feature level 3 brings: owners of leases, no leases lost to rewrites, and the true
-//! remaining time at every node.
+//! Tests the features of level 3: leases have owners, rewrites of a key leave only a bounded number
+//! of unused leases, and every node knows a lease's true remaining time.
 
 use crate::access::users::Client;
 use crate::levels::until_ready;
@@ -11,8 +11,8 @@ fn no_user_takes_the_empty_lease_of_another_also_after_a_restart() {
     let mut cluster = Cluster::started(1, &[("snapshot_every", json!(2))]);
     let admin = Client::admin(&cluster);
     let [alice, bob] = [("alice", "write:a/"), ("bob", "write:b/")].map(|(name, may)| admin.user(name, may));
-    alice.done("POST", "/leases", r#"{"id": 7, "ttl": 600}"#);
-    (0..6).for_each(|_| drop(bob.done("PUT", "/kvstore/b/k", r#"{"val": "v"}"#)));
+    alice.expect_ok("POST", "/leases", r#"{"id": 7, "ttl": 600}"#);
+    (0..6).for_each(|_| drop(bob.expect_ok("PUT", "/kvstore/b/k", r#"{"val": "v"}"#)));
     let tokens = [alice.token, bob.token];
     cluster.kill(0);
     cluster.start(0);
@@ -26,8 +26,8 @@ fn no_user_takes_the_empty_lease_of_another_also_after_a_restart() {
         let refused = bob.ask(method, path, if method == "PUT" { r#"{"val": "v"}"# } else { "" });
         assert!(refused.status == 403 && refused.body.to_string().contains("belongs to another user"), "{refused:?}");
     }
-    alice.done("PUT", "/kvstore/a/k?lease=7", r#"{"val": "v"}"#);
-    alice.done("DELETE", "/leases/7", "");
+    alice.expect_ok("PUT", "/kvstore/a/k?lease=7", r#"{"val": "v"}"#);
+    alice.expect_ok("DELETE", "/leases/7", "");
 }
 
 #[test]
@@ -35,12 +35,13 @@ fn rewrites_of_one_key_leave_only_the_newest_leases() {
     let cluster = Cluster::started(1, &[]);
     until_ready(&cluster, 0);
     let client = Client::anonymous(&cluster);
-    let rewrite = || client.done("PUT", "/kvstore/k?ttl=86400&timeout_ms=60000", r#"{"val": "v"}"#)["lease"].clone();
+    let rewrite =
+        || client.expect_ok("PUT", "/kvstore/k?ttl=86400&timeout_ms=60000", r#"{"val": "v"}"#)["lease"].clone();
     std::thread::scope(|scope| (0..10).for_each(|_| drop(scope.spawn(|| (0..110).for_each(|_| drop(rewrite()))))));
     let before = rewrite();
     rewrite();
-    assert_eq!(client.done("GET", "/leases", "")["leases"].as_array().map(Vec::len), Some(1025));
-    client.done("DELETE", &format!("/leases/{before}"), "");
+    assert_eq!(client.expect_ok("GET", "/leases", "")["leases"].as_array().map(Vec::len), Some(1025));
+    client.expect_ok("DELETE", &format!("/leases/{before}"), "");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The feature level, the settings that all nodes have in common, and a leader that hands over.
+//! Tests feature levels, cluster-wide settings, and the handover of the leadership.
 
 pub(crate) mod level_2;
 pub(crate) mod level_3;
@@ -20,7 +20,8 @@ pub(crate) fn until_ready(cluster: &Cluster, node: usize) {
     until("a node to be ready", || cluster.ask(node, "GET", "/readyz", None).filter(|answer| answer.status == 200));
 }
 
-/// Three ready and registered nodes of a new cluster, which is at the highest feature level.
+/// Starts three nodes, and waits until they are ready and registered. They are at the highest
+/// feature level, unless `fields` sets another.
 pub(crate) fn raised(fields: &[(&str, Value)]) -> Cluster {
     let cluster = Cluster::started(3, fields);
     until_registered(&cluster);
@@ -44,8 +45,8 @@ fn settings_are_changed_for_all_nodes_once_the_level_is_raised() {
         (Some(0), Some(8))
     );
 
-    let (status, said, why) = kv(&cluster.stores, &["upgrade", "finish"]);
-    assert_eq!((status, said.trim()), (0, r#"{"level":4}"#), "{why}");
+    let (status, output, why) = kv(&cluster.stores, &["upgrade", "finish"]);
+    assert_eq!((status, output.trim()), (0, r#"{"level":4}"#), "{why}");
     until_registered(&cluster);
     assert_eq!(change().expect("an answer").status, 200);
     for node in 0..3 {
@@ -75,13 +76,14 @@ fn settings_are_changed_for_all_nodes_once_the_level_is_raised() {
         status["snapshot"].as_u64() > Some(0) && status["level"] == json!({"present": 4, "supported": 4}),
         "{status}"
     );
-    let (status, said, _) = kv(&cluster.stores, &["config", "set", "replies-max=2048"]);
-    assert!(status == 0 && said.contains(r#""replies_max":2048"#), "{said}");
+    let (status, output, _) = kv(&cluster.stores, &["config", "set", "replies-max=2048"]);
+    assert!(status == 0 && output.contains(r#""replies_max":2048"#), "{output}");
     let log = || std::fs::read_to_string(cluster.log(0)).expect("a log");
     until("the warning", || log().find("the configuration file has other settings than the cluster"));
 }
 
-/// The longest time without an answer of node `other`, under load, while `change` is made.
+/// Runs `change` under load, and returns the longest time in which node `other` acknowledged no
+/// write.
 #[allow(clippy::disallowed_methods, reason = "how long clients wait is what is tested")]
 fn longest_pause(cluster: &Cluster, other: usize, name: &str, change: impl FnOnce()) -> Duration {
     let load = Load::new(name);
@@ -168,7 +170,7 @@ fn alter(cluster: &Cluster, node: usize, key: &str, val: &str) {
 }
 
 #[test]
-fn a_node_with_another_state_stops_for_good_and_is_replaced() {
+fn a_node_whose_state_has_diverged_stops_permanently_and_is_replaced() {
     let mut cluster = raised(&[("snapshot_every", json!(64))]);
     assert_eq!(cluster.put(0, "k", "right", None).expect("an answer").status, 200);
     until("node 2 to have the value", || {
@@ -191,7 +193,7 @@ fn a_node_with_another_state_stops_for_good_and_is_replaced() {
     let why = text(&again.stderr);
     assert!(again.status.code() == Some(1) && why.contains("this node stopped before"), "{why}");
 
-    // As the manual says: one after the other, the others are told that its disk is a new one.
+    // Follow the manual: run `node replace` for the new disk at each of the other nodes in turn.
     std::fs::remove_dir_all(cluster.data(2)).expect("the data are ours");
     for node in 0..2 {
         assert!(cluster.terminate(node).success());
@@ -209,28 +211,28 @@ fn a_node_with_another_state_stops_for_good_and_is_replaced() {
 fn an_operator_moves_the_leader() {
     let cluster = raised(&[]);
     for node in [2, 0, 1] {
-        let (status, said, why) = kv(&cluster.stores, &["leader", "move", &node.to_string()]);
-        assert_eq!((status, said.trim()), (0, format!(r#"{{"leader":{node}}}"#).as_str()), "{why}");
+        let (status, output, why) = kv(&cluster.stores, &["leader", "move", &node.to_string()]);
+        assert_eq!((status, output.trim()), (0, format!(r#"{{"leader":{node}}}"#).as_str()), "{why}");
         assert_eq!(cluster.put(0, "k", "v", None).expect("an answer").status, 200);
     }
     let Answer { status, body } = cluster.ask(0, "POST", "/leader?node=3", None).expect("an answer");
     assert_eq!((status, body["code"].as_str()), (400, Some("bad_parameter")));
-    let (status, said, _) = kv(&cluster.stores, &["upgrade", "status"]);
-    assert!(status == 0 && said.lines().count() == 4, "{said}");
+    let (status, output, _) = kv(&cluster.stores, &["upgrade", "status"]);
+    assert!(status == 0 && output.lines().count() == 4, "{output}");
 }
 
 #[test]
-fn nodes_that_do_not_answer_are_listed_among_the_versions() {
+fn upgrade_status_lists_nodes_that_do_not_answer() {
     let nobody = Cluster::new(3, &[]);
-    let (status, said, why) = kv(&nobody.stores, &["upgrade", "status"]);
+    let (status, output, why) = kv(&nobody.stores, &["upgrade", "status"]);
     assert!(
-        status == 1 && said.lines().count() == 4 && why.contains("3 of 3 nodes do not report their status"),
-        "{said}{why}"
+        status == 1 && output.lines().count() == 4 && why.contains("3 of 3 nodes do not report their status"),
+        "{output}{why}"
     );
 }
 
 #[test]
-fn the_level_is_raised_by_itself_if_the_configuration_says_when() {
+fn the_level_is_raised_automatically_after_the_configured_delay() {
     let cluster = Cluster::started(3, &[("raise_level_after_ms", json!(200)), ("initial_feature_level", json!(0))]);
     until("the level to be raised", || (cluster.status(2)?["level"]["present"] == 4).then_some(()));
 }

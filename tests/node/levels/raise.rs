@@ -1,4 +1,4 @@
-//! What goes on over the raise to feature level 2: keys, users, sessions and idempotency keys.
+//! Tests that keys, users, sessions and idempotency keys survive the upgrade from feature level 1.
 
 use super::released::send;
 use crate::access::users::Client;
@@ -8,14 +8,14 @@ use serde_json::json;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 #[test]
-fn a_write_from_before_the_raise_is_not_done_again_after_it() {
+fn a_write_from_before_an_upgrade_is_not_applied_again_after_it() {
     let cluster = Cluster::started(1, &[("initial_feature_level", json!(1))]);
     assert_eq!(Client::anonymous(&cluster).write_once("open", "v"), 1);
     let admin = Client::admin(&cluster);
     let shop = admin.user("shop", "write:");
     let other = admin.user("other", "write:");
     assert_eq!(shop.write_once("key", "v"), 2);
-    let session = shop.done("POST", "/session", "");
+    let session = shop.expect_ok("POST", "/session", "");
     let in_session = |client: &Client<'_>| client.first_in(&session, "PUT", "/kvstore/a", r#"{"val": "secret"}"#);
     let first = in_session(&shop);
     assert_eq!(first.status, 200);
@@ -24,7 +24,7 @@ fn a_write_from_before_the_raise_is_not_done_again_after_it() {
     }
     assert_eq!(shop.ask("PUT", "/kvstore/k?ttl=60", r#"{"val": "v"}"#).body["code"], "level_too_low");
 
-    assert_eq!(admin.done("POST", "/upgrade", ""), json!({"level": 4}));
+    assert_eq!(admin.expect_ok("POST", "/upgrade", ""), json!({"level": 4}));
     assert_eq!([shop.write_once("open", "v"), shop.write_once("key", "v"), other.write_once("key", "v")], [1, 2, 3]);
     let reused = shop.ask_with("PUT", "/kvstore/k", json!({"idempotency-key": "key"}), r#"{"val": "w"}"#);
     assert_eq!(reused.status, 422);
@@ -33,13 +33,13 @@ fn a_write_from_before_the_raise_is_not_done_again_after_it() {
     let headers = json!({"paxos-session": session["session"], "paxos-sequence": "2"});
     let next = || shop.ask_with("PUT", "/kvstore/a", headers.clone(), r#"{"val": "next"}"#).body["ver"].clone();
     assert_eq!([next(), next()], [2, 2]);
-    assert_eq!(shop.done("GET", "/kvstore/", ""), json!(["a", "k"]));
+    assert_eq!(shop.expect_ok("GET", "/kvstore/", ""), json!(["a", "k"]));
     assert_eq!(Client::anonymous(&cluster).ask("GET", "/kvstore/a", "").status, 401);
 }
 
 /// Each writer sends each of its writes to all nodes, so its key's version counts them.
 #[test]
-fn writes_that_meet_the_raise_are_done_once() {
+fn writes_during_an_upgrade_are_applied_once() {
     let cluster = raised(&[("initial_feature_level", json!(1))]);
     let done = |node, method: &str, path: &str, headers, body: &str| {
         let exchange = json!({"method": method, "path": path, "headers": headers, "body": body});
@@ -76,7 +76,7 @@ fn writes_that_meet_the_raise_are_done_once() {
 
 #[test]
 #[ignore = "a load test: `.ci/run slow`"]
-fn the_raise_of_a_million_keys_causes_no_election() {
+fn an_upgrade_with_a_million_keys_causes_no_election() {
     const KEYS: u64 = 1_000_000;
     const BATCH: u64 = 32;
     let cluster = raised(&[("initial_feature_level", json!(1)), ("snapshot_every", json!(256))]);

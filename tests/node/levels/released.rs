@@ -1,5 +1,5 @@
-//! Compatibility with the releases. The present binaries must read samples of the data that a
-//! release stored and sent, and must give the same answers as it did.
+//! Tests compatibility with earlier releases. The current binaries must read samples of the data
+//! that a release stored and sent, and must give the same answers as it did.
 //!
 //! The binaries of each release made its samples, with `make_samples.py` and `make_store.py` in
 //! `tests/released/`. A change that fails these tests would break upgrades from that release.
@@ -40,7 +40,7 @@ fn parse(text: &str) -> Value {
     serde_json::from_str(text).expect("JSON")
 }
 
-/// The contents of all files in a directory of the samples.
+/// Returns the contents of all files in a directory of the samples.
 fn contents(samples: &TempDir, name: &str) -> Vec<Vec<u8>> {
     let files = fs::read_dir(samples.path().join(name)).expect("a directory of samples");
     let contents: Vec<_> = files.map(|file| fs::read(file.expect("a file").path()).expect("a sample")).collect();
@@ -84,7 +84,7 @@ fn answers_alike(cluster: &Cluster, node: usize, exchange: &Value) {
     }
 }
 
-/// Requires every field of `before` in `now`, with a value of the same type.
+/// Asserts that `now` has every field of `before`, with a value of the same type.
 fn has_fields(before: &Value, now: &Value, at: &str) {
     assert_eq!(discriminant(before), discriminant(now), "{at}: {before} and {now}");
     match before {
@@ -129,8 +129,9 @@ fn the_data_of_killed_nodes_is_read_whole() {
     (0..3).for_each(|node| is_whole(&cluster, node));
 }
 
-/// Waits until no other run of a test uses the eight ports from `first` on, which the stores of a
-/// release have in their log. They are this test's for as long as the returned socket lives.
+/// Waits until no other test run uses the eight ports from `first` on, which are recorded in the
+/// log of a release's samples. They are reserved for this test until the returned socket is
+/// dropped.
 fn fixed_ports(first: u16) -> TcpListener {
     let listen = |port| TcpListener::bind(("127.0.0.1", port)).ok();
     until(&format!("the ports {first} to {} to be free", first + 8), || {
@@ -154,7 +155,7 @@ fn a_cluster_at_level_3_also_keeps_its_roles_passwords_and_owners_of_leases() {
 }
 
 #[test]
-fn a_cluster_at_level_4_keeps_the_same() {
+fn a_cluster_at_level_4_keeps_everything_that_level_3_keeps() {
     opens_whole("e40e13b5", 14_230);
     opens_whole("e2cf0c4d", 14_240);
 }
@@ -171,7 +172,8 @@ fn knows_passwords(cluster: &Cluster, node: usize, expected: &Value) {
     }
 }
 
-/// Starts the stores that `make_store.py` has made. Each node must answer as the release did.
+/// Starts nodes on the data directories that `make_store.py` has made. Each node must answer as the
+/// release did.
 fn opens_whole(release: &str, first_port: u16) {
     const LEARNER: usize = 3;
     let samples = samples_of(release);
@@ -244,8 +246,8 @@ fn restores_whole(samples: TempDir) {
     let cluster = Cluster::started(1, &[]);
     until_ready(&cluster, 0);
     let path = |name: &str| samples.path().join(name).to_str().expect("the path is text").to_owned();
-    let (status, _, said) = kv(&cluster.stores, &["restore", &path("backup.ndjson")]);
-    assert_eq!(status, 0, "{said}");
+    let (status, _, output) = kv(&cluster.stores, &["restore", &path("backup.ndjson")]);
+    assert_eq!(status, 0, "{output}");
     let again = cluster.ask(0, "GET", "/backup", None).expect("an answer").body;
     fs::write(path("again.ndjson"), again.as_str().expect("lines")).expect("the file can be written");
     let lines = |name| read(&samples, name).lines().map(parse).collect::<Vec<Value>>();
@@ -255,19 +257,26 @@ fn restores_whole(samples: TempDir) {
     assert!(before.len() > 5 && before[1..before.len() - 1] == now[1..now.len() - 1], "{now:?}");
 }
 
-/// Restores the backup of `release`, which has `format` and users. Returns its lines, and those of a
-/// backup of the restored cluster, without what a restore must change.
-fn restored_with_users(release: &str, format: u32) -> [Vec<Value>; 2] {
+/// The lines of two backups, without the parts that a restore must change.
+struct BackupPair {
+    /// The backup that the release took.
+    before: Vec<Value>,
+    /// The backup of the restored cluster.
+    now: Vec<Value>,
+}
+
+/// Restores the backup of `release`, which has `format` and users, and backs the cluster up again.
+fn restored_with_users(release: &str, format: u32) -> BackupPair {
     let samples = samples_of(release);
     let cluster = Cluster::started(1, &[]);
     until_ready(&cluster, 0);
     let path = |name: &str| samples.path().join(name).to_str().expect("the path is text").to_owned();
-    let (status, _, said) = kv(&cluster.stores, &["restore", &path("backup.ndjson")]);
-    assert_eq!(status, 0, "{said}");
+    let (status, _, output) = kv(&cluster.stores, &["restore", &path("backup.ndjson")]);
+    assert_eq!(status, 0, "{output}");
     let expected = parse(&read(&samples, "expected.json"));
     fs::write(path("token"), expected["tokens"]["admin"].as_str().expect("a token")).expect("the file can be written");
-    let (status, _, said) = kv(&cluster.stores, &["--token-file", &path("token"), "backup", &path("again.ndjson")]);
-    assert_eq!(status, 0, "{said}");
+    let (status, _, output) = kv(&cluster.stores, &["--token-file", &path("token"), "backup", &path("again.ndjson")]);
+    assert_eq!(status, 0, "{output}");
     knows_passwords(&cluster, 0, &expected);
     let lines = |name| read(&samples, name).lines().map(parse).collect::<Vec<Value>>();
     let before = lines("backup.ndjson");
@@ -276,12 +285,13 @@ fn restored_with_users(release: &str, format: u32) -> [Vec<Value>; 2] {
     assert!(now[1]["revision"].as_u64() > before[1]["revision"].as_u64(), "a restore raises the revision");
     now[1]["revision"] = before[1]["revision"].clone();
     assert!(["key", "lease", "ttl"].iter().all(|field| before.iter().any(|line| line.get(field).is_some())));
-    [before, now].map(|lines| lines[1..lines.len() - 1].to_vec())
+    let without_first_and_last = |lines: Vec<Value>| lines[1..lines.len() - 1].to_vec();
+    BackupPair { before: without_first_and_last(before), now: without_first_and_last(now) }
 }
 
 #[test]
 fn a_backup_of_format_2_is_restored_with_its_revisions_leases_and_users() {
-    let [before, mut now] = restored_with_users("d5599a87", 2);
+    let BackupPair { before, mut now } = restored_with_users("d5599a87", 2);
     let settings = now[0]["settings"].as_object_mut().expect("settings");
     assert!(settings.remove("max_txn_ops").and(settings.remove("max_request_bytes")).is_some());
     assert_eq!(settings.insert("history_mib".into(), json!(64)), Some(json!(0)), "the old default gives way to ours");
@@ -291,13 +301,13 @@ fn a_backup_of_format_2_is_restored_with_its_revisions_leases_and_users() {
 #[test]
 fn a_backup_of_format_3_is_restored_with_its_roles_and_passwords() {
     for release in ["620f5095", "e40e13b5", "e2cf0c4d"] {
-        let [before, now] = restored_with_users(release, 3);
+        let BackupPair { before, now } = restored_with_users(release, 3);
         assert_eq!(before, now, "{release}");
     }
 }
 
 #[test]
-fn requests_are_answered_alike() {
+fn requests_are_answered_as_in_the_first_release() {
     let samples = samples();
     let cluster = Cluster::started(1, &[]);
     until_ready(&cluster, 0);
@@ -319,7 +329,7 @@ fn requests_are_answered_alike() {
 }
 
 #[test]
-fn every_form_of_configuration_files_is_taken() {
+fn every_form_of_configuration_file_of_the_first_release_is_accepted() {
     let samples = samples();
     for form in contents(&samples, "configurations") {
         let form = text(&form);
@@ -341,7 +351,7 @@ fn take_frame<'a>(bytes: &mut &'a [u8], seal: Seal) -> &'a [u8] {
 }
 
 #[test]
-fn messages_between_nodes_are_read_and_written_alike() {
+fn peer_messages_are_encoded_as_in_the_first_release() {
     let samples = samples();
     let mut kinds = BTreeSet::new();
     for frames in contents(&samples, "frames") {
@@ -368,12 +378,12 @@ fn traces_of_formats_2_to_4_are_replayed() {
 fn replays_traces(samples: TempDir) {
     let replay = Command::new(programs::check()).current_dir(&samples).args(["replay", "traces"]).output();
     let replay = replay.expect("check runs");
-    let told = text(&replay.stdout) + &text(&replay.stderr);
-    assert!(replay.status.success() && told.contains("3 nodes, 3 incarnations"), "{told}");
+    let output = text(&replay.stdout) + &text(&replay.stderr);
+    assert!(replay.status.success() && output.contains("3 nodes, 3 incarnations"), "{output}");
 }
 
 #[test]
-fn traces_are_read_and_written_alike() {
+fn traces_are_encoded_as_in_the_first_release() {
     let samples = samples();
     for trace in contents(&samples, "traces") {
         let trace = text(&trace);

@@ -1,4 +1,5 @@
-//! `kv doctor`, `/diagnosis` and slow disks. `tests/console/` has the console in a browser.
+//! Tests `kv doctor`, `/diagnosis` and the detection of slow disks. `tests/console/` tests the
+//! console in a browser.
 
 use super::metrics::{metrics, sample};
 use crate::access::security::{certify, tls};
@@ -9,13 +10,13 @@ use paxos_harness::programs::kv;
 use paxos_harness::{Cluster, until};
 use serde_json::{Value, json};
 
-/// Without the notes, which depend on the build and the machine.
+/// Returns the titles of the findings. Omits notes, which depend on the build and the machine.
 fn troubles(diagnosis: &Value) -> Vec<&str> {
     let findings = diagnosis["findings"].as_array().into_iter().flatten();
     findings.filter(|it| it["severity"] != "note").filter_map(|it| it["title"].as_str()).collect()
 }
 
-/// Waits until `kv doctor` and the node itself find exactly this.
+/// Waits until `kv doctor` and the node itself report exactly the `wanted` findings.
 fn until_found(cluster: &Cluster, node: usize, wanted: &[&str]) -> Value {
     until(&format!("{wanted:?}"), || {
         let (status, printed, _) = kv(&cluster.stores[node..=node], &["doctor", "--json"]);
@@ -27,7 +28,7 @@ fn until_found(cluster: &Cluster, node: usize, wanted: &[&str]) -> Value {
 }
 
 #[test]
-fn it_counts_down_the_failures_that_a_cluster_survives() {
+fn the_doctor_reports_how_many_more_failures_the_cluster_survives() {
     let mut cluster = Cluster::started(3, &[]);
     let until_tolerated = |cluster: &Cluster, nodes, wanted: f64| {
         let at = |node| sample(&metrics(cluster, node), &format!("paxos_failures_tolerated{{node=\"{node}\"}}"));
@@ -45,7 +46,7 @@ fn it_counts_down_the_failures_that_a_cluster_survives() {
 }
 
 #[test]
-fn it_finds_an_unfinished_upgrade_even_voters_and_a_second_cluster() {
+fn the_doctor_finds_an_unfinished_upgrade_an_even_number_of_voters_and_a_second_cluster() {
     let cluster = Cluster::started(3, &[("initial_feature_level", json!(1))]);
     let other = Cluster::started(1, &[]);
     until_found(&cluster, 0, &["an upgrade is unfinished"]);
@@ -61,7 +62,7 @@ fn it_finds_an_unfinished_upgrade_even_voters_and_a_second_cluster() {
 }
 
 #[test]
-fn a_node_asks_its_peers_with_tls_and_only_for_those_who_may() {
+fn a_diagnosis_queries_peers_over_tls_and_requires_a_permission() {
     let mut cluster = Cluster::new(3, &[("tls", tls("required", "optional"))]);
     certify(&cluster);
     cluster.start(0);
@@ -73,9 +74,9 @@ fn a_node_asks_its_peers_with_tls_and_only_for_those_who_may() {
     let admin = Client::admin(&cluster);
     assert_eq!(admin.user("writer", "write:").ask("GET", "/diagnosis", "").status, 403);
     let monitor = admin.user("monitor", "health");
-    let found = until("health", || Some(monitor.done("GET", "/diagnosis", "")).filter(|it| it["healthy"] == true));
+    let found = until("health", || Some(monitor.expect_ok("GET", "/diagnosis", "")).filter(|it| it["healthy"] == true));
     assert!(found["members"][2]["status"]["vitals"]["certificate"]["days"].as_u64() > Some(30), "{found}");
-    assert!(Client::anonymous(&cluster).done("GET", "/", "").to_string().contains("console/main.js"));
+    assert!(Client::anonymous(&cluster).expect_ok("GET", "/", "").to_string().contains("console/main.js"));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! An idle node takes little memory, and returns what it has freed.
+//! Tests that an idle node uses little memory, and returns freed memory to the system.
 
 use paxos_harness::{Cluster, until};
 use serde_json::json;

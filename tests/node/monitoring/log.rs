@@ -1,4 +1,4 @@
-//! What a node tells its operator: by its log, by signals, and to a service manager.
+//! Tests a node's log, its handling of signals, and its notifications to a service manager.
 
 #![allow(clippy::disallowed_methods, reason = "real nodes take real time")]
 
@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 /// How much a pipe holds on Linux.
 const PIPE_BYTES: usize = 64 << 10;
 
-/// A node that logs at level info to a file. It is killed with this value.
+/// A node that logs at level info to a file. It is killed when this is dropped.
 struct Logged {
     child: Child,
     log: PathBuf,
@@ -38,10 +38,10 @@ impl Logged {
         until(&format!("a line with {words:?} in {}", self.log.display()), || {
             let log = std::fs::read_to_string(&self.log).expect("text");
             let mut lines = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-            let said = |line: &Value| {
+            let has_words = |line: &Value| {
                 line["fields"]["message"].as_str().map(|message| words.iter().all(|word| message.contains(word)))
             };
-            lines.find(|line| said(line) == Some(true)).map(|line| line["fields"].clone())
+            lines.find(|line| has_words(line) == Some(true)).map(|line| line["fields"].clone())
         })
     }
 
@@ -57,7 +57,7 @@ impl Drop for Logged {
     }
 }
 
-/// A pipe that takes nothing more.
+/// Returns a pipe that is full, so that a write to it blocks.
 fn full_pipe() -> (PipeReader, PipeWriter) {
     let (reader, mut writer) = pipe().expect("a pipe");
     writer.write_all(&[b'x'; PIPE_BYTES]).expect("the pipe is empty");
@@ -65,7 +65,7 @@ fn full_pipe() -> (PipeReader, PipeWriter) {
 }
 
 #[test]
-fn a_node_serves_and_ends_while_nobody_reads_what_it_writes() {
+fn a_node_serves_and_exits_while_nobody_reads_its_output() {
     let cluster = Cluster::new(1, &[]);
     let (_reader, log) = full_pipe();
     let (_other_reader, printed) = full_pipe();
@@ -85,16 +85,16 @@ fn a_node_that_cannot_start_says_why_in_one_line_to_a_late_reader() {
     command.args(["--log-level=error", "no\nfile", "0"]).env_remove("RUST_LOG").stderr(writer);
     let mut child = command.spawn().expect("the program runs");
     drop(command);
-    let mut said = Vec::new();
-    reader.read_to_end(&mut said).expect("the pipe can be read");
-    let said = text(&said[PIPE_BYTES..]);
-    assert!(said.starts_with("node: ") && said.contains("no\\nfile") && said.lines().count() == 1, "{said}");
+    let mut output = Vec::new();
+    reader.read_to_end(&mut output).expect("the pipe can be read");
+    let output = text(&output[PIPE_BYTES..]);
+    assert!(output.starts_with("node: ") && output.contains("no\\nfile") && output.lines().count() == 1, "{output}");
     assert_eq!(child.wait().expect("it ends").code(), Some(1));
 }
 
-/// The story of a night: the leader is killed, then another node, and one of them returns.
+/// The leader is killed, then another node, and then one of them returns.
 #[test]
-fn the_log_alone_tells_who_leads_and_who_is_missing() {
+fn the_log_reports_who_leads_and_who_is_missing() {
     let cluster = Cluster::new(3, &[]);
     // Nodes that bootstrap by themselves listen first, for most of the time until "no quorum".
     (0..3).for_each(|node| cluster.init(node));
@@ -132,7 +132,7 @@ fn the_log_alone_tells_who_leads_and_who_is_missing() {
 
 #[test]
 #[allow(clippy::disallowed_methods, reason = "the second request to stop must end it at once")]
-fn hangup_ends_nothing_and_a_second_request_to_stop_ends_at_once() {
+fn sighup_is_harmless_and_a_second_sigterm_exits_at_once() {
     // Without a majority a write stays open, and the node waits for it when it stops.
     let cluster = Cluster::new(3, &[]);
     let mut node = Logged::start(&cluster, 0, &[]);
@@ -170,7 +170,7 @@ fn a_service_manager_learns_when_the_node_serves_and_when_it_stops() {
     ] {
         let socket = socket.expect("a socket");
         socket.set_read_timeout(Some(Duration::from_secs(60))).expect("a time limit");
-        let told = || {
+        let next_notification = || {
             let mut message = [0; 256];
             let length = socket.recv(&mut message).expect("a message");
             text(&message[..length])
@@ -178,11 +178,11 @@ fn a_service_manager_learns_when_the_node_serves_and_when_it_stops() {
         let mut node = Logged::start(&cluster, 0, &[("NOTIFY_SOCKET", &variable)]);
         let mut messages: Vec<String> = Vec::new();
         while !messages.iter().any(|message| message.contains("it leads")) {
-            messages.push(told());
+            messages.push(next_notification());
         }
         assert!(messages.iter().any(|message| message == "READY=1"), "{messages:?}");
         send_signal(&node.child, "TERM");
-        while told() != "STOPPING=1" {}
+        while next_notification() != "STOPPING=1" {}
         assert!(node.end().success());
     }
 }

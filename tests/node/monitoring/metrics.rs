@@ -1,5 +1,5 @@
-//! The metrics of a running cluster. Also compares the documented tables of metrics and of
-//! configuration fields with those in the code.
+//! Tests the metrics of a running cluster. Also compares the documented tables of metrics, routes
+//! and configuration fields with those in the code.
 
 use crate::access::security::{certify, tls};
 use paxos::config::Config;
@@ -26,13 +26,13 @@ pub(crate) fn metrics(cluster: &Cluster, node: usize) -> String {
     answer.body.as_str().expect("text").to_owned()
 }
 
-/// The value of one sample in the text of all metrics.
+/// Returns the value of one sample in the text of all metrics.
 pub(crate) fn sample(text: &str, name: &str) -> Option<f64> {
     text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
 }
 
 #[test]
-fn every_metric_of_the_table_is_there_and_none_else() {
+fn a_node_exports_exactly_the_metrics_of_the_table() {
     let mut cluster = Cluster::new(3, &[("connections_max", json!(16)), ("tls", tls("optional", "off"))]);
     certify(&cluster);
     (0..3).for_each(|node| cluster.start(node));
@@ -144,7 +144,7 @@ fn the_dashboard_and_the_alerts_use_only_metrics_and_labels_of_the_node() {
     }
 }
 
-/// The rows of the first table after a heading.
+/// Returns the rows of the first table after a heading.
 fn rows(page: &'static str, heading: &str) -> Vec<&'static str> {
     let section = page.lines().skip_while(|line| *line != heading);
     section.skip_while(|line| !line.starts_with("|--")).skip(1).take_while(|line| line.starts_with('|')).collect()

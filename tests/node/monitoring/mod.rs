@@ -1,4 +1,4 @@
-//! What operators see of a node: the doctor, metrics, the log and traces.
+//! Tests what operators see of a node: `kv doctor`, metrics, the log and traces.
 
 pub(crate) mod doctor;
 pub(crate) mod idle_memory;

@@ -11,7 +11,7 @@ use std::process::Command;
 use std::sync::OnceLock;
 use tempfile::TempDir;
 
-/// Traces of three nodes. One of them was killed and started again.
+/// Returns a directory with the traces of three nodes, one of which was killed and restarted.
 fn recorded() -> &'static Path {
     static RECORDED: OnceLock<TempDir> = OnceLock::new();
     let record = || {
@@ -59,7 +59,7 @@ fn replay(arguments: &[&Path]) -> (i32, String) {
     (output.status.code().expect("check ends by itself"), text(&output.stdout) + &text(&output.stderr))
 }
 
-/// A copy of the traces, which a test can alter.
+/// Returns a copy of the traces, which a test can alter.
 fn copied() -> TempDir {
     let copy = tempfile::tempdir().expect("a temporary directory");
     for path in files(recorded()) {
@@ -99,19 +99,23 @@ fn file_of(directory: &Path, name: &str) -> PathBuf {
     directory.join(name)
 }
 
-/// The rules that the replay reports as violated.
-fn violated(said: &str) -> Vec<&str> {
-    said.lines()
+/// Returns the rules that the replay reports as violated.
+fn violated(output: &str) -> Vec<&str> {
+    output
+        .lines()
         .filter_map(|line| line.strip_prefix("VIOLATED"))
         .map(|rest| rest.trim().split(' ').next().unwrap_or_default())
         .collect()
 }
 
 #[test]
-fn what_nodes_did_replays_and_keeps_every_rule() {
-    let (status, said) = replay(&[recorded()]);
-    assert_eq!(status, 0, "{said}");
-    assert!(said.contains("3 nodes, 4 incarnations") && !said.contains("checked"), "all of it is checked: {said}");
+fn the_traces_of_real_nodes_replay_without_violations() {
+    let (status, output) = replay(&[recorded()]);
+    assert_eq!(status, 0, "{output}");
+    assert!(
+        output.contains("3 nodes, 4 incarnations") && !output.contains("checked"),
+        "all of it is checked: {output}"
+    );
     let of_first = files(recorded()).iter().filter(|path| path.to_string_lossy().contains("node0-life000000")).count();
     assert!(of_first > 1, "its life has several files: {:?}", files(recorded()));
 }
@@ -119,35 +123,35 @@ fn what_nodes_did_replays_and_keeps_every_rule() {
 /// Replays the incomplete traces in `directory`, and returns the replay's output. The replay must
 /// find no violation, and must report that it could not check everything.
 fn limited(directory: &Path) -> String {
-    let (status, said) = replay(&[directory]);
-    assert_eq!(status, 0, "{said}");
-    assert!(said.contains("checked for senders with complete traces") && said.contains("not checked"), "{said}");
-    said
+    let (status, output) = replay(&[directory]);
+    assert_eq!(status, 0, "{output}");
+    assert!(output.contains("checked for senders with complete traces") && output.contains("not checked"), "{output}");
+    output
 }
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn what_is_not_told_is_not_judged_and_said() {
+fn missing_traces_are_reported_as_not_checked() {
     for node in 0..3 {
         let copy = copied();
         fs::remove_file(file_of(copy.path(), &format!("node{node}-life000000-file0000.ndjson"))).unwrap();
-        let said = limited(copy.path());
-        assert!(said.contains("messages have no sender in the traces"), "{said}");
+        let output = limited(copy.path());
+        assert!(output.contains("messages have no sender in the traces"), "{output}");
     }
     let node = |path: &&PathBuf| path.to_string_lossy().contains("node2");
     let alone: Vec<PathBuf> = files(recorded()).iter().filter(node).cloned().collect();
     let alone: Vec<&Path> = alone.iter().map(PathBuf::as_path).collect();
-    let (status, said) = replay(&alone);
-    assert_eq!(status, 0, "{said}");
+    let (status, output) = replay(&alone);
+    assert_eq!(status, 0, "{output}");
     assert!(
-        said.contains("1 nodes, 2 incarnations") && said.contains("messages have no sender in the traces"),
-        "{said}"
+        output.contains("1 nodes, 2 incarnations") && output.contains("messages have no sender in the traces"),
+        "{output}"
     );
 }
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn a_trace_that_could_not_be_written_on_is_judged_as_far_as_it_goes() {
+fn a_truncated_trace_is_checked_as_far_as_it_goes() {
     for (name, before_end) in [("node0-life000000-file0001", 0), ("node2-life000000-file0000", 30)] {
         let copy = copied();
         let path = file_of(copy.path(), &format!("{name}.ndjson"));
@@ -161,23 +165,23 @@ fn a_trace_that_could_not_be_written_on_is_judged_as_far_as_it_goes() {
 }
 
 #[test]
-fn an_output_that_the_actor_does_not_make_is_refuted() {
+fn an_output_that_the_model_does_not_produce_is_a_violation() {
     let copy = copied();
     altered(&file_of(copy.path(), "node0-life000000-file0000.ndjson"), |line| {
         let Some(digest) = line.pointer_mut("/step/out/sends/0/2") else { return false };
         *digest = json!("0123456789abcdef");
         true
     });
-    let (status, said) = replay(&[copy.path()]);
-    assert_eq!((status, violated(&said)), (1, vec!["same-outputs"]), "{said}");
+    let (status, output) = replay(&[copy.path()]);
+    assert_eq!((status, violated(&output)), (1, vec!["same-outputs"]), "{output}");
     assert!(
-        said.contains("the node sends") && said.contains("! BROKEN: same-outputs"),
-        "the output shows the steps like a counterexample: {said}"
+        output.contains("the node sends") && output.contains("! BROKEN: same-outputs"),
+        "the output shows the steps like a counterexample: {output}"
     );
 }
 
 #[test]
-fn a_message_that_leaves_before_its_save_is_durable_is_refuted() {
+fn a_message_sent_before_its_save_is_durable_is_a_violation() {
     let copy = copied();
     let path = file_of(copy.path(), "node1-life000000-file0000.ndjson");
     let lines = fs::read_to_string(&path).unwrap();
@@ -187,13 +191,13 @@ fn a_message_that_leaves_before_its_save_is_durable_is_refuted() {
     let commit = commit.expect("a message leaves right after the commit that it waits for");
     lines.swap(commit, commit + 1);
     fs::write(&path, lines.join("\n") + "\n").unwrap();
-    let (status, said) = replay(&[copy.path()]);
-    assert_eq!((status, violated(&said)), (1, vec!["released-after-commit"]), "{said}");
-    assert!(said.contains("node1-life000000-file0000.ndjson:"), "the place is told: {said}");
+    let (status, output) = replay(&[copy.path()]);
+    assert_eq!((status, violated(&output)), (1, vec!["released-after-commit"]), "{output}");
+    assert!(output.contains("node1-life000000-file0000.ndjson:"), "the place is told: {output}");
 }
 
 #[test]
-fn a_message_that_nobody_sent_is_refuted() {
+fn a_received_message_that_nobody_sent_is_a_violation() {
     let copy = copied();
     // A trace with a received heartbeat is that of a follower.
     let follower = files(copy.path())
@@ -208,8 +212,8 @@ fn a_message_that_nobody_sent_is_refuted() {
         true
     });
     let refuted = || {
-        let (status, said) = replay(&[copy.path()]);
-        assert_eq!((status, violated(&said)), (1, vec!["sent-before-received"]), "{said}");
+        let (status, output) = replay(&[copy.path()]);
+        assert_eq!((status, violated(&output)), (1, vec!["sent-before-received"]), "{output}");
     };
     refuted();
     // The sender's complete trace proves that it never sent the altered message. So the replay must
@@ -225,16 +229,16 @@ fn a_message_that_nobody_sent_is_refuted() {
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn a_node_that_starts_from_something_else_than_it_saved_is_refuted() {
+fn a_restart_from_a_state_that_was_not_saved_is_a_violation() {
     let copy = copied();
     altered(&file_of(copy.path(), "node2-life000001-file0000.ndjson"), |line| {
         line["begin"]["at"]["start"]["promised"]["round"] = json!(1000);
         true
     });
     let refuted = || {
-        let (status, said) = replay(&[copy.path()]);
-        assert_eq!(status, 1, "{said}");
-        assert!(violated(&said).contains(&"starts-from-what-it-saved"), "{said}");
+        let (status, output) = replay(&[copy.path()]);
+        assert_eq!(status, 1, "{output}");
+        assert!(violated(&output).contains(&"starts-from-what-it-saved"), "{output}");
     };
     refuted();
     // Mark the trace from before the restart as cut off. Its missing end could explain a higher
@@ -250,31 +254,31 @@ fn a_node_that_starts_from_something_else_than_it_saved_is_refuted() {
 }
 
 #[test]
-fn what_is_no_trace_is_said_with_its_place() {
+fn an_invalid_trace_is_reported_with_its_file_and_line() {
     let copy = copied();
     let path = file_of(copy.path(), "node0-life000000-file0000.ndjson");
     let text = fs::read_to_string(&path).unwrap();
     let mut lines: Vec<&str> = text.lines().collect();
     lines[7] = "{\"step\":7}";
     fs::write(&path, lines.join("\n") + "\n").unwrap();
-    let (status, said) = replay(&[copy.path()]);
-    assert!(status == 2 && said.contains("file0000.ndjson:8: no line of a trace"), "{status} {said}");
+    let (status, output) = replay(&[copy.path()]);
+    assert!(status == 2 && output.contains("file0000.ndjson:8: no line of a trace"), "{status} {output}");
     // The last line is cut off, as when a node is killed while it writes. The replay ignores it.
     fs::write(&path, text.lines().take(40).collect::<Vec<_>>().join("\n")).unwrap();
-    let (status, said) = replay(&[&path]);
-    assert!(status == 0 && said.contains("1 nodes, 1 incarnations"), "{status} {said}");
-    let (status, said) = replay(&[&copy.path().join("absent")]);
-    assert!(status == 2 && said.contains("cannot read"), "{status} {said}");
+    let (status, output) = replay(&[&path]);
+    assert!(status == 0 && output.contains("1 nodes, 1 incarnations"), "{status} {output}");
+    let (status, output) = replay(&[&copy.path().join("absent")]);
+    assert!(status == 2 && output.contains("cannot read"), "{status} {output}");
 }
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn a_trace_is_bounded_and_goes_on_after_a_start() {
+fn a_trace_is_bounded_and_continues_after_a_restart() {
     let traces = tempfile::tempdir().unwrap();
     let at = traces.path().to_str().unwrap().to_owned();
     let arguments = ["--trace", &at, "--trace-mib", "1"];
     let mut cluster = Cluster::new(1, &[]);
-    for life in 0..2 {
+    for incarnation in 0..2 {
         cluster.start_with(0, &arguments);
         for number in 0..8 {
             let val = "v".repeat(500_000);
@@ -284,8 +288,8 @@ fn a_trace_is_bounded_and_goes_on_after_a_start() {
             });
         }
         cluster.kill(0);
-        let (status, said) = replay(&[traces.path()]);
-        assert_eq!(status, 0, "after life {life}: {said}");
+        let (status, output) = replay(&[traces.path()]);
+        assert_eq!(status, 0, "after incarnation {incarnation}: {output}");
     }
     let names = files(traces.path());
     assert!(names.iter().any(|path| path.to_string_lossy().contains("life000001")), "{names:?}");
@@ -302,13 +306,13 @@ fn a_trace_is_bounded_and_goes_on_after_a_start() {
 }
 
 #[test]
-fn a_directory_that_cannot_be_written_is_said() {
+fn an_unwritable_trace_directory_is_reported() {
     let cluster = Cluster::new(1, &[]);
     let file = cluster.directory.path().join("file");
     fs::write(&file, "").unwrap();
     let output = cluster.command(0).arg("--trace").arg(file.join("traces")).output().unwrap();
-    let said = text(&output.stderr);
-    assert!(!output.status.success() && said.contains("--trace: cannot use"), "{said}");
+    let printed = text(&output.stderr);
+    assert!(!output.status.success() && printed.contains("--trace: cannot use"), "{printed}");
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! What the console asks: who the caller is, what takes the space, and who makes the load.
+//! Tests the routes that the console uses to show who the caller is (`/whoami`), which keys take
+//! the space (`/usage`), and which clients cause the load (`/clients`).
 
 use crate::access::security::node;
 use paxos_harness::{Answer, Cluster, raw, until};
@@ -19,8 +20,16 @@ fn done(cluster: &Cluster, token: &str, request: &str, body: Value) -> Value {
     answer.body
 }
 
-/// A node, the token of its administrator, and that of `shop`, who may write `a/`.
-fn with_users() -> (Cluster, String, String) {
+/// A single-node cluster with two users.
+struct ClusterWithUsers {
+    cluster: Cluster,
+    /// The token of the administrator.
+    admin: String,
+    /// The token of the user `shop`, who may write `a/`.
+    shop: String,
+}
+
+fn with_users() -> ClusterWithUsers {
     let cluster = Cluster::started(1, &[]);
     crate::levels::until_ready(&cluster, 0);
     let open = json!({"user": null, "needs_rights": false, "rights": [], "roles": [], "grants": []});
@@ -28,12 +37,12 @@ fn with_users() -> (Cluster, String, String) {
     let admin = node(&cluster, &["token", "config.json", "0"]);
     until("the token to count", || cluster.get(0, "k").filter(|answer| answer.status == 401));
     let shop = done(&cluster, &admin, "PUT /users/shop", json!({"rights": ["write:a/"]}));
-    (cluster, admin, shop["token"].as_str().unwrap().into())
+    ClusterWithUsers { cluster, admin, shop: shop["token"].as_str().unwrap().into() }
 }
 
 #[test]
 fn a_user_learns_its_own_permissions_and_roles_and_no_others() {
-    let (cluster, admin, shop) = with_users();
+    let ClusterWithUsers { cluster, admin, shop } = with_users();
     for (role, key) in [("own", "Yg=="), ("other", "Yw==")] {
         done(&cluster, &admin, "POST /v3/auth/role/add", json!({"name": role}));
         done(&cluster, &admin, "POST /v3/auth/role/grant", json!({"name": role, "perm": {"key": key}}));
@@ -48,7 +57,7 @@ fn a_user_learns_its_own_permissions_and_roles_and_no_others() {
 
 #[test]
 fn a_token_is_replaced_without_naming_the_permissions() {
-    let (cluster, admin, old) = with_users();
+    let ClusterWithUsers { cluster, admin, shop: old } = with_users();
     let new = done(&cluster, &admin, "PUT /users/shop", json!({"token": "new"}));
     assert_eq!(
         done(&cluster, new["token"].as_str().unwrap(), "GET /whoami", Value::Null)["rights"],
@@ -60,7 +69,7 @@ fn a_token_is_replaced_without_naming_the_permissions() {
 
 #[test]
 fn the_largest_folders_and_keys_are_named_to_those_who_may_read_them() {
-    let (cluster, admin, shop) = with_users();
+    let ClusterWithUsers { cluster, admin, shop } = with_users();
     let put = |key: String, bytes: usize| json!({"put": {"key": key, "val": "v".repeat(bytes)}});
     let write = |puts: Vec<Value>| done(&cluster, &admin, "POST /txn", json!({"success": puts}));
     write(vec![put("a/x/1".into(), 95), put("a/x/y/2".into(), 93), put("a/x".into(), 147), put("b".into(), 9)]);
@@ -82,7 +91,7 @@ fn the_largest_folders_and_keys_are_named_to_those_who_may_read_them() {
 
 #[test]
 fn an_administrator_sees_who_makes_the_load_even_on_short_connections() {
-    let (cluster, admin, shop) = with_users();
+    let ClusterWithUsers { cluster, admin, shop } = with_users();
     assert_eq!(ask(&cluster, &shop, "GET /clients", Value::Null).status, 403);
     for (request, body) in [("GET /kvstore/a/1", Value::Null), ("POST /v3/kv/range", json!({"key": "YS8x"}))] {
         let busiest = until("shop to lead the list", || {

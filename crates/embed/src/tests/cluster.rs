@@ -1,4 +1,4 @@
-//! Real nodes in the test's process.
+//! Helpers that run real nodes in the test's process.
 
 use super::machine::{Shapes, put};
 use crate::{Config, Handle, Health, Node};
@@ -8,17 +8,23 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::timeout;
 
-pub(super) async fn soon<T>(what: impl Future<Output = T>) -> T {
-    timeout(Duration::from_secs(90), what).await.expect("it takes too long")
+/// Awaits `future`, and panics if that takes too long.
+pub(super) async fn soon<T>(future: impl Future<Output = T>) -> T {
+    timeout(Duration::from_secs(90), future).await.expect("timed out")
 }
 
-pub(super) async fn until_health(node: &Handle<Shapes>, holds: impl FnMut(&Health) -> bool) -> Health {
-    soon(node.health().wait_for(holds)).await.unwrap().clone()
+pub(super) async fn until_health(node: &Handle<Shapes>, condition: impl FnMut(&Health) -> bool) -> Health {
+    soon(node.health().wait_for(condition)).await.unwrap().clone()
 }
 
 pub(super) async fn until_voters(node: &Handle<Shapes>, voters: &[u64]) {
     let mut states = node.states();
-    while !node.members().iter().map(|it| (it.number, it.is_voter)).eq(voters.iter().map(|it| (*it, true))) {
+    while !node
+        .members()
+        .iter()
+        .map(|member| (member.number, member.is_voter))
+        .eq(voters.iter().map(|number| (*number, true)))
+    {
         soon(states.changed()).await.unwrap();
     }
 }
@@ -29,9 +35,10 @@ pub(super) async fn write(node: &Node<Shapes>, keys: Range<u64>) {
     }
 }
 
+/// The configuration, addresses and directories of a test cluster.
 pub(super) struct Site {
     pub(super) config: Config,
-    /// Those of the configuration, and more.
+    /// The addresses in `config`, followed by spare ones for new members.
     pub(super) addresses: Vec<String>,
     data: tempfile::TempDir,
     _ports: Launcher,
@@ -44,7 +51,9 @@ impl Site {
         let addresses = Vec::from_iter((0..3).map(|_| _ports.address()));
         let mut config = Config::new("test", &addresses[..nodes]);
         let options = &mut config.options;
-        (options.snapshot_every, options.tail, options.request_timeout_ms) = (8, 0, 60_000);
+        options.snapshot_every = 8;
+        options.tail = 0;
+        options.request_timeout_ms = 60_000;
         Site { config, addresses, data, _ports }
     }
 
@@ -56,7 +65,7 @@ impl Site {
         Node::open(&self.config, self.path(name)).await.unwrap()
     }
 
-    /// Starts all nodes, and waits until the log names the disk of each.
+    /// Starts all nodes, and waits until the log has registered each node's disk ID.
     pub(super) async fn start<const N: usize>(&self) -> [Node<Shapes>; N] {
         let mut nodes = Vec::new();
         for number in 0..N {

@@ -1,4 +1,4 @@
-//! What nodes do about the faults of a user's machine.
+//! Tests how nodes handle faults in a user's state machine.
 
 use super::cluster::{Site, soon, until_health, write};
 use super::machine::{Command, IS_NEXT_VERSION, Shape, Shapes, UNREADABLE, number, put};
@@ -21,7 +21,7 @@ async fn an_unreadable_item_keeps_the_log_until_it_is_removed() {
 
     let running = site.open(0).await;
     let node = running.handle();
-    // Nobody acknowledges this reply.
+    // This reply is never acknowledged, so the session keeps it.
     let mut idle = node.session().await.unwrap();
     idle.write(Command::ReplyUnreadable).await.unwrap();
     let names_item = |it: &Warning| matches!(it, Warning::NoSnapshot(why) if why.contains("the item at Empty"));
@@ -40,8 +40,8 @@ async fn an_unreadable_item_keeps_the_log_until_it_is_removed() {
 }
 
 #[tokio::test]
-async fn a_store_that_cannot_be_decoded_is_not_called_damaged_and_not_touched() {
-    // The value is in the journal, or in the snapshot.
+async fn an_undecodable_store_is_neither_reported_as_damaged_nor_modified() {
+    // The first interval leaves the value in the journal, and the second puts it into the snapshot.
     for snapshot_every in [256, 1] {
         let mut site = Site::new(1);
         site.config.options.snapshot_every = snapshot_every;
@@ -55,10 +55,10 @@ async fn a_store_that_cannot_be_decoded_is_not_called_damaged_and_not_touched() 
         let before = files();
 
         IS_NEXT_VERSION.set(true);
-        let of_node = Node::<Shapes>::open(&site.config, site.path(0)).await.err().unwrap().to_string();
+        let open_error = Node::<Shapes>::open(&site.config, site.path(0)).await.err().unwrap().to_string();
         IS_NEXT_VERSION.set(false);
         assert_eq!(files(), before);
-        for why in [of_node, peek_of::<Mvcc>(&site.path(0)).unwrap_err().to_string()] {
+        for why in [open_error, peek_of::<Mvcc>(&site.path(0)).unwrap_err().to_string()] {
             assert!(why.contains("cannot decode") && !why.contains("damaged"), "{why}");
         }
         let node = site.open(0).await;
@@ -72,7 +72,7 @@ async fn a_store_that_cannot_be_decoded_is_not_called_damaged_and_not_touched() 
 }
 
 #[tokio::test]
-async fn a_leader_that_panics_tells_every_handle_and_leads_no_more() {
+async fn a_leader_that_panics_notifies_every_handle_and_stops_leading() {
     let site = Site::new(1);
     let [node] = site.start().await;
     until_health(&node.handle(), |it| it.state == NodeState::Leading).await;
@@ -83,13 +83,13 @@ async fn a_leader_that_panics_tells_every_handle_and_leads_no_more() {
 }
 
 #[tokio::test]
-async fn states_that_all_differ_are_reported_and_stop_nobody() {
+async fn states_that_all_differ_are_reported_and_stop_no_node() {
     let site = Site::new(3);
     let nodes = site.start::<3>().await;
     nodes[0].write(Command::PutRandom).await.unwrap();
-    let is_told = |node: &Node<Shapes>| node.handle().health().borrow().warnings.contains(&Warning::StatesDiffer);
+    let has_warning = |node: &Node<Shapes>| node.handle().health().borrow().warnings.contains(&Warning::StatesDiffer);
     soon(async {
-        while !nodes.iter().any(is_told) {
+        while !nodes.iter().any(has_warning) {
             write(&nodes[0], 0..1).await;
         }
     })
@@ -100,7 +100,7 @@ async fn states_that_all_differ_are_reported_and_stop_nobody() {
 }
 
 #[tokio::test]
-async fn a_node_that_has_diverged_never_starts_again_although_nobody_asks() {
+async fn a_diverged_node_fails_and_refuses_to_restart() {
     let site = Site::new(3);
     let nodes = site.start::<3>().await;
     nodes[0].write(Command::PutAtOneNode).await.unwrap();
@@ -120,7 +120,8 @@ async fn a_node_that_has_diverged_never_starts_again_although_nobody_asks() {
 #[tokio::test]
 async fn a_full_store_refuses_a_write_long_before_its_deadline() {
     let mut site = Site::new(1);
-    (site.config.options.store_max_mib, site.config.options.request_timeout_ms) = (8, 600_000);
+    site.config.options.store_max_mib = 8;
+    site.config.options.request_timeout_ms = 600_000;
     let [node] = site.start().await;
     for key in 0..1000 {
         if let Err(error) = soon(node.write(Command::Put(number(key), Shape::Text("x".repeat(50_000))))).await {
@@ -133,9 +134,10 @@ async fn a_full_store_refuses_a_write_long_before_its_deadline() {
 }
 
 #[tokio::test]
-async fn deletes_make_room_for_a_large_value_in_a_store_that_was_never_quite_full() {
+async fn deletes_free_space_for_a_large_value_in_a_store_that_was_never_quite_full() {
     let mut site = Site::new(1);
-    (site.config.options.store_max_mib, site.config.options.snapshot_every) = (4, 256);
+    site.config.options.store_max_mib = 4;
+    site.config.options.snapshot_every = 256;
     let [node] = site.start().await;
     let write = |key| node.write(Command::Put(number(key), Shape::Text("x".repeat(900 << 10))));
     let mut keys = 0;
@@ -144,13 +146,13 @@ async fn deletes_make_room_for_a_large_value_in_a_store_that_was_never_quite_ful
             break error;
         }
         keys += 1;
-        assert!(keys < 20, "the store takes everything");
+        assert!(keys < 20, "the store never becomes full");
     };
     assert!(keys == 4 && matches!(refusal, Error::NotDone(_)), "after {keys} values: {refusal}");
     for key in 0..keys {
         node.write(Command::Remove(number(key))).await.unwrap();
     }
-    // Each overwrite is in the log for a while, and then takes no further space.
+    // An overwrite needs extra space only while it is in the log, so it succeeds eventually.
     for _ in 0..10 {
         soon(async { while write(0).await.is_err() {} }).await;
     }
@@ -164,19 +166,23 @@ async fn every_node_answers_deletes_after_more_values_than_the_stores_hold() {
 
     let mut site = Site::new(3);
     let options = &mut site.config.options;
-    // A node that lags may admit the last put, which then waits for credit until its deadline.
-    (options.store_max_mib, options.snapshot_every, options.request_timeout_ms) = (4, 256, 5000);
+    // Use a short timeout: a lagging node may admit the last put, which then waits for space credit
+    // until its deadline.
+    options.request_timeout_ms = 5000;
+    options.store_max_mib = 4;
+    options.snapshot_every = 256;
     let nodes = site.start::<3>().await;
-    let at = |key: u64| &nodes[key as usize % nodes.len()];
-    let write = |key| at(key).write(Command::Put(number(key), Shape::Text("x".repeat(900 << 10))));
+    let node_for = |key: u64| &nodes[key as usize % nodes.len()];
+    let write = |key| node_for(key).write(Command::Put(number(key), Shape::Text("x".repeat(900 << 10))));
     let mut keys = 0;
     while write(keys).await.is_ok() {
         keys += 1;
-        assert!(keys < 20, "the stores take everything");
+        assert!(keys < 20, "the stores never become full");
     }
     for key in 0..=keys {
-        // A node that finds no space for what the two others have stored interrupts its requests.
-        soon(async { while at(key).write(Command::Remove(number(key))).await.is_err() {} }).await;
+        // Retry, because a node that has no space for what the other two have stored interrupts its
+        // requests.
+        soon(async { while node_for(key).write(Command::Remove(number(key))).await.is_err() {} }).await;
     }
     soon(async { while write(0).await.is_err() {} }).await;
 }

@@ -1,4 +1,4 @@
-//! The life of a cluster: members, lost disks, backups and recovery.
+//! Tests the lifecycle of a cluster: membership changes, lost disks, backups and recovery.
 
 use super::cluster::{Site, soon, until_health, until_voters, write};
 use super::machine::{Command, Shapes};
@@ -39,7 +39,7 @@ async fn a_lost_disk_is_refused_and_then_replaced_at_its_address() {
 }
 
 #[tokio::test]
-async fn a_backup_becomes_a_cluster_that_grows() {
+async fn a_backup_is_restored_as_a_cluster_that_can_add_members() {
     let site = Site::new(1);
     let [old] = site.start().await;
     write(&old, 0..20).await;
@@ -101,13 +101,14 @@ async fn a_recovery_that_cannot_retire_its_survivor_starts_no_second_cluster() {
     write(&node, 0..3).await;
     node.stop().await.unwrap();
     let old = OldStore::read(&site.path(0), 1, &(&site.config.options).into()).unwrap();
-    // Unlike a lack of permission, this stops root, too.
+    // A directory in place of the file makes the write fail even for root, unlike missing
+    // permissions.
     let obstacle = site.path(0).join(RETIRED_FILE);
     fs::create_dir(&obstacle).unwrap();
 
     let state = old.replica.recover(0.into(), (*old.stored).clone());
     let failed =
-        Node::<Shapes>::begin_again(&site.config, state, Some(old), &site.addresses[0], &site.path("new")).await;
+        Node::<Shapes>::start_new_cluster(&site.config, state, Some(old), &site.addresses[0], &site.path("new")).await;
     assert!(matches!(failed, Err(StartError::Storage(why)) if why.contains("retired cannot be written")));
     let unfinished = Node::<Shapes>::open(&site.config, site.path("new")).await;
     assert!(matches!(unfinished, Err(StartError::Storage(why)) if why.contains("move it aside")));
@@ -116,27 +117,27 @@ async fn a_recovery_that_cannot_retire_its_survivor_starts_no_second_cluster() {
 }
 
 #[tokio::test]
-async fn a_subscriber_costs_no_copy_and_a_state_that_is_kept_stays_as_it_is() {
+async fn a_subscriber_causes_no_copy_and_a_held_state_does_not_change() {
     let mut site = Site::new(1);
     site.config.options.snapshot_every = 256;
     let [node] = site.start().await;
     write(&node, 0..1).await;
     let mut states = node.handle().states();
-    let kept = states.latest().await.unwrap();
+    let held = states.latest().await.unwrap();
     write(&node, 1..2).await;
     let address = Arc::as_ptr(&states.latest().await.unwrap());
-    let _of_a_task = node.handle().node.applied().await.unwrap();
+    let _background_task_state = node.handle().node.applied().await.unwrap();
     for key in 2..20 {
         write(&node, key..key + 1).await;
         soon(states.changed()).await.unwrap();
         assert_eq!(states.query(()).await, Ok(key as usize + 1));
         assert_eq!(Arc::as_ptr(&states.latest().await.unwrap()), address);
     }
-    assert_eq!(kept.0.len(), 1);
+    assert_eq!(held.0.len(), 1);
 }
 
 #[tokio::test]
-async fn a_stopped_node_starts_again_at_once_although_its_handles_live_on() {
+async fn a_stopped_node_restarts_immediately_although_its_handles_still_exist() {
     let site = Site::new(1);
     let [mut node] = site.start().await;
     let mut handles = Vec::new();

@@ -1,4 +1,5 @@
-//! A map whose values have every shape of serde's data model, and some that cannot be stored.
+//! The state machine for tests: a map whose values cover every type in serde's data model, plus
+//! some values that cannot be stored.
 
 use crate::{Hosted, Json, StateMachine};
 use serde::{Deserialize, Deserializer, Serialize, de};
@@ -69,7 +70,7 @@ impl From<Floats> for (f32, f64) {
 }
 
 thread_local! {
-    /// Stands for a program whose types have another encoding.
+    /// Simulates a later version of the binary, whose types have a different encoding.
     pub(super) static IS_NEXT_VERSION: Cell<bool> = const { Cell::new(false) };
 }
 

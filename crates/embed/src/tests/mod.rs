@@ -1,4 +1,5 @@
-//! All tests share one machine, since a node is compiled once for each.
+//! All tests share one state machine, because the node's code is compiled again for each machine
+//! type.
 
 mod cluster;
 mod dependencies;

@@ -1,4 +1,4 @@
-//! Every shape of serde's data model passes the wire, the disk, a digest and a trace.
+//! Checks that every type in serde's data model survives the wire, the disk, a digest and a trace.
 
 use super::machine::{Command, Flat, Floats, Named, Newtype, Pair, Shape, Shapes, Tagged, UNREADABLE, Unit};
 use super::snapshots::{Follower, Machine, entry};
@@ -49,7 +49,7 @@ fn crosses_the_wire(message: &MessageOf<Machine>) -> bool {
     decode_for::<Machine>(&encode_for::<Machine>(message).unwrap()).as_ref() == Some(message)
 }
 
-/// The message in which commands lie deepest, and are most.
+/// Builds a `Promise`, the message that nests commands most deeply and can hold the most of them.
 fn promise(command: &Command, votes: u64) -> MessageOf<Machine> {
     let ballot = Default::default();
     Message::Promise {
@@ -64,26 +64,27 @@ fn passes_everywhere(key: Shape, value: Shape, other: Shape) {
     assert_eq!(check_command::<Shapes>(&command), Ok(()));
     assert!(crosses_the_wire(&promise(&command, 1)));
 
-    // The first write goes to the journal. The second makes a snapshot, which also has its reply.
+    // The first write goes to the journal. The second triggers a snapshot, which includes its
+    // reply.
     let mut node = Follower::new(3);
     let data = tempfile::tempdir().unwrap();
     let open = || DiskStore::<Machine>::of_machine(data.path(), "c", 1, 8 << 20).unwrap();
-    open().commit(&node.1.durable).unwrap();
+    open().commit(&node.state.durable).unwrap();
     for snapshot in [0, 3] {
         node.decide(command.clone());
-        assert_eq!(node.1.durable.snapshot.applied, snapshot);
+        assert_eq!(node.state.durable.snapshot.applied, snapshot);
         let mut store = open();
         store.load().unwrap();
-        store.commit(&node.1.durable).unwrap();
+        store.commit(&node.state.durable).unwrap();
         drop(store);
-        assert_eq!(peek_of(data.path()).unwrap().1.as_ref(), Some(&node.1.durable));
+        assert_eq!(peek_of(data.path()).unwrap().1.as_ref(), Some(&node.state.durable));
     }
 
     let chunk = node.receive(Message::Fetch { from: 0, arriving: None }).remove(0);
     let mut behind = Follower::empty(3);
     assert!(crosses_the_wire(&chunk));
     behind.receive(chunk.clone());
-    assert_eq!(behind.1.executor, node.1.executor);
+    assert_eq!(behind.state.executor, node.state.executor);
 
     let mut differing = Follower::new(3);
     [command, Command::Put(key, other.clone())].into_iter().for_each(|it| differing.decide(it));
@@ -91,7 +92,7 @@ fn passes_everywhere(key: Shape, value: Shape, other: Shape) {
     assert_eq!(digest(&mut node), digest(&mut behind));
     assert_eq!(digest(&mut node) == digest(&mut differing), value == other);
 
-    let Follower(replica, state) = node;
+    let Follower { replica, state } = node;
     let at = At::Middle { step: 0, sent: 0, saved: Some(state.durable.clone()), state: state.into() };
     let begin = Begin {
         format: 1,
@@ -119,7 +120,7 @@ proptest! {
     })]
 
     #[test]
-    fn every_shape_passes_wire_journal_snapshot_digest_and_trace(key in shape(), value in shape(), other in shape()) {
+    fn every_shape_survives_wire_journal_snapshot_digest_and_trace(key in shape(), value in shape(), other in shape()) {
         passes_everywhere(key, value, other);
     }
 }
@@ -149,12 +150,13 @@ fn a_promise_carries_exactly_the_commands_that_are_admitted() {
         }
         assert!(check_command::<Shapes>(&Command::Remove(value)).unwrap_err().contains("NESTING_MAX"));
     }
-    // Each byte is an element, and together they are more than the key-value store accepts.
+    // Each byte is one element, so this message has more elements than the key-value store's
+    // decoder would accept.
     assert!(crosses_the_wire(&promise(&Command::Remove(Shape::Octets(vec![1; 1_000_000])), 5)));
 }
 
 #[test]
-fn a_digest_has_no_names_and_no_empty_fields() {
+fn a_digest_ignores_field_names_and_empty_fields() {
     #[derive(Serialize)]
     struct First {
         owner: &'static str,
@@ -166,15 +168,15 @@ fn a_digest_has_no_names_and_no_empty_fields() {
         balance: u64,
         limit: Option<u64>,
     }
-    fn of(value: impl Serialize) -> (u64, usize) {
+    fn digest(value: impl Serialize) -> (u64, usize) {
         value.serialize(Digest::default()).map(|it| (it.hash, it.bytes)).unwrap()
     }
 
-    let first = of(First { owner: "a", balance: 1 });
-    assert_eq!(first, of(Json(Second { holder: "a", balance: 1, limit: None })));
-    assert_ne!(first, of(Second { holder: "a", balance: 1, limit: Some(0) }));
-    assert_ne!(of((0, 1)), of((1, 0)));
-    assert_ne!(of(vec![0]), of(vec![0, 0]));
-    // Nodes of different releases compare it.
+    let first = digest(First { owner: "a", balance: 1 });
+    assert_eq!(first, digest(Json(Second { holder: "a", balance: 1, limit: None })));
+    assert_ne!(first, digest(Second { holder: "a", balance: 1, limit: Some(0) }));
+    assert_ne!(digest((0, 1)), digest((1, 0)));
+    assert_ne!(digest(vec![0]), digest(vec![0, 0]));
+    // Nodes of different releases compare digests, so this value must never change.
     assert_eq!(first, (4_698_772_062_961_068_660, 40));
 }

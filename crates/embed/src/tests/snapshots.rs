@@ -1,4 +1,4 @@
-//! Which snapshots a replica takes of a user's machine.
+//! Tests when a replica takes snapshots of a user's state machine.
 
 use super::machine::number;
 use super::machine::{Command, Shape, Shapes, put};
@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 pub(super) type Machine = Shared<Shapes>;
 
-/// The entry of `slot`, in the session that slot 0 opens.
+/// Builds the entry for `slot`: one command in the session that slot 0 opens.
 pub(super) fn entry(slot: u64, command: Command) -> Entry<Measured<Command>> {
     let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence: slot };
     Entry::Batch(
@@ -24,16 +24,19 @@ pub(super) fn entry(slot: u64, command: Command) -> Entry<Measured<Command>> {
     )
 }
 
-/// A replica that is told of decisions.
+/// A replica that only learns decided entries.
 #[derive(Clone)]
-pub(super) struct Follower(pub(super) Replica<Machine>, pub(super) State<Machine>);
+pub(super) struct Follower {
+    pub(super) replica: Replica<Machine>,
+    pub(super) state: State<Machine>,
+}
 
 impl Follower {
     pub(super) fn empty(snapshot_every: u64) -> Follower {
         let options = Options { snapshot_every, tail: 0, ..Options::default() };
         let replica = Replica::new(Configuration::of_voters(3), options).in_mode(Mode::CURRENT);
         let state = replica.on_start(1.into(), &None, &mut Out::new());
-        Follower(replica, state)
+        Follower { replica, state }
     }
 
     pub(super) fn new(snapshot_every: u64) -> Follower {
@@ -44,15 +47,15 @@ impl Follower {
     }
 
     pub(super) fn receive(&mut self, message: MessageOf<Machine>) -> Vec<MessageOf<Machine>> {
-        let mut state = Cow::Borrowed(&self.1);
+        let mut state = Cow::Borrowed(&self.state);
         let mut out = Out::new();
-        self.0.on_msg(1.into(), &mut state, 0.into(), message, &mut out);
-        self.1 = state.into_owned();
+        self.replica.on_msg(1.into(), &mut state, 0.into(), message, &mut out);
+        self.state = state.into_owned();
         out.into_iter().filter_map(|it| if let Output::Send(_, message) = it { Some(message) } else { None }).collect()
     }
 
     pub(super) fn decide(&mut self, command: Command) {
-        let from = self.1.durable.decided;
+        let from = self.state.durable.decided;
         self.receive(Message::Decided { from, entries: vec![entry(from, command)] });
     }
 }
@@ -63,9 +66,9 @@ fn after_any_five_commands_the_saved_bytes_lead_to_the_applied_state() {
         for command in [put(1), Command::PutUnreadable, Command::ReplyUnreadable, Command::Remove(Shape::Empty)] {
             let mut node = before.clone();
             node.decide(command.clone());
-            let State { durable, executor, .. } = &node.1;
+            let State { durable, executor, .. } = &node.state;
             let read: Durable<Machine> = postcard::from_bytes(&postcard::to_stdvec(durable).unwrap()).unwrap();
-            assert_eq!(node.0.on_start(1.into(), &Some(Arc::new(read)), &mut Out::new()).executor, *executor);
+            assert_eq!(node.replica.on_start(1.into(), &Some(Arc::new(read)), &mut Out::new()).executor, *executor);
             let is_readable = command != Command::ReplyUnreadable && !executor.machine.0.0.contains_key(&Shape::Empty);
             assert_eq!(durable.log.is_empty(), is_readable, "{executor:?}");
             if depth > 1 {
@@ -77,13 +80,13 @@ fn after_any_five_commands_the_saved_bytes_lead_to_the_applied_state() {
 }
 
 #[test]
-fn a_larger_state_has_rarer_snapshots() {
+fn a_larger_state_is_snapshotted_less_often() {
     for (items, bytes, interval) in [(96, 1, 3), (97, 1, 6), (300, 1, 12), (2, 150_000, 24)] {
         let mut node = Follower::new(3);
         node.decide(Command::Fill { items, bytes });
         for applied in 3..50 {
             node.decide(Command::Remove(Shape::Empty));
-            assert_eq!(node.1.durable.snapshot.applied, applied / interval * interval, "{items} items");
+            assert_eq!(node.state.durable.snapshot.applied, applied / interval * interval, "{items} items");
         }
     }
 }
@@ -94,11 +97,11 @@ fn a_full_store_compacts_no_unreadable_item_into_its_snapshot() {
         let mut node = Follower::new(1000);
         let data = tempfile::tempdir().unwrap();
         let mut store = DiskStore::<Machine>::of_machine(data.path(), "c", 1, 4 << 20).unwrap();
-        store.allow_compaction(node.0.configurations.clone());
+        store.allow_compaction(node.replica.configurations.clone());
         node.decide(first);
         let all_fit = (0..100).all(|_| {
             node.decide(Command::Put(number(1), Shape::Text("x".repeat(100_000))));
-            store.commit(&node.1.durable).is_ok()
+            store.commit(&node.state.durable).is_ok()
         });
         drop(store);
         let stored = peek_of::<Machine>(data.path()).unwrap().1.unwrap();
@@ -107,7 +110,7 @@ fn a_full_store_compacts_no_unreadable_item_into_its_snapshot() {
 }
 
 #[test]
-fn a_state_without_an_item_of_the_default_is_not_saved() {
+fn a_state_that_deleted_a_default_item_cannot_be_backed_up() {
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
     struct Admin {
         is_deleted: bool,

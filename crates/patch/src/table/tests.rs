@@ -20,7 +20,7 @@ fn prepare(ballot: Ballot) {
 ";
 const HEAD: &str = "file = 'acceptor.rs'\n[[mutant]]\nname = 'bug'\nbug = 'b'\nfrom = 'f'\n";
 
-/// The texts of the files that the first mutant of `table` changes.
+/// Returns the new texts of the files that the first mutant of `table` changes.
 fn mutated(table: &str) -> Result<Vec<String>, String> {
     let root = tempfile::tempdir().unwrap();
     fs::create_dir_all(root.path().join("mutants/replica")).unwrap();
@@ -91,5 +91,5 @@ fn each_mutant_of_the_workspace_applies() {
         assert!(!entries.is_empty(), "{directory} has no mutant");
         errors.extend(entries.iter().filter_map(|entry| entry.changes(root).err()));
     }
-    assert!(errors.is_empty(), "quote the present code in these mutants:\n{}", errors.join("\n"));
+    assert!(errors.is_empty(), "update these mutants to match the current code:\n{}", errors.join("\n"));
 }

@@ -1,4 +1,4 @@
-//! Opens TCP connections to peers, from a chosen address of this host if the operator wants that.
+//! Opens TCP connections to peers, optionally from a configured source address.
 
 use super::names::all_addresses;
 use crate::telemetry::log_throttle;
@@ -6,8 +6,8 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use tokio::net::{TcpSocket, TcpStream};
 
-/// Connects to `peer` from `source`. If this host lacks that address, or the peer's is of another
-/// family, the routing table chooses one.
+/// Connects to `peer` from the address `source`. If this host does not have that address, or `peer`
+/// has another IP version, the routing table chooses the source.
 pub(crate) async fn connect(peer: SocketAddr, source: Option<IpAddr>) -> io::Result<TcpStream> {
     let Some(source) = source.filter(|source| source.is_ipv4() == peer.is_ipv4()) else {
         return TcpStream::connect(peer).await;

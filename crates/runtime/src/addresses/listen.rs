@@ -1,8 +1,8 @@
-//! Listens at all addresses of a node, and waits until it has some.
+//! Binds all sockets of a node, and retries while its addresses are not available yet.
 
 use super::listeners::Listeners;
 use super::names::{all_addresses, is_ip_address};
-use super::own_host::{self, Peers};
+use super::own_host::{self, PeerLocation};
 use super::sockets::Sockets;
 use super::unix::UnixSocket;
 use crate::options::{Audience, Options, Port, split};
@@ -16,8 +16,9 @@ use std::time::Duration;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::time::{Instant, sleep};
 
-/// The first and the longest pause between two attempts to listen.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+/// The first pause between two attempts to listen. It doubles up to [`PAUSE_MAX`].
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// How long the node waits for its configured address to appear on this host while the network
 /// starts. The wait is bounded so that a wrong address is reported.
 const MISSING_TIME: Duration = Duration::from_secs(30);
@@ -45,18 +46,18 @@ impl From<Sockets> for NodeSockets {
     }
 }
 
-/// Why the node does not listen yet.
+/// Why an attempt to listen has failed.
 enum Fault {
-    /// It never will: the configuration is wrong, or a port is in use.
-    Final(String),
+    /// Retrying cannot help: the configuration is wrong, or a port is in use.
+    Fatal(String),
     /// The host does not have the address.
-    Missing(String),
-    /// A name has no address.
-    NoName(String),
+    AddressMissing(String),
+    /// A host name does not resolve.
+    Unresolved(String),
 }
 
 impl NodeSockets {
-    /// Whether only this host reaches the node.
+    /// Whether the node can be reached only from this host.
     pub fn are_on_loopback(&self) -> bool {
         self.peers.are_on_loopback() && self.clients.are_on_loopback()
     }
@@ -68,47 +69,48 @@ impl NodeSockets {
         let store = config.nodes.get(index).and_then(|node| split(&node.store));
         if config.nodes.len() > 1 && store.is_some_and(|(_, port)| port == 0) {
             tracing::warn!(
-                "{}: port 0 stands for any free port, which only the first line of this node tells. `kv status --table` and `node replace` \
-                 at other nodes do not find it",
+                "{}: port 0 stands for any free port, which this node prints only in its first line of output. `kv \
+                 status --table` and `node replace` at other nodes do not find it",
                 config.field(index, "store")
             );
         }
         NodeSockets::bind_without_warning(config, index)
     }
 
-    /// The same for a node that need not be found by clients.
+    /// Like [`NodeSockets::of_node`], but without the warning about port 0, for a node that clients
+    /// need not find.
     #[doc(hidden)]
     pub fn bind_without_warning(config: &Options, index: usize) -> BoxFuture<'_, Result<NodeSockets, String>> {
         Box::pin(async move {
             let begun = Instant::now();
-            let mut pause = PAUSE.0;
+            let mut pause = PAUSE_MIN;
             let mut logged: Option<(String, Instant)> = None;
             loop {
                 let why = match try_bind(config, index).await {
                     Ok(sockets) => return Ok(sockets),
-                    Err(Fault::Final(why)) => return Err(why),
-                    Err(Fault::Missing(why)) if begun.elapsed() > MISSING_TIME => return Err(why),
-                    Err(Fault::Missing(why) | Fault::NoName(why)) => why,
+                    Err(Fault::Fatal(why)) => return Err(why),
+                    Err(Fault::AddressMissing(why)) if begun.elapsed() > MISSING_TIME => return Err(why),
+                    Err(Fault::AddressMissing(why) | Fault::Unresolved(why)) => why,
                 };
                 if logged.as_ref().is_none_or(|(last, at)| *last != why || at.elapsed() > LOG_AGAIN) {
                     tracing::warn!(%why, "cannot listen yet; trying again");
                     logged = Some((why, Instant::now()));
                 }
                 sleep(pause).await;
-                pause = (pause * 2).min(PAUSE.1);
+                pause = (pause * 2).min(PAUSE_MAX);
             }
         })
     }
 }
 
-/// One of the two addresses of a node.
+/// One of the two addresses at which a node listens: that for peers, or that for clients.
 struct ListenAddress {
     /// The option that says where to listen.
     field: String,
     /// Its value: `host:port`.
     text: String,
-    /// Whether it is also the address that others are told.
-    is_told: bool,
+    /// Whether this is also the node's advertised address.
+    is_advertised: bool,
     addresses: Vec<SocketAddr>,
     /// See [`Port::is_shared`].
     is_shared: bool,
@@ -116,42 +118,44 @@ struct ListenAddress {
 
 impl ListenAddress {
     async fn look_up(config: &Options, index: usize, name: &str) -> Result<ListenAddress, Fault> {
-        let node = config.node(index).map_err(|error| Fault::Final(error.to_string()))?;
-        let told = if name == "rpc" { &node.rpc } else { &node.store };
-        let (is_told, (field, text)) = match config.listen(index, name) {
+        let node = config.node(index).map_err(|error| Fault::Fatal(error.to_string()))?;
+        let advertised = if name == "rpc" { &node.rpc } else { &node.store };
+        let (is_advertised, (field, text)) = match config.listen(index, name) {
             Some(listen) => (false, listen),
-            None => (true, (config.field(index, name), told.clone())),
+            None => (true, (config.field(index, name), advertised.clone())),
         };
-        ListenAddress::of(field, text, is_told).await
+        ListenAddress::resolve(field, text, is_advertised).await
     }
 
-    async fn of(field: String, text: String, is_told: bool) -> Result<ListenAddress, Fault> {
+    async fn resolve(field: String, text: String, is_advertised: bool) -> Result<ListenAddress, Fault> {
         match all_addresses(text.clone()).await {
-            Ok(addresses) => Ok(ListenAddress { field, text, is_told, addresses, is_shared: false }),
+            Ok(addresses) => Ok(ListenAddress { field, text, is_advertised, addresses, is_shared: false }),
             Err(error) if is_ip_address(&text) => {
-                Err(Fault::Final(format!("{field}: cannot listen on {text}: {error}")))
+                Err(Fault::Fatal(format!("{field}: cannot listen on {text}: {error}")))
             }
-            Err(error) => Err(Fault::NoName(format!("{field}: {text} has no address: {error}"))),
+            Err(error) => Err(Fault::Unresolved(format!("{field}: {text} has no address: {error}"))),
         }
     }
 
-    /// Whether others are told an address that only this host reaches.
-    fn is_confined(&self) -> bool {
-        self.is_told && own_host::is_loopback(&self.addresses)
+    /// Whether the node advertises an address that only this host can reach.
+    fn advertises_loopback(&self) -> bool {
+        self.is_advertised && own_host::is_loopback(&self.addresses)
     }
 
-    /// Whether that address comes from a name that does not always mean this host.
-    fn is_misled(&self) -> bool {
-        self.is_confined() && own_host::has_host_name(&self.text)
+    /// Whether that loopback address comes from an ordinary host name, which other hosts may
+    /// resolve to a real interface.
+    fn has_name_on_loopback(&self) -> bool {
+        self.advertises_loopback() && own_host::has_host_name(&self.text)
     }
 
     /// Listens on all addresses of this host instead.
-    fn widen(&mut self) {
+    fn listen_on_all_interfaces(&mut self) {
         let ListenAddress { field, text, addresses, .. } = self;
         let Some(loopback) = addresses.first() else { return };
         tracing::warn!(
-            "{field}: on this host {text} is the loopback address {loopback}, where no other host reaches it (see /etc/hosts). The node \
-             listens on all addresses of the host instead; the option `listen` of the node names a single one"
+            "{field}: on this host {text} is the loopback address {loopback}, where no other host reaches it (see \
+             /etc/hosts). The node listens on all addresses of the host instead; the option `listen` of the node \
+             names a single one"
         );
         let port = loopback.port();
         self.addresses = vec![(Ipv4Addr::UNSPECIFIED, port).into(), (Ipv6Addr::UNSPECIFIED, port).into()];
@@ -160,20 +164,20 @@ impl ListenAddress {
 
 async fn try_bind_ports(ports: &[Port]) -> Result<NodeSockets, Fault> {
     let mut sockets = NodeSockets { peers: Vec::new().into(), datagrams: Vec::new(), clients: Vec::new().into() };
-    let mut taken = Vec::new();
+    let mut bound = Vec::new();
     // A node whose peer URL is a Unix socket has no peers, so nobody would connect to it.
     for port in ports.iter().filter(|port| port.is_unix && port.audience != Audience::Peers) {
         let path = &port.address;
         let cannot_listen =
-            |error| Fault::Final(format!("cannot listen for clients on the Unix socket {path}: {error}"));
+            |error| Fault::Fatal(format!("cannot listen for clients on the Unix socket {path}: {error}"));
         sockets.clients.add_unix(UnixSocket::bind(path.as_ref()).map_err(cannot_listen)?, port);
     }
     for port in ports.iter().filter(|port| !port.is_unix) {
-        let mut listen = ListenAddress::of(port.address.clone(), port.address.clone(), false).await?;
+        let mut listen = ListenAddress::resolve(port.address.clone(), port.address.clone(), false).await?;
         listen.is_shared = port.is_shared;
         // `localhost` and `127.0.0.1` may both be listed.
-        listen.addresses.retain(|address| !taken.contains(&(*address, port.audience, port.is_plain)));
-        taken.extend(listen.addresses.iter().map(|address| (*address, port.audience, port.is_plain)));
+        listen.addresses.retain(|address| !bound.contains(&(*address, port.audience, port.is_plain)));
+        bound.extend(listen.addresses.iter().map(|address| (*address, port.audience, port.is_plain)));
         let is_for_peers = port.audience == Audience::Peers;
         if !listen.addresses.is_empty() {
             let (listeners, datagrams) =
@@ -192,23 +196,26 @@ async fn try_bind(config: &Options, index: usize) -> Result<NodeSockets, Fault> 
     }
     let mut rpc = ListenAddress::look_up(config, index, "rpc").await?;
     let mut http = ListenAddress::look_up(config, index, "store").await?;
-    let is_misled = rpc.is_misled() || http.is_misled();
-    if is_misled || rpc.is_confined() {
+    let has_name_on_loopback = rpc.has_name_on_loopback() || http.has_name_on_loopback();
+    if has_name_on_loopback || rpc.advertises_loopback() {
         match own_host::peers(config, index).await {
-            Peers::Elsewhere => {
-                if !rpc.is_misled() && rpc.is_confined() {
+            PeerLocation::Elsewhere => {
+                if !rpc.has_name_on_loopback() && rpc.advertises_loopback() {
                     tracing::warn!("{}: no other host reaches {}, and a peer is on another host", rpc.field, rpc.text);
                 }
-                [&mut rpc, &mut http].into_iter().filter(|listen| listen.is_misled()).for_each(ListenAddress::widen);
+                [&mut rpc, &mut http]
+                    .into_iter()
+                    .filter(|listen| listen.has_name_on_loopback())
+                    .for_each(ListenAddress::listen_on_all_interfaces);
             }
-            Peers::Unknown if is_misled => {
-                let listen = if rpc.is_misled() { rpc } else { http };
-                return Err(Fault::NoName(format!(
-                    "{}: {} is a loopback address of this host, and no name of a peer has an address yet",
+            PeerLocation::Unknown if has_name_on_loopback => {
+                let listen = if rpc.has_name_on_loopback() { rpc } else { http };
+                return Err(Fault::Unresolved(format!(
+                    "{}: {} is a loopback address of this host, and no peer's host name resolves yet",
                     listen.field, listen.text
                 )));
             }
-            Peers::Here | Peers::Unknown => {}
+            PeerLocation::Here | PeerLocation::Unknown => {}
         }
     }
     let (peers, datagrams) = listen_on(&rpc, "peers", true)?;
@@ -216,6 +223,7 @@ async fn try_bind(config: &Options, index: usize) -> Result<NodeSockets, Fault> 
     Ok(NodeSockets { peers, datagrams, clients })
 }
 
+/// The sockets that are bound for one [`ListenAddress`].
 type Listening = (Listeners, Vec<Arc<UdpSocket>>);
 
 /// Listens at each address of `listen` that this host has. If the port is 0, it picks one port that
@@ -223,7 +231,8 @@ type Listening = (Listeners, Vec<Arc<UdpSocket>>);
 fn listen_on(listen: &ListenAddress, whom: &str, datagrams: bool) -> Result<Listening, Fault> {
     let mut listening = listen_once(listen, whom, datagrams);
     if listen.addresses.iter().all(|address| address.port() == 0) {
-        // The system knows only which port is free at the first address.
+        // The system picks a port that is free at the first address. It may be in use at the
+        // others.
         for _ in 1..PORT_TRIES {
             if listening.is_ok() {
                 break;
@@ -251,22 +260,22 @@ fn listen_once(listen: &ListenAddress, whom: &str, datagrams: bool) -> Result<Li
         at.set_port(port);
         match bind(at, datagrams, listen.is_shared) {
             Ok((listener, datagrams)) => {
-                port = listener.local_addr().map_err(|error| Fault::Final(why(at, error)))?.port();
+                port = listener.local_addr().map_err(|error| Fault::Fatal(why(at, error)))?.port();
                 listeners.push(listener);
                 sockets.extend(datagrams.map(Arc::new));
             }
             Err(error) if is_missing(&error) => missing.push(why(at, error)),
-            Err(error) => return Err(Fault::Final(why(at, error))),
+            Err(error) => return Err(Fault::Fatal(why(at, error))),
         }
     }
     if listeners.is_empty() {
-        return Err(Fault::Missing(missing.join("; ")));
+        return Err(Fault::AddressMissing(missing.join("; ")));
     }
     missing.iter().for_each(|why| tracing::info!("{why}; other addresses of that name work"));
     Ok((listeners.into(), sockets))
 }
 
-/// Whether the host does not have an address, or no IPv6 at all.
+/// Whether `error` means that the host does not have the address, or does not support IPv6.
 fn is_missing(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::AddrNotAvailable || error.raw_os_error() == Some(Errno::AFNOSUPPORT.raw_os_error())
 }
@@ -279,7 +288,7 @@ fn bind(at: SocketAddr, datagrams: bool, is_shared: bool) -> io::Result<(TcpList
             // Otherwise `[::]` would take the port of `0.0.0.0`, too.
             socket.set_only_v6(true)?;
         }
-        // A node that starts again gets its port although old connections still linger there.
+        // A restarted node must get its port even while old connections linger in TIME_WAIT.
         socket.set_reuse_address(kind == Type::STREAM)?;
         if is_shared {
             socket.set_reuse_port(true)?;
@@ -310,8 +319,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_listens_at_each_address_of_its_names() {
-        let told = r#""rpc": "localhost:1", "http": "localhost:2""#;
-        let config = config(&format!(r#"{told}, "listen": {{"rpc": "localhost:0", "http": "localhost:0"}}"#));
+        let advertised = r#""rpc": "localhost:1", "http": "localhost:2""#;
+        let config = config(&format!(r#"{advertised}, "listen": {{"rpc": "localhost:0", "http": "localhost:0"}}"#));
         let sockets = NodeSockets::of_node(&config, 0).await.unwrap();
         let port = sockets.clients.local_addr().unwrap().port();
         let addresses = all_addresses(format!("localhost:{port}")).await.unwrap();
@@ -333,7 +342,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_wrong_address_is_named_as_the_file_calls_it() {
+    async fn an_error_names_the_option_as_the_file_spells_it() {
         let bind = async |node: &str| NodeSockets::of_node(&config(node), 0).await.unwrap_err();
         let why = bind(r#""rpc": "127.0.0.1:0", "http": "256.0.0.1:1""#).await;
         assert!(why.starts_with("nodes[0].http: cannot listen on 256.0.0.1:1"), "{why}");

@@ -22,7 +22,7 @@ pub enum ClientStream {
 #[derive(Debug)]
 pub struct Listeners {
     sockets: Vec<TcpListener>,
-    /// The port of each socket. It is empty if the node has only one.
+    /// The port options of each socket. Empty if the node has no `Serving::ports`.
     ports: Vec<Port>,
     /// Only clients connect to these.
     unix_sockets: Vec<(UnixSocket, Port)>,
@@ -31,12 +31,12 @@ pub struct Listeners {
 }
 
 impl Listeners {
-    /// The address of the first socket.
+    /// Returns the address of the first socket.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.sockets.first().ok_or(io::ErrorKind::AddrNotAvailable)?.local_addr()
     }
 
-    /// Whether only this host reaches all sockets.
+    /// Whether all TCP sockets can be reached only from this host.
     #[doc(hidden)]
     pub fn are_on_loopback(&self) -> bool {
         let is_loopback =

@@ -8,10 +8,10 @@ use tokio::net::lookup_host;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-/// The name and port of a peer, and the addresses that it had at the last look-up.
+/// The name and port of a peer, and the addresses that it had at the last lookup.
 ///
-/// A look-up cannot be cancelled, and it blocks while the name server does not answer. To keep
-/// blocked look-ups from piling up, only one runs at a time. Callers wait for it with a timeout.
+/// A lookup cannot be cancelled, and it blocks while the name server does not answer. To keep
+/// blocked lookups from piling up, only one runs at a time. Callers wait for it with a timeout.
 #[derive(Debug)]
 pub(crate) struct Name {
     /// `host:port`.
@@ -21,28 +21,28 @@ pub(crate) struct Name {
 }
 
 impl Name {
-    /// The name in `text`, which is `host:port`.
+    /// Creates a name from `text`, which is `host:port`.
     pub(crate) fn new(text: String) -> Name {
         Name { text, known: Vec::new(), look_up: None }
     }
 
-    /// A name whose next look-up finds `addresses`.
+    /// Creates a name whose next lookup returns `addresses`.
     #[cfg(test)]
     pub(crate) fn with(addresses: Vec<SocketAddr>) -> Name {
         Name { look_up: Some(tokio::spawn(async { Ok(addresses) })), ..Name::new("test".into()) }
     }
 
-    /// Looks the name up again, and waits at most `patience` for the answer. If the look-up fails
+    /// Looks the name up again, and waits at most `time_limit` for the answer. If the lookup fails
     /// or times out, returns the addresses that were found last, or an error if none were ever
     /// found.
-    pub(crate) async fn addresses(&mut self, patience: Duration) -> Result<&[SocketAddr], String> {
+    pub(crate) async fn addresses(&mut self, time_limit: Duration) -> Result<&[SocketAddr], String> {
         if let Ok(address) = self.text.parse() {
             self.known = vec![address];
             return Ok(&self.known);
         }
         let text = &self.text;
         let look_up = self.look_up.get_or_insert_with(|| tokio::spawn(all_addresses(text.clone())));
-        let why = match timeout(patience, look_up).await {
+        let why = match timeout(time_limit, look_up).await {
             Err(_) => "the name server does not answer".into(),
             Ok(ended) => {
                 self.look_up = None;
@@ -55,7 +55,7 @@ impl Name {
                 }
             }
         };
-        if self.known.is_empty() { Err(format!("there is no address yet: {why}")) } else { Ok(&self.known) }
+        if self.known.is_empty() { Err(format!("the host name does not resolve yet: {why}")) } else { Ok(&self.known) }
     }
 }
 
@@ -67,7 +67,7 @@ pub(super) fn is_ip_address(address: &str) -> bool {
     host.contains(':') || last.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// All addresses of `host:port`, each once. Fails if there are none.
+/// Resolves `host:port` to its addresses, without duplicates. Fails if there are none.
 ///
 /// An IPv4-mapped address such as `::ffff:10.0.0.1` is converted to IPv4, because an IPv6-only
 /// socket cannot bind it.
@@ -87,19 +87,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wrong_ip_address_is_no_name() {
+    fn an_invalid_ip_address_is_not_taken_for_a_host_name() {
         assert!(["127.0.0.1:1", "127.1:1", "256.0.0.1:1", "[::1]:1", "[::x]:1"].into_iter().all(is_ip_address));
         assert!(!["db:1", "db1:1", "1.db:1", "3com.example.:1"].into_iter().any(is_ip_address));
     }
 
     #[tokio::test]
-    async fn an_ipv4_address_may_be_written_as_one_of_ipv6() {
+    async fn an_ipv4_mapped_address_is_converted_to_ipv4() {
         let found = all_addresses("[::ffff:127.0.0.1]:7".into()).await.unwrap();
         assert_eq!(found, [SocketAddr::from(([127, 0, 0, 1], 7))]);
     }
 
     #[tokio::test]
-    async fn the_last_addresses_count_while_the_name_server_is_silent() {
+    async fn the_last_addresses_are_used_while_the_name_server_is_silent() {
         let mut name = Name::new("localhost:7".into());
         let found = name.addresses(Duration::from_secs(20)).await.unwrap().to_vec();
         assert!(!found.is_empty() && found.iter().all(|address| address.ip().is_loopback() && address.port() == 7));

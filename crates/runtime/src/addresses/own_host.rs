@@ -17,16 +17,16 @@ const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Where the other nodes are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Peers {
+pub(super) enum PeerLocation {
     /// At least one is on another host.
     Elsewhere,
-    /// All whose names have an address are on this host.
+    /// All peers whose names resolve are on this host.
     Here,
-    /// No peer's name has an address yet.
+    /// No peer's name resolves yet.
     Unknown,
 }
 
-/// Whether all of `addresses` are reached from this host alone.
+/// Whether all of `addresses` are loopback addresses.
 pub(super) fn is_loopback(addresses: &[SocketAddr]) -> bool {
     addresses.iter().all(|address| address.ip().to_canonical().is_loopback())
 }
@@ -38,31 +38,32 @@ pub(super) fn is_loopback(addresses: &[SocketAddr]) -> bool {
 pub(super) fn has_host_name(address: &str) -> bool {
     let host = split(address).map_or(address, |(host, _)| host).trim_end_matches('.').to_ascii_lowercase();
     let first = host.split('.').next().unwrap_or_default();
-    let is_meant = ["localhost", "loopback"].iter().any(|word| first.contains(word)) || host.ends_with(".localhost");
-    !is_ip_address(address) && !is_meant
+    let is_loopback_alias =
+        ["localhost", "loopback"].iter().any(|word| first.contains(word)) || host.ends_with(".localhost");
+    !is_ip_address(address) && !is_loopback_alias
 }
 
 /// Looks up where the peers of node `index` are.
-pub(super) async fn peers(config: &Options, index: usize) -> Peers {
+pub(super) async fn peers(config: &Options, index: usize) -> PeerLocation {
     let host = |node: usize| split(&config.nodes[node].rpc).map(|(host, _)| host);
     let others = (0..config.nodes.len()).filter(|node| *node != index);
     let look_ups = others.map(|node| async move {
         if host(node) == host(index) {
-            return Peers::Here;
+            return PeerLocation::Here;
         }
         match timeout(PATIENCE, all_addresses(config.nodes[node].rpc.clone())).await {
-            Ok(Ok(found)) if is_loopback(&found) => Peers::Here,
-            Ok(Ok(_)) => Peers::Elsewhere,
-            Ok(Err(_)) | Err(_) => Peers::Unknown,
+            Ok(Ok(found)) if is_loopback(&found) => PeerLocation::Here,
+            Ok(Ok(_)) => PeerLocation::Elsewhere,
+            Ok(Err(_)) | Err(_) => PeerLocation::Unknown,
         }
     });
     let found = futures_util::future::join_all(look_ups).await;
-    if found.contains(&Peers::Elsewhere) {
-        Peers::Elsewhere
-    } else if found.is_empty() || found.contains(&Peers::Here) {
-        Peers::Here
+    if found.contains(&PeerLocation::Elsewhere) {
+        PeerLocation::Elsewhere
+    } else if found.is_empty() || found.contains(&PeerLocation::Here) {
+        PeerLocation::Here
     } else {
-        Peers::Unknown
+        PeerLocation::Unknown
     }
 }
 
@@ -72,16 +73,16 @@ mod tests {
     use crate::options::NodeConfig;
 
     #[tokio::test]
-    async fn a_cluster_on_one_host_is_told_from_one_on_several() {
+    async fn peers_on_this_host_are_distinguished_from_peers_elsewhere() {
         let node =
             |rpc: &&str| NodeConfig { data: "d".into(), rpc: (*rpc).into(), store: "h:1".into(), transport: None };
         for (addresses, found) in [
-            (&["box:1"][..], Peers::Here),
-            (&["box:1", "box:2", "box:3"], Peers::Here),
-            (&["box:1", "localhost:2", "127.0.0.9:3"], Peers::Here),
-            (&["box:1", "[::1]:2", "[::ffff:127.0.0.1]:3"], Peers::Here),
-            (&["box:1", "box:2", "10.0.0.3:3"], Peers::Elsewhere),
-            (&["box:1", "[2001:db8::1]:2"], Peers::Elsewhere),
+            (&["box:1"][..], PeerLocation::Here),
+            (&["box:1", "box:2", "box:3"], PeerLocation::Here),
+            (&["box:1", "localhost:2", "127.0.0.9:3"], PeerLocation::Here),
+            (&["box:1", "[::1]:2", "[::ffff:127.0.0.1]:3"], PeerLocation::Here),
+            (&["box:1", "box:2", "10.0.0.3:3"], PeerLocation::Elsewhere),
+            (&["box:1", "[2001:db8::1]:2"], PeerLocation::Elsewhere),
         ] {
             let config = Options::of_nodes(addresses.iter().map(node).collect());
             assert_eq!(peers(&config, 0).await, found, "{addresses:?}");

@@ -9,7 +9,7 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use tokio::net::UnixListener;
 
-/// Removes its file when it is dropped.
+/// A listening Unix socket. Dropping it removes its file.
 #[derive(Debug)]
 pub(super) struct UnixSocket {
     pub(super) listener: UnixListener,
@@ -17,7 +17,8 @@ pub(super) struct UnixSocket {
 }
 
 impl UnixSocket {
-    /// Replaces the socket of a process that was killed, but no other file and no socket in use.
+    /// Listens at `path`. Replaces a socket file that a killed process left behind, but never
+    /// another kind of file or a socket in use.
     pub(super) fn bind(path: &Path) -> io::Result<UnixSocket> {
         if is_abandoned(path) {
             fs::remove_file(path)?;
@@ -33,6 +34,7 @@ impl Drop for UnixSocket {
     }
 }
 
+/// Whether `path` is a socket file on which no process listens.
 fn is_abandoned(path: &Path) -> bool {
     let connect = || {
         let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;

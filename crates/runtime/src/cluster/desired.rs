@@ -13,36 +13,36 @@ use paxos_model::replica::settings::Settings;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 
-/// What an operator wants.
+/// The membership change that an operator requests, stated as its result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the variants explain their fields")]
 pub enum Desired {
-    /// There is a node at these addresses, and this becomes of it.
+    /// A member exists at these addresses. `promotion` says whether it becomes a voter.
     Add {
         rpc: String,
         http: String,
-        /// Whether the operator has given the address for clients.
+        /// Whether the operator gave `http`, the client address, explicitly.
         is_told: bool,
         promotion: Promotion,
     },
-    /// The node votes, once it has caught up.
+    /// The node becomes a voter once it has caught up.
     Votes(Id),
-    /// The node learns, and does not vote.
+    /// The node is a learner, and does not vote.
     Learns(Id),
-    /// The node is no member.
+    /// The node is removed from the cluster.
     Gone(Id),
-    /// The node is reached at these addresses; `None` leaves one as it is.
+    /// The node has these addresses. `None` leaves an address unchanged.
     At { node: Id, rpc: Option<String>, http: Option<String> },
 }
 
-/// What comes next.
+/// The next step of a membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Everything is as desired. The node is the one that the request is about.
+    /// The change is complete. Holds the node that the request is about.
     Done(Id),
-    /// This must be applied.
+    /// The caller must submit this operation to the log.
     Act(Act<Command>),
-    /// The change before must be complete.
+    /// The caller must wait until the previous membership change is complete.
     Wait,
     /// The desired membership cannot be reached, for this reason.
     Refused(String),
@@ -54,15 +54,16 @@ fn members_of(settings: &Settings) -> Members {
     settings.latest().members.iter().map(|(node, role)| (*node, *role)).collect()
 }
 
-/// Refuses an address that another node has. The caller compares the addresses `rpc`.
-fn in_use(node: Id, known: &Registration, new: &Registration) -> Option<Step> {
+/// Returns a refusal if `new` uses an address that `node` has registered in `known`. Equal `rpc`
+/// addresses are not detected here: the caller compares them.
+fn address_conflict(node: Id, known: &Registration, new: &Registration) -> Option<Step> {
     let is_known = !new.http.is_empty() && [&known.http, &known.rpc].contains(&&new.http);
     let address = if is_known { &new.http } else { Some(&new.rpc).filter(|rpc| **rpc == known.http)? };
     Some(Step::Refused(format!("node {} has {address} already", usize::from(node))))
 }
 
-/// Whether a node with this registration takes the place of `node`. It may then have its addresses.
-fn takes_place(node: Id, known: &Registration) -> bool {
+/// Whether the node with the registration `known` replaces `node`, and so may use its addresses.
+fn is_replacement_of(node: Id, known: &Registration) -> bool {
     known.promotion == Promotion::Replaces(node)
 }
 
@@ -71,7 +72,7 @@ fn register(settings: &Settings, node: Id, registration: Registration) -> Step {
 }
 
 impl Desired {
-    /// The existing member that the request is about.
+    /// Returns the existing member that the request is about.
     fn member(&self) -> Option<Id> {
         match *self {
             Desired::Add { .. } => None,
@@ -79,12 +80,13 @@ impl Desired {
         }
     }
 
-    /// The next step. `is_complete` says that the latest change of the members is.
+    /// Plans the next step. `is_complete` says whether the latest membership change is complete.
     pub fn next_step(&self, settings: &Settings, is_complete: bool) -> Step {
         self.step(settings, is_complete, |node| format!("kv member remove {node}"))
     }
 
-    /// The same, where refusals tell the `removal` of a member in the caller's terms.
+    /// Like [`Desired::next_step`]. `removal` formats the caller's command for removing a member,
+    /// which some refusals suggest.
     #[doc(hidden)]
     pub fn step(&self, settings: &Settings, is_complete: bool, removal: fn(usize) -> String) -> Step {
         let members = members_of(settings);
@@ -94,7 +96,7 @@ impl Desired {
             let number = usize::from(node);
             return match self {
                 _ if !settings.has_had(node) => Step::Refused(format!("there is no node {number}")),
-                // Until then the others may need what only this node has stored.
+                // Until the removal is complete, the others may need data that only this node has.
                 Desired::Gone(_) if !is_complete => Step::Wait,
                 Desired::Gone(_) => Step::Done(node),
                 _ => Step::Refused(format!("node {number} was removed, and its number is not used again")),
@@ -108,7 +110,7 @@ impl Desired {
                     promotion: *promotion,
                     ..Default::default()
                 };
-                self.add(settings, &members, (new, *is_told), is_complete, removal)
+                self.add(settings, &members, new, *is_told, is_complete, removal)
             }
             Desired::Votes(node) => {
                 let known = registration(*node);
@@ -131,19 +133,21 @@ impl Desired {
             Desired::Gone(_) => self.change(settings, is_complete),
             Desired::At { node, rpc, http } => {
                 let known = registration(*node);
-                let or = |new: &Option<String>, old| new.as_deref().map_or(old, Into::into);
+                let or_keep = |new: &Option<String>, old| new.as_deref().map_or(old, Into::into);
                 let moved = Registration {
-                    rpc: or(rpc, known.rpc.clone()),
-                    http: or(http, known.http.clone()),
+                    rpc: or_keep(rpc, known.rpc.clone()),
+                    http: or_keep(http, known.http.clone()),
                     ..known.clone()
                 };
-                // Whether the node answers at a new `rpc` is found out by asking it.
+                // This only checks for conflicts. The caller dials a new `rpc` to see if the node
+                // answers.
                 let mut others =
                     settings.registered.iter().filter(|(other, _)| other != node && members.contains_key(other));
                 let taken = others.find_map(|(other, theirs)| {
-                    let is_theirs = moved.rpc != known.rpc && moved.rpc == theirs.rpc && !takes_place(*node, theirs);
+                    let is_theirs =
+                        moved.rpc != known.rpc && moved.rpc == theirs.rpc && !is_replacement_of(*node, theirs);
                     let taken = || Step::Refused(format!("node {} has {} already", usize::from(*other), moved.rpc));
-                    in_use(*other, theirs, &moved).or_else(|| is_theirs.then(taken))
+                    address_conflict(*other, theirs, &moved).or_else(|| is_theirs.then(taken))
                 });
                 match taken {
                     _ if moved == known => Step::Done(*node),
@@ -154,32 +158,35 @@ impl Desired {
         }
     }
 
-    /// The next step towards a node at the addresses of `new`.
+    /// Plans the next step towards a member at the addresses of `new`.
     fn add(
         &self,
         settings: &Settings,
         members: &Members,
-        (new, is_told): (Registration, bool),
+        new: Registration,
+        is_http_explicit: bool,
         is_complete: bool,
         removal: fn(usize) -> String,
     ) -> Step {
         let promotion = new.promotion;
-        let votes = |node| Step::Refused(format!("node {} has this address, and votes already", usize::from(node)));
-        let of_members = || settings.registered.iter().filter(|(node, _)| members.contains_key(node));
-        let mut here = of_members().filter(|(_, known)| known.rpc == new.rpc);
+        let already_votes =
+            |node| Step::Refused(format!("node {} has this address, and votes already", usize::from(node)));
+        let registered_members = || settings.registered.iter().filter(|(node, _)| members.contains_key(node));
+        let mut at_address = registered_members().filter(|(_, known)| known.rpc == new.rpc);
         let old = if let Promotion::Replaces(old) = promotion { Some(old) } else { None };
-        let taken = of_members().find_map(|(node, known)| {
-            // A node that takes the place of another one may also have its addresses.
-            if Some(*node) != old && known.rpc != new.rpc { in_use(*node, known, &new) } else { None }
+        let taken = registered_members().find_map(|(node, known)| {
+            // A replacement may use the addresses of the node that it replaces.
+            if Some(*node) != old && known.rpc != new.rpc { address_conflict(*node, known, &new) } else { None }
         });
-        if let Some((node, known)) = here.clone().find(|(_, known)| known.promotion == promotion) {
-            let is_wrong = is_told && known.store.is_empty() && known.http != new.http;
+        if let Some((node, known)) = at_address.clone().find(|(_, known)| known.promotion == promotion) {
+            let has_wrong_http = is_http_explicit && known.store.is_empty() && known.http != new.http;
             return match (members.get(node), promotion) {
-                // Once it has started, the node itself says where clients reach it.
-                _ if is_wrong => {
+                // Only the client address of a node that has never started is corrected here. After
+                // its first start, the node registers that address itself.
+                _ if has_wrong_http => {
                     taken.unwrap_or_else(|| register(settings, *node, Registration { http: new.http, ..known.clone() }))
                 }
-                (Some(Role::Voter), Promotion::Never) => votes(*node),
+                (Some(Role::Voter), Promotion::Never) => already_votes(*node),
                 _ => Step::Done(*node),
             };
         }
@@ -191,20 +198,20 @@ impl Desired {
             let replaces = |(node, known): &&(Id, Registration)| {
                 known.promotion == promotion && members.get(node) == Some(&Role::Learner)
             };
-            if let Some((other, _)) = of_members().find(replaces) {
+            if let Some((other, _)) = registered_members().find(replaces) {
                 let other = usize::from(*other);
                 return Step::Refused(format!(
-                    "node {other} is to replace node {number} already; `{}` ends that",
+                    "node {other} is already replacing node {number}; `{}` cancels that",
                     removal(other)
                 ));
             }
         }
-        if let Some((node, known)) = here.find(|(node, _)| Some(*node) != old) {
+        if let Some((node, known)) = at_address.find(|(node, _)| Some(*node) != old) {
             return match (members.get(node), old) {
                 (Some(Role::Voter), None) if promotion == Promotion::Votes => Step::Done(*node),
-                (Some(Role::Voter), _) => votes(*node),
+                (Some(Role::Voter), _) => already_votes(*node),
                 _ if matches!(known.promotion, Promotion::Replaces(_)) => Step::Refused(format!(
-                    "node {0} has this address, and is to replace another one; `{1}` ends that",
+                    "node {0} has this address, and is already replacing another node; `{1}` cancels that",
                     usize::from(*node),
                     removal(usize::from(*node))
                 )),
@@ -214,18 +221,18 @@ impl Desired {
         if let Some(taken) = taken {
             return taken;
         }
-        // An interruption may have left the latest learner without an address.
+        // An interrupted request may have added a learner without registering its address.
         let is_latest = |node: &Id| usize::from(*node) + 1 == settings.next_number;
-        let is_unnamed = |(node, role): &(&Id, &Role)| {
+        let is_unregistered = |(node, role): &(&Id, &Role)| {
             **role == Role::Learner && is_latest(node) && settings.registration(**node).is_none()
         };
-        match members.iter().find(is_unnamed) {
+        match members.iter().find(is_unregistered) {
             Some((node, _)) => register(settings, *node, new),
             None => self.change(settings, is_complete),
         }
     }
 
-    /// Names the members that the desired leads to at once.
+    /// Plans the operation that changes the set of members or their roles.
     fn change(&self, settings: &Settings, is_complete: bool) -> Step {
         let mut members = members_of(settings);
         match self {
@@ -262,12 +269,12 @@ impl Desired {
         settings.registered.iter().filter(is_pending).map(|(node, _)| usize::from(*node) as u64).collect()
     }
 
-    /// How many nodes vote before and after the desired has come true.
+    /// Returns the number of voters before and after this change.
     pub fn voters(&self, settings: &Settings) -> (usize, usize) {
         let voters = |members: &Members| members.values().filter(|role| **role == Role::Voter).count();
         let before = members_of(settings);
         let mut after = before.clone();
-        // Learners that are to vote do so afterwards.
+        // Learners that await promotion count as voters after the change.
         for node in self.not_voting_yet(settings).into_iter().map(|node| Id::from(node as usize)) {
             after.insert(node, Role::Voter);
             if let Some(Promotion::Replaces(old)) = settings.registration(node).map(|known| known.promotion) {
@@ -276,10 +283,10 @@ impl Desired {
         }
         match self {
             Desired::Add { promotion, rpc, .. } => {
-                let is_here = |(node, known): &&(Id, Registration)| {
+                let is_at_address = |(node, known): &&(Id, Registration)| {
                     before.contains_key(node) && *known.rpc == **rpc && *promotion != Promotion::Replaces(*node)
                 };
-                let known = settings.registered.iter().find(is_here).map(|(node, _)| *node);
+                let known = settings.registered.iter().find(is_at_address).map(|(node, _)| *node);
                 let node = known.unwrap_or(settings.next_number.into());
                 if *promotion != Promotion::Never {
                     after.insert(node, Role::Voter);
@@ -300,7 +307,7 @@ impl Desired {
     }
 }
 
-/// The voters after `act`, if they are others than in `settings`.
+/// Returns the voters after `act`, or `None` if `act` does not change the voters in `settings`.
 #[doc(hidden)]
 pub fn new_voters<C: Value>(settings: &Settings, act: &Act<C>) -> Option<Vec<(Id, Role)>> {
     let Act::ChangeMembers { members, .. } = act else { return None };
@@ -308,7 +315,7 @@ pub fn new_voters<C: Value>(settings: &Settings, act: &Act<C>) -> Option<Vec<(Id
     (!settings.latest().voters().eq(voters.iter().map(|(node, _)| *node))).then_some(voters)
 }
 
-/// The same act for another machine; `None` if it has a command.
+/// Converts the operation to another state machine type. Returns `None` for application commands.
 #[doc(hidden)]
 pub fn of_replica<A: Value, B: Value>(act: Act<A>) -> Option<Act<B>> {
     Some(match act {
@@ -334,7 +341,7 @@ mod tests {
     use paxos_model::replica::message::{Entry, Operation, OperationId, SessionId};
     use std::sync::Arc;
 
-    /// The applied state of a cluster, in which each step of a desired is carried out.
+    /// The applied state of a cluster, to which the tests apply the planned steps.
     struct Cluster(Executor<Kv>);
 
     impl Cluster {
@@ -361,8 +368,8 @@ mod tests {
             self.0.apply(slot, &entry, &Configuration::of_voters(1));
         }
 
-        /// Carries out `desired`, and returns the node that it is about.
-        fn grant(&mut self, desired: &Desired) -> Result<usize, String> {
+        /// Applies steps until `desired` is reached, and returns the node that it is about.
+        fn carry_out(&mut self, desired: &Desired) -> Result<usize, String> {
             for _ in 0..1000 {
                 match desired.next_step(self.settings(), Common::of(&self.0).is_complete) {
                     Step::Done(node) => return Ok(node.into()),
@@ -384,24 +391,24 @@ mod tests {
     }
 
     #[test]
-    fn a_wish_comes_true_once_however_often_it_is_given() {
+    fn a_repeated_request_takes_effect_only_once() {
         let mut cluster = Cluster::new(2);
-        assert_eq!(cluster.grant(&add("a:1", Promotion::Votes)), Ok(2));
-        assert_eq!(cluster.grant(&add("a:1", Promotion::Votes)), Ok(2));
-        assert_eq!(cluster.grant(&add("b:1", Promotion::Never)), Ok(3));
+        assert_eq!(cluster.carry_out(&add("a:1", Promotion::Votes)), Ok(2));
+        assert_eq!(cluster.carry_out(&add("a:1", Promotion::Votes)), Ok(2));
+        assert_eq!(cluster.carry_out(&add("b:1", Promotion::Never)), Ok(3));
         let since = cluster.settings().since;
-        assert_eq!(cluster.grant(&Desired::Learns(3.into())), Ok(3));
+        assert_eq!(cluster.carry_out(&Desired::Learns(3.into())), Ok(3));
         assert_eq!(cluster.settings().since, since, "nothing had to change");
-        assert_eq!(cluster.grant(&Desired::Votes(3.into())), Ok(3));
+        assert_eq!(cluster.carry_out(&Desired::Votes(3.into())), Ok(3));
         assert_eq!(cluster.settings().registration(3.into()).map(|of| of.promotion), Some(Promotion::Votes));
-        assert_eq!(cluster.grant(&Desired::Learns(1.into())), Ok(1));
-        assert_eq!(cluster.grant(&Desired::Gone(2.into())), Ok(2));
-        assert_eq!(cluster.grant(&Desired::Gone(2.into())), Ok(2));
+        assert_eq!(cluster.carry_out(&Desired::Learns(1.into())), Ok(1));
+        assert_eq!(cluster.carry_out(&Desired::Gone(2.into())), Ok(2));
+        assert_eq!(cluster.carry_out(&Desired::Gone(2.into())), Ok(2));
         use Role::{Learner, Voter};
         assert_eq!(cluster.members(), [(0, Voter), (1, Learner), (3, Learner)]);
-        assert_eq!(cluster.grant(&add("a:1", Promotion::Votes)), Ok(4), "the number is not used again");
+        assert_eq!(cluster.carry_out(&add("a:1", Promotion::Votes)), Ok(4), "the number is not used again");
         let to = Desired::At { node: 4.into(), rpc: Some("c:1".into()), http: None };
-        assert_eq!((cluster.grant(&to), cluster.grant(&to)), (Ok(4), Ok(4)));
+        assert_eq!((cluster.carry_out(&to), cluster.carry_out(&to)), (Ok(4), Ok(4)));
         let registration = cluster.settings().registration(4.into()).expect("it has registered");
         assert_eq!((&*registration.rpc, &*registration.http), ("c:1", "http-a:1"));
         let at = |rpc: &str, http: &str| Desired::Add {
@@ -411,14 +418,14 @@ mod tests {
             promotion: Promotion::Votes,
         };
         for wrong in [at("d:1", "http-a:1"), at("d:1", "c:1"), at("http-a:1", "d:1")] {
-            assert!(cluster.grant(&wrong).is_err_and(|why| why.starts_with("node 4 has ")), "{wrong:?}");
+            assert!(cluster.carry_out(&wrong).is_err_and(|why| why.starts_with("node 4 has ")), "{wrong:?}");
         }
         let to = Desired::At { node: 3.into(), rpc: None, http: Some("c:1".into()) };
-        assert!(cluster.grant(&to).is_err());
+        assert!(cluster.carry_out(&to).is_err());
     }
 
     #[test]
-    fn a_change_of_the_members_is_complete_once_the_last_slot_before_that_is_applied() {
+    fn a_membership_change_is_complete_once_all_slots_below_complete_at_are_applied() {
         let mut cluster = Cluster::new(1);
         assert!(Common::of(&cluster.0).is_complete, "nothing was changed");
         let desired = add("a:1", Promotion::Votes);
@@ -431,17 +438,17 @@ mod tests {
     }
 
     #[test]
-    fn an_interrupted_addition_is_taken_up_again() {
+    fn an_interrupted_addition_is_resumed() {
         let mut cluster = Cluster::new(1);
         let desired = add("a:1", Promotion::Votes);
         let Step::Act(act) = desired.next_step(cluster.settings(), true) else { panic!("a member is added") };
         cluster.apply(Some(act));
-        assert_eq!(cluster.grant(&desired), Ok(1));
+        assert_eq!(cluster.carry_out(&desired), Ok(1));
         assert_eq!(cluster.members().len(), 2);
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn impossible_changes_are_refused() {
         let mut cluster = Cluster::new(1);
         for (desired, why) in [
             (Desired::Gone(0.into()), "only node that votes"),
@@ -449,26 +456,29 @@ mod tests {
             (Desired::Gone(1.into()), "no node 1"),
             (add("a:1", Promotion::Replaces(1.into())), "no node 1"),
         ] {
-            let refused = cluster.grant(&desired).expect_err("it is refused");
+            let refused = cluster.carry_out(&desired).expect_err("it is refused");
             assert!(refused.contains(why), "{refused}");
         }
-        assert_eq!(cluster.grant(&add("a:1", Promotion::Never)), Ok(1));
+        assert_eq!(cluster.carry_out(&add("a:1", Promotion::Never)), Ok(1));
         let other = Desired::Add { rpc: "a:1".into(), http: "h:2".into(), is_told: true, promotion: Promotion::Never };
-        assert_eq!(cluster.grant(&other), Ok(1), "a typing error is mended");
+        assert_eq!(cluster.carry_out(&other), Ok(1), "a mistyped address is corrected");
         assert_eq!(cluster.settings().registration(1.into()).map(|of| &*of.http), Some("h:2"));
         let replace = |rpc, old: usize| add(rpc, Promotion::Replaces(old.into()));
-        assert!(cluster.grant(&replace("a:1", 7)).is_err_and(|why| why.contains("no node 7")), "a known address");
-        assert_eq!(cluster.grant(&add("b:1", Promotion::Never)), Ok(2));
-        assert_eq!(cluster.grant(&replace("b:1", 2)), Ok(3), "the new node has the address of the old one");
-        assert_eq!(cluster.grant(&replace("b:1", 2)), Ok(3));
-        assert!(cluster.grant(&replace("c:1", 2)).is_err_and(|why| why.contains("already")));
-        assert_eq!((cluster.grant(&Desired::Gone(3.into())), cluster.grant(&Desired::Gone(2.into()))), (Ok(3), Ok(2)));
-        assert_eq!(cluster.grant(&Desired::Gone(1.into())), Ok(1));
-        assert!(cluster.grant(&Desired::Votes(1.into())).is_err_and(|why| why.contains("was removed")));
+        assert!(cluster.carry_out(&replace("a:1", 7)).is_err_and(|why| why.contains("no node 7")), "a known address");
+        assert_eq!(cluster.carry_out(&add("b:1", Promotion::Never)), Ok(2));
+        assert_eq!(cluster.carry_out(&replace("b:1", 2)), Ok(3), "the new node has the address of the old one");
+        assert_eq!(cluster.carry_out(&replace("b:1", 2)), Ok(3));
+        assert!(cluster.carry_out(&replace("c:1", 2)).is_err_and(|why| why.contains("already")));
+        assert_eq!(
+            (cluster.carry_out(&Desired::Gone(3.into())), cluster.carry_out(&Desired::Gone(2.into()))),
+            (Ok(3), Ok(2))
+        );
+        assert_eq!(cluster.carry_out(&Desired::Gone(1.into())), Ok(1));
+        assert!(cluster.carry_out(&Desired::Votes(1.into())).is_err_and(|why| why.contains("was removed")));
     }
 
     #[test]
-    fn a_wish_tells_how_many_nodes_will_vote() {
+    fn a_request_predicts_the_number_of_voters() {
         let mut cluster = Cluster::new(3);
         for (desired, after) in [
             (add("a:1", Promotion::Votes), 4),
@@ -481,7 +491,7 @@ mod tests {
             assert_eq!(desired.voters(cluster.settings()), (3, after), "{desired:?}");
         }
         // A node that was added votes once it has caught up.
-        assert_eq!(cluster.grant(&add("a:1", Promotion::Votes)), Ok(3));
+        assert_eq!(cluster.carry_out(&add("a:1", Promotion::Votes)), Ok(3));
         assert_eq!(add("b:1", Promotion::Votes).voters(cluster.settings()), (3, 5));
         assert_eq!(Desired::Gone(0.into()).not_voting_yet(cluster.settings()), [3]);
     }

@@ -1,15 +1,15 @@
-//! The one policy for the history: when the store compacts without being asked.
+//! The compaction policy: decides when the store compacts its history without a client's request.
 //!
-//! Each rule names a command that is due, and [`run`] proposes them.
+//! Each rule returns a maintenance command if one is due, and [`run`] proposes these commands.
 //!
 //! | rule | applied by | compacts |
 //! |---|---|---|
-//! | retention | the leader | as the operator has asked |
-//! | memory | the leader, and a node that is short of it | by age and size: see [`Retention`] |
-//! | space | a node that is short of it | all; with a retention, the oldest part |
-//! | deleted values | the leader | the revision of a client's compaction, if that deleted much |
+//! | retention | the leader | what the operator's retention no longer covers |
+//! | memory | the leader, and any node short of memory | by age and size: see [`Retention`] |
+//! | space | any node short of space | all history; with a retention, only the oldest part |
+//! | deleted values | the leader | the revision that a client compacted to, if it deleted much |
 //!
-//! The leader also sweeps what is compacted, and forgets old idempotency keys.
+//! The leader also frees compacted revisions (a *sweep*), and forgets old idempotency keys.
 
 use super::maintenance::{Limits, Samples, submit, until_level};
 use crate::memory::{Headroom, Pressure};
@@ -22,114 +22,150 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
-/// The time between two looks at the history.
+/// The interval at which the rules are evaluated.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The time between two entries of a node that is out of memory and has no history to trim.
+/// The minimum time between two sweeps by a node that is out of memory and has nothing to compact.
 const STUCK_PAUSE: Duration = Duration::from_secs(1);
-/// The time between two compactions while values wait for the space of the history.
+/// The time between two compactions while writes wait for the space that the history occupies.
 const SHORT_PAUSE: Duration = Duration::from_millis(200);
-/// A full follower compacts for this time, and then again after deletes or after [`RETRY_PAUSE`].
+/// How long one attempt of a full follower to free space by compacting lasts.
 const TRY_TIME: Duration = Duration::from_secs(5);
+/// A full follower begins another attempt after this time, or earlier if keys were deleted.
 const RETRY_PAUSE: Duration = Duration::from_secs(300);
-/// The time in which a nearly full store frees the space of its log, or of a trim.
+/// How long a nearly full store is given to free space from its log or from the last compaction.
 const FREEING_TIME: Duration = Duration::from_secs(1);
-/// How long the revision of a client's compaction stays readable in any case.
+/// The minimum time for which the revision that a client compacted to stays readable.
 const DELETED_TIME: Duration = Duration::from_secs(5);
-/// It stays for good unless it has deleted so many bytes, and a quarter of what the keys take.
+/// That revision is then compacted too, but only if it deleted at least this many bytes, and at
+/// least a quarter of the size of the current keys.
 const DELETED_BYTES_MIN: u64 = 16 << 20;
 
-/// Keeps one full disk from keeping the history of all nodes empty, which would end their paged
-/// listings and resumed watches. It holds the size of the keys when the last try began.
+/// Limits how often a follower with a full disk compacts. Otherwise it would keep the history of
+/// all nodes empty, which would break paged listings and resumed watches.
 #[derive(Default)]
-struct Tries(Option<(u64, Instant)>);
+struct Tries(Option<CompactionAttempt>);
+
+/// A period in which a full follower may compact.
+struct CompactionAttempt {
+    /// The size of the current keys when the attempt began, in bytes.
+    present_bytes: u64,
+    began_at: Instant,
+}
 
 impl Tries {
+    /// Returns whether this node may compact for space at `now`.
     fn allow(&mut self, is_full_follower: bool, present_bytes: u64, now: Instant) -> bool {
-        self.0.take_if(|(bytes, begun)| !is_full_follower || present_bytes < *bytes || now >= *begun + RETRY_PAUSE);
-        !is_full_follower || now < self.0.get_or_insert((present_bytes, now)).1 + TRY_TIME
+        self.0.take_if(|last| {
+            !is_full_follower || present_bytes < last.present_bytes || now >= last.began_at + RETRY_PAUSE
+        });
+        if !is_full_follower {
+            return true;
+        }
+        let attempt = self.0.get_or_insert(CompactionAttempt { present_bytes, began_at: now });
+        now < attempt.began_at + TRY_TIME
     }
 }
 
-/// What a node lacks. A compaction for that may break the operator's retention.
+/// The resource that a node is short of. A compaction to free it may override the retention that
+/// the operator has configured.
 #[derive(PartialEq)]
 enum Shortage {
     Memory,
     Space,
 }
 
+/// The command that a rule wants proposed, if any, and the shortage that forces it.
 type Due = Option<(Maintenance, Option<Shortage>)>;
 type State = Arc<Executor<Mvcc>>;
 
-/// What the rules remember from one look to the next.
+/// The state that the rules keep between two evaluations.
 #[derive(Default)]
 pub struct Policy {
-    /// The number under which this node declares its quota. Without it, no quota is kept.
+    /// This node's number, under which it declares its memory quota. `None` disables the memory
+    /// rule.
     number: Option<u64>,
     store_bytes_max: u64,
-    leads: bool,
-    asked_for: Option<AutoCompaction>,
+    is_leader: bool,
+    /// Applies the operator's retention, if one is configured.
+    auto_compaction: Option<AutoCompaction>,
+    /// Tracks the age of revisions for the memory rule.
     ages: Retention,
     freed_memory_at: Option<Instant>,
-    /// The revision at the last look at the space. Watchers that keep up have read it since.
+    /// The revision at the previous space check. Watchers that keep up have read it by now.
     earlier_revision: Option<Revision>,
     tries: Tries,
     nearly_full_since: Option<Instant>,
-    /// The revision of the last compaction by a client, and when to look at what it has left.
-    by_client: (Revision, Option<Instant>),
+    /// The revision of the last compaction by a client.
+    client_compaction: Revision,
+    /// When to check how much that revision has deleted. `None` if there is nothing to check.
+    check_deleted_at: Option<Instant>,
 }
 
 impl Policy {
-    /// `kept` is the operator's retention.
-    pub fn new(number: Option<u64>, kept: Option<HistoryRetention>, store_bytes_max: u64) -> Policy {
-        let ages = if kept.is_some() { Retention::by_size_only() } else { Retention::default() };
-        Policy { number, store_bytes_max, asked_for: kept.map(AutoCompaction::new), ages, ..Policy::default() }
+    /// Creates the policy for node `number`. `retention` is the operator's retention, if any.
+    pub fn new(number: Option<u64>, retention: Option<HistoryRetention>, store_bytes_max: u64) -> Policy {
+        let ages = if retention.is_some() { Retention::by_size_only() } else { Retention::default() };
+        Policy {
+            number,
+            store_bytes_max,
+            auto_compaction: retention.map(AutoCompaction::new),
+            ages,
+            ..Policy::default()
+        }
     }
 
+    /// The retention rule. Also publishes the oldest revision that the operator wants to keep.
     fn retention(&mut self, node: &NodeHandle<Mvcc>, store: &Mvcc, now_ms: u64) -> Due {
         store.ceiling()?;
         self.ages.observe(now_ms, store.revision());
-        let due = self.asked_for.as_mut().and_then(|it| it.due(now_ms, store));
-        let oldest_wanted = self.asked_for.as_ref().map(|it| it.oldest_wanted(now_ms, store));
+        let due = self.auto_compaction.as_mut().and_then(|it| it.due(now_ms, store));
+        let oldest_wanted = self.auto_compaction.as_ref().map(|it| it.oldest_wanted(now_ms, store));
         node.vitals().set_retention(oldest_wanted.or((store.history_bytes_max() != BY_AGE).then_some(0)));
-        Some((due.filter(|_| self.leads)?, None))
+        Some((due.filter(|_| self.is_leader)?, None))
     }
 
+    /// The memory rule.
     async fn memory(&mut self, node: &NodeHandle<Mvcc>, state: State, now_ms: u64) -> Due {
         let number = state.machine.ceiling().and(self.number)?;
         let pressure = node.memory.pressure();
         if pressure >= Pressure::Short || Mvcc::lacks_memory(&state) {
-            let detail = "its quota is nearly used: it refuses values if need be, and serves reads and deletes";
+            let detail =
+                "the memory quota is nearly used up: writes may be refused, but reads and deletes are still served";
             log_throttle::warn("the node or its cluster is short of memory", "memory", detail);
         }
-        // No trim brings an outgrown node back within its quota. It would keep the history of all
-        // nodes empty, so it trims only in order not to drop out.
+        // If the data has outgrown this node, no compaction brings the node back within its quota,
+        // and trying would keep the history of all nodes empty. So such a node compacts only when
+        // its headroom runs out, to avoid dropping out of the cluster.
         let may_help = !Mvcc::has_outgrown(&state, number) || node.memory.headroom() != Headroom::Enough;
         let is_short = pressure >= Pressure::Short && may_help;
         let quota = Mvcc::memory_quota(&state).filter(|_| !is_short).unwrap_or(node.memory.quota());
         let shortage = (is_short || state.machine.history_bytes_max() == BY_AGE).then_some(Shortage::Memory);
-        // The log that was kept for a silent member goes only with a snapshot of a later slot.
+        // Log entries that were kept for an unreachable member are freed only by a snapshot of a
+        // later slot. So the node proposes sweeps, which advance the log.
         let has_paused = self.freed_memory_at.is_none_or(|at| at.elapsed() >= STUCK_PAUSE);
         let mut due = (is_short && pressure == Pressure::Exhausted && has_paused).then_some(Maintenance::Sweep);
-        if (self.leads || is_short) && state.machine.history_bytes() > 0 {
+        if (self.is_leader || is_short) && state.machine.history_bytes() > 0 {
             let ages = self.ages.clone();
             due = spawn_blocking(move || ages.due(now_ms, &state.machine, quota, is_short)).await.ok()?.or(due);
         }
         due.inspect(|_| self.freed_memory_at = Some(Instant::now())).map(|due| (due, shortage))
     }
 
-    /// A delete alone frees no space. A store may also be so small that the history would fill it.
+    /// The space rule. A delete frees no space until it is compacted. The rule also keeps the
+    /// history from filling a small store.
     fn space(&mut self, node: &NodeHandle<Mvcc>, store: &Mvcc, now: Instant) -> Due {
-        let (usage, room) = node.vitals().space();
+        let (usage, reserve) = node.vitals().space();
         let is_full = node.status().borrow().full;
-        let is_tight = is_full || room.is_some_and(|room| room.is_tight);
-        let is_full_follower = is_full && !self.leads;
-        // A follower that cannot even hold the present keys leaves the history to the others.
+        let is_tight = is_full || reserve.is_some_and(|reserve| reserve.is_tight);
+        let is_full_follower = is_full && !self.is_leader;
+        // Compacting cannot help a follower whose store is too small even for the current keys.
         let may_help = self.tries.allow(is_full_follower, store.present_bytes(), now)
             && !(is_full_follower && store.present_bytes() > usage.limit);
         let last = self.earlier_revision.replace(store.revision()).filter(|_| may_help && store.history_bytes() > 0)?;
         let lacks_disk = is_tight && (usage.limit < self.store_bytes_max || !usage.is_nearly_full());
         let revision = if node.vitals().has_retention() && !is_full && !lacks_disk {
-            // The log goes first, unless the store is beyond its limit. Then a fifth is made free.
+            // First give the store time to free its log, unless it is beyond its limit. Then
+            // compact enough to free a fifth of the store.
             self.nearly_full_since = usage.is_nearly_full().then(|| self.nearly_full_since.unwrap_or(now));
             self.nearly_full_since.take_if(|since| now >= *since + FREEING_TIME || usage.used > usage.limit)?;
             (!store.needs_sweep()).then(|| store.revision_that_frees(usage.used - usage.limit / 5 * 4, last))?
@@ -140,17 +176,19 @@ impl Policy {
             .then_some((Maintenance::Trim(revision), Some(Shortage::Space)))
     }
 
-    /// A client's compaction keeps the values that its own revision has deleted.
+    /// The rule for deleted values. A client's compaction keeps the values that were deleted in the
+    /// revision that it compacts to. This rule frees them if they are large.
     async fn deleted_values(&mut self, state: State, now: Instant) -> Due {
-        let revision = self.leads.then(|| state.machine.compacted_by_client())?;
-        if self.by_client.0 != revision {
-            self.by_client = (revision, Some(now + DELETED_TIME));
+        let revision = self.is_leader.then(|| state.machine.compacted_by_client())?;
+        if self.client_compaction != revision {
+            self.client_compaction = revision;
+            self.check_deleted_at = Some(now + DELETED_TIME);
         }
-        self.by_client.1.filter(|due| now >= *due && revision == state.machine.compacted())?;
-        let least = DELETED_BYTES_MIN.max(state.machine.present_bytes() / 4);
+        self.check_deleted_at.filter(|due| now >= *due && revision == state.machine.compacted())?;
+        let threshold = DELETED_BYTES_MIN.max(state.machine.present_bytes() / 4);
         let bytes = spawn_blocking(move || state.machine.compacted_revision_bytes()).await.unwrap_or(0);
-        self.by_client.1.take_if(|_| bytes < least);
-        (bytes >= least).then_some((Maintenance::Trim(revision), None))
+        self.check_deleted_at.take_if(|_| bytes < threshold);
+        (bytes >= threshold).then_some((Maintenance::Trim(revision), None))
     }
 }
 
@@ -159,8 +197,8 @@ pub async fn run(node: &NodeHandle<Mvcc>, mut policy: Policy, limits: Limits) ->
     until_level(node, LEVEL).await?;
     let begun = Instant::now();
     let mut serials = Samples::default();
-    let mut sized_at = begun;
-    let mut looked_at = begun;
+    let mut memory_checked_at = begun;
+    let mut space_checked_at = begun;
     let mut has_swept = false;
     loop {
         if !has_swept {
@@ -170,22 +208,23 @@ pub async fn run(node: &NodeHandle<Mvcc>, mut policy: Policy, limits: Limits) ->
         let now = Instant::now();
         let store = &state.machine;
         let now_ms = (now - begun).as_millis() as u64;
-        policy.leads = node.status().borrow().role == "leader";
+        policy.is_leader = node.status().borrow().role == "leader";
         let mut due = Vec::from_iter(policy.retention(node, store, now_ms));
-        if due.is_empty() && now >= sized_at + PAUSE {
-            sized_at = now;
+        if due.is_empty() && now >= memory_checked_at + PAUSE {
+            memory_checked_at = now;
             due.extend(policy.memory(node, state.clone(), now_ms).await);
         }
-        let values_wait = node.vitals().space().1.is_some_and(|room| room.is_tight && room.free > 0);
-        if now >= looked_at + if values_wait { SHORT_PAUSE } else { Samples::pause(&limits) } {
-            looked_at = now;
-            let is_remembered = |serial: &_| policy.leads && store.oldest_remembered().is_some_and(|it| it <= *serial);
-            let forgotten = serials.timed_out(now, store.last_serial(), &limits).filter(is_remembered);
+        let writes_wait_for_space = node.vitals().space().1.is_some_and(|reserve| reserve.is_tight && reserve.free > 0);
+        if now >= space_checked_at + if writes_wait_for_space { SHORT_PAUSE } else { Samples::pause(&limits) } {
+            space_checked_at = now;
+            let is_remembered =
+                |serial: &_| policy.is_leader && store.oldest_remembered().is_some_and(|it| it <= *serial);
+            let forgotten = serials.value_at_timeout(now, store.last_serial(), &limits).filter(is_remembered);
             due.extend(forgotten.map(|serial| (Maintenance::Forget(serial), None)));
             due.extend(policy.deleted_values(state.clone(), now).await);
             due.extend(if has_swept { None } else { policy.space(node, store, now) });
         }
-        let sweeps = (has_swept || looked_at == now) && policy.leads && store.needs_sweep();
+        let should_sweep = (has_swept || space_checked_at == now) && policy.is_leader && store.needs_sweep();
         drop(state);
         for (command, shortage) in due {
             let is_applied = submit(node, Act::Apply(command.clone().into())).await.is_some();
@@ -196,7 +235,7 @@ pub async fn run(node: &NodeHandle<Mvcc>, mut policy: Policy, limits: Limits) ->
                 }
             }
         }
-        has_swept = sweeps && submit(node, Act::Apply(Maintenance::Sweep.into())).await.is_some();
+        has_swept = should_sweep && submit(node, Act::Apply(Maintenance::Sweep.into())).await.is_some();
     }
 }
 

@@ -1,4 +1,4 @@
-//! A node that starts puts its name and its URLs into the log, and those of the other founders.
+//! Writes the labels (name and URLs) of this node and of the other initial members to the log.
 
 use super::maintenance::submit;
 use crate::node::NodeHandle;
@@ -8,12 +8,12 @@ use stateright::actor::Id;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The time between two looks at a log that has all labels. It may drop old ones.
+/// The interval between checks while no label is missing. The store may drop old labels.
 const PAUSE: Duration = Duration::from_secs(10);
-/// The same while some are missing.
+/// The interval between checks while some labels are missing.
 const SHORT_PAUSE: Duration = Duration::from_millis(20);
 
-/// Runs for the node with this `number` until the task is aborted.
+/// Proposes the missing `labels` on behalf of node `number`. Runs until the task is aborted.
 pub async fn run(node: NodeHandle<Mvcc>, number: u64, labels: Vec<Label>) {
     while !labels.is_empty() {
         let Ok(state) = node.applied_states().next().await else { return };
@@ -22,16 +22,17 @@ pub async fn run(node: NodeHandle<Mvcc>, number: u64, labels: Vec<Label>) {
                 .settings
                 .as_ref()
                 .is_some_and(|settings| settings.latest().members.contains_key(&Id::from(label.node as usize)));
-            // Only the operator changes where peers reach a member.
+            // A node overwrites only its own labels, and never its peer URLs: the operator changes
+            // those.
             let is_own = label.node == number && label.kind != LabelKind::PeerUrls;
             is_member && state.machine.label(label.node, label.kind).is_none_or(|text| is_own && *text != label.text)
         };
         let missing = Vec::from_iter(labels.iter().filter(is_missing).cloned());
-        let takes_labels = state.machine.ceiling().is_some();
+        let supports_labels = state.machine.ceiling().is_some();
         let is_labelled = state.machine.label(number, LabelKind::Name).is_some();
         drop(state);
         let is_done = is_labelled && missing.is_empty();
-        if takes_labels && !missing.is_empty() {
+        if supports_labels && !missing.is_empty() {
             submit(&node, Act::Apply(Maintenance::Label(missing).into())).await;
         }
         sleep(if is_done { PAUSE } else { SHORT_PAUSE }).await;

@@ -1,4 +1,4 @@
-//! Gives [`LeaseTimers`] a clock, and proposes the expiries and the reports that they find due.
+//! Drives [`LeaseTimers`] with a clock, and proposes the lease expiries and reports that are due.
 
 use super::maintenance::{submit, until_level};
 pub use crate::compat::start::maintain as run;
@@ -14,18 +14,19 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// The time between two ticks. A lease can end two ticks late: one passes until its renewal is
-/// seen, and one until its end is.
+/// The time between two ticks. A lease can expire up to two ticks late: one tick until the timers
+/// see its renewal, and one until they see its end.
 #[doc(hidden)]
 pub const TICK: Duration = Duration::from_millis(100);
-/// The wait before an expiry or a report is proposed. A tick leaves the rest of a millisecond to
-/// the next, which counts it for new timers, too.
+/// The delay before an expiry or a report is proposed. A tick counts whole milliseconds and carries
+/// the remainder over to the next tick, so a new timer can run up to 1 ms ahead.
 #[doc(hidden)]
 pub const ROUNDING: Duration = Duration::from_millis(1);
-/// How long a read barrier waits for a quorum, at least.
+/// The minimum time that a read barrier waits for a quorum, in milliseconds.
 #[doc(hidden)]
 pub const BARRIER_TIMEOUT_MS: u32 = 2000;
-/// The pause after a refused barrier. It is short, since clients take a busy node's free permits.
+/// The pause after a failed barrier. It is short, because the barrier competes with clients for the
+/// permits of a busy node.
 const BARRIER_PAUSE: Duration = Duration::from_millis(10);
 
 /// The lease timers of a node. Clones share them.
@@ -37,21 +38,23 @@ pub struct Timers {
 }
 
 impl Timers {
-    /// The milliseconds that `lease` has left by this node's clock.
+    /// Returns the milliseconds that `lease` has left by this node's clock.
     pub fn remaining_ms(&self, id: LeaseId, lease: Lease) -> u64 {
         self.timers.lock().remaining_ms(id, lease)
     }
 
-    /// Puts first the leases that expire first. Those that `store` lacks have ended.
+    /// Sorts `ids` by expiry, earliest first. Leases that are not in `store` have ended, and come
+    /// first.
     #[doc(hidden)]
     pub fn sort_by_expiry(&self, ids: &mut [LeaseId], store: &Mvcc) {
-        // Renewals wait for the lock, and a copy is quicker than the lookups and the sorting.
+        // Copy the timers instead of holding the lock during the sort, because renewals wait for
+        // it.
         let timers = self.timers.lock().clone();
         // Leases that were granted within one tick have the same deadline.
         ids.sort_by_cached_key(|id| store.lease(*id).map(|lease| (timers.remaining_ms(*id, lease), lease.serial)));
     }
 
-    /// The TTL of a lease and the time that it has left, if the timers have seen it.
+    /// Returns the TTL of a lease and its remaining time, or `None` if the timers have not seen it.
     #[doc(hidden)]
     pub fn ttl_and_remaining(&self, id: LeaseId) -> Option<(Duration, Duration)> {
         let timers = self.timers.lock();
@@ -74,7 +77,7 @@ impl Timers {
     }
 }
 
-/// What a node decides at each tick. It has no clock or channel, so the simulation runs it, too.
+/// The logic of a lease tick. It has no clock or channel, so that the simulation can run it too.
 #[doc(hidden)]
 pub struct Ticker {
     timers: Timers,
@@ -93,8 +96,8 @@ impl Ticker {
         elapsed_ms
     }
 
-    /// Lets the time until `now` pass. `has_passed` says that a barrier has passed since the last
-    /// call. Take `state` before you read the clock.
+    /// Advances the timers to `now`. `has_passed` says whether a read barrier has passed since the
+    /// last call. The caller must obtain `state` before it reads the clock.
     pub fn observe(&mut self, now: std::time::Instant, status: &Status, has_passed: bool, state: &Executor<Mvcc>) {
         let contact =
             status.leader.map_or(Contact::NoLeader, |_| if has_passed { Contact::Quorum } else { Contact::Leader });
@@ -102,13 +105,13 @@ impl Ticker {
         self.timers.timers.lock().observe(elapsed_ms, contact, state);
     }
 
-    /// Adopts the timeouts in force. Call it only after a sign of a quorum: what piles up during an
-    /// outage must not make that outage count.
+    /// Adopts the node's current timeouts. Call this only after evidence of a quorum: timeouts grow
+    /// during an outage, and the longer ones would make that outage count against the leases.
     pub fn set_timeouts(&self, timeouts: Timeouts) {
         self.timers.timers.lock().set_allowance(timeouts.extend_ms(0));
     }
 
-    /// For programs of version 0.2. It takes a known leader for a quorum.
+    /// Advances the timers as version 0.2 did, which treats a known leader as proof of a quorum.
     pub fn tick(&mut self, now: std::time::Instant, status: &Status, store: &Mvcc) {
         let elapsed_ms = self.elapsed_ms(now);
         self.timers.timers.lock().tick(elapsed_ms, status.leader.is_some(), store);
@@ -119,13 +122,13 @@ impl Ticker {
         self.timers.timers.lock().needs_barrier()
     }
 
-    /// The expiries that the node proposes after [`ROUNDING`], if any are due.
+    /// Returns the expiries that are due, if any. The node proposes them after [`ROUNDING`].
     pub fn due(&self, status: &Status) -> Option<Act<Command>> {
         let due = status.leader.map(|_| self.timers.timers.lock().due(status.role == "leader"))?;
         (!due.is_empty()).then(|| Act::Apply(Maintenance::Expire(due).into()))
     }
 
-    /// The report that the node proposes after [`ROUNDING`]: see [`LeaseTimers::take_report`].
+    /// Returns the report to propose after [`ROUNDING`], if any: see [`LeaseTimers::take_report`].
     pub fn take_report(&self, status: &Status) -> Option<Act<Command>> {
         status.leader.and_then(|_| self.timers.timers.lock().take_report()).map(|report| Act::Apply(report.into()))
     }
@@ -136,7 +139,8 @@ impl Ticker {
     }
 }
 
-/// Runs until the task is aborted.
+/// Ticks `timers`, and proposes the expiries and reports that are due. Runs until the task is
+/// aborted.
 #[doc(hidden)]
 pub async fn expire(node: &NodeHandle<Mvcc>, timers: &Timers) -> Option<()> {
     until_level(node, LEVEL).await?;
@@ -149,7 +153,7 @@ pub async fn expire(node: &NodeHandle<Mvcc>, timers: &Timers) -> Option<()> {
         let mut has_passed = false;
         tokio::select! {
             () = sleep(TICK) => {}
-            // More leases may be due than one command takes.
+            // Tick again at once, because more leases may be due than fit in one command.
             Some(_) = OptionFuture::from(proposal.as_mut()) => proposal = None,
             Some(is_applied) = OptionFuture::from(report.as_mut()) => {
                 report = None;
@@ -158,10 +162,11 @@ pub async fn expire(node: &NodeHandle<Mvcc>, timers: &Timers) -> Option<()> {
             Some(passed) = OptionFuture::from(barrier.as_mut()) => (barrier, has_passed) = (None, passed),
         }
         let status = node.status().borrow().clone();
-        // A subscription between the ticks would slow every write down.
+        // Subscribe only for this one state: a lasting subscription would slow down every write.
         let Ok(state) = node.applied_states().next().await else { continue };
         ticker.observe(Instant::now().into_std(), &status, has_passed, &state);
-        if std::mem::replace(&mut applied, state.applied) < state.applied || has_passed {
+        let has_applied_more = std::mem::replace(&mut applied, state.applied) < state.applied;
+        if has_applied_more || has_passed {
             ticker.set_timeouts(node.timeouts());
         }
         timers.ticked.send_replace(Some(Instant::now()));
@@ -177,6 +182,7 @@ pub async fn expire(node: &NodeHandle<Mvcc>, timers: &Timers) -> Option<()> {
     }
 }
 
+/// Runs a linearizable read barrier, and returns whether it passed.
 async fn barrier_passes(node: &NodeHandle<Mvcc>) -> bool {
     if let Ok(barrier) = node.queue_barrier(Consistency::Linearizable, node.timeouts().extend_ms(BARRIER_TIMEOUT_MS))
         && barrier.await.is_ok()
@@ -187,7 +193,7 @@ async fn barrier_passes(node: &NodeHandle<Mvcc>) -> bool {
     false
 }
 
-/// Returns whether `act` is known to be applied.
+/// Proposes `act`, and returns whether it is known to be applied.
 async fn propose(node: &NodeHandle<Mvcc>, act: Act<Command>) -> bool {
     sleep(ROUNDING).await;
     let is_applied = submit(node, act).await.is_some();

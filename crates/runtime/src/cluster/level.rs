@@ -24,15 +24,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The time between two looks at what the peers support.
+/// The interval at which the leader checks which level its peers support.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns whether the node with the directory `data` starts for the first time. If so, and if new
-/// clusters start above level 0, saves the founder's mark in `store`.
+/// clusters start above level 0, marks `store` as that of an initial member.
 ///
-/// Call this before [`pins::Pins::open`]. Every release creates the file of the pins at its first
-/// start, so a store beside that file is never marked, even if it is empty. A crash before the file
-/// exists leaves a first start.
+/// Call this before [`pins::Pins::open`]. Every release creates `peers.json` at its first start, so
+/// a store next to that file is never marked, even if it is empty. After a crash before the file
+/// exists, the next start counts as the first again.
 pub(crate) fn prepare_store<M: Hosted>(store: &mut impl Store<M>, data: &Path, level: u32) -> Result<bool, String> {
     let file = data.join(pins::FILE);
     if file.try_exists().map_err(|error| format!("{} cannot be read: {error}", file.display()))? {
@@ -53,10 +53,16 @@ pub(crate) fn prepare_store<M: Hosted>(store: &mut impl Store<M>, data: &Path, l
 /// Returns the peers that are not connected, or do not support feature level 1. The nodes are
 /// numbered `0..members`, and `this_node` is skipped.
 pub fn behind(versions: &PeerVersions, members: u64, this_node: u64) -> Vec<u64> {
-    lacking(1, versions, 0..members, this_node)
+    peers_without_level(1, versions, 0..members, this_node)
 }
 
-fn lacking(level: u32, versions: &PeerVersions, members: impl Iterator<Item = u64>, this_node: u64) -> Vec<u64> {
+/// Returns the `members` that are not connected or do not support `level`, except `this_node`.
+fn peers_without_level(
+    level: u32,
+    versions: &PeerVersions,
+    members: impl Iterator<Item = u64>,
+    this_node: u64,
+) -> Vec<u64> {
     let levels = versions.levels();
     let supports = |peer: &u64| levels.get(peer).is_some_and(|supported| *supported >= level);
     members.filter(|peer| *peer != this_node && !supports(peer)).collect()
@@ -72,25 +78,27 @@ pub fn first_settings(file: &Settings, versions: &PeerVersions) -> Arc<Settings>
     Arc::new(Settings { snapshot_every, cluster_id, ..file.clone() })
 }
 
-/// What raising the feature level by one takes.
+/// Whether the feature level can be raised by one.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Next {
     /// The cluster has the highest level that this node supports.
     Reached,
     /// These members are not connected, or do not support the next level.
     Behind(Vec<u64>),
-    /// [`Act::RaiseLevel`] with these settings raises it.
+    /// The level can be raised: submit [`Act::RaiseLevel`] with these settings.
     Ready(Arc<Settings>),
 }
 
-/// The next step for a cluster with the settings in `log`. At level 0, those in `file` count.
+/// Returns whether the cluster with the settings in `log` can raise its level. At level 0 the log
+/// has no settings, so those in `file` are used.
 pub fn next(log: &Common, versions: &PeerVersions, file: &Settings, this_node: u64) -> Next {
     let settings = match log.settings.as_deref() {
         None => first_settings(file, versions),
         Some(present) if present.level >= versions.own().level => return Next::Reached,
         Some(present) => {
             let mut raised = Settings { level: present.level + 1, ..present.clone() };
-            // The leader waits for every node that the settings name, and a removed one is gone.
+            // The leader waits for every node that the settings name. Drop the earlier
+            // configurations, so that it does not wait for a removed node.
             if log.is_complete {
                 raised.configurations = Configurations::new(present.latest().clone());
             }
@@ -98,7 +106,7 @@ pub fn next(log: &Common, versions: &PeerVersions, file: &Settings, this_node: u
         }
     };
     let members = settings.members_from(0).into_iter().map(|member| usize::from(member) as u64);
-    match lacking(settings.level, versions, members, this_node) {
+    match peers_without_level(settings.level, versions, members, this_node) {
         behind if behind.is_empty() => Next::Ready(settings),
         behind => Next::Behind(behind),
     }
@@ -114,7 +122,7 @@ pub(crate) async fn run<M: Hosted>(
     file: Arc<Settings>,
     time: Duration,
 ) {
-    // The next level, and since when all members support it.
+    // The next level, and the time since which all members have supported it.
     let mut supported: Option<(u32, Instant)> = None;
     loop {
         sleep(time.min(INTERVAL)).await;
@@ -124,7 +132,8 @@ pub(crate) async fn run<M: Hosted>(
             Next::Reached => return,
             Next::Ready(settings) if leads => {
                 supported.take_if(|(level, _)| *level != settings.level);
-                if supported.get_or_insert_with(|| (settings.level, Instant::now())).1.elapsed() >= time {
+                let (_, since) = supported.get_or_insert_with(|| (settings.level, Instant::now()));
+                if since.elapsed() >= time {
                     submit_apart(&node, Act::RaiseLevel(settings)).await;
                 }
             }
@@ -140,18 +149,20 @@ mod tests {
     use paxos_model::replica::configuration::Configuration;
 
     #[test]
-    fn the_level_rises_by_one_up_to_that_of_the_machine_if_the_members_in_the_log_support_it() {
-        let of = |members| Settings::of_file(&Configuration::of_voters(members), &Options::default());
-        let log =
-            |level, members| Common { settings: Some(Arc::new(Settings { level, ..of(members) })), is_complete: true };
+    fn the_level_rises_by_one_if_all_members_in_the_log_support_it() {
+        let settings_of = |members| Settings::of_file(&Configuration::of_voters(members), &Options::default());
+        let log = |level, members| Common {
+            settings: Some(Arc::new(Settings { level, ..settings_of(members) })),
+            is_complete: true,
+        };
         let released = PeerVersions::default();
         let versions = PeerVersions::default();
         versions.set_supported(2, 0);
         let level = |next| if let Next::Ready(settings) = next { Some(settings.level) } else { None };
-        assert_eq!(level(next(&Common::default(), &versions, &of(1), 0)), Some(1));
-        assert_eq!(level(next(&log(1, 1), &versions, &of(3), 0)), Some(2));
-        assert_eq!(next(&log(1, 3), &versions, &of(1), 0), Next::Behind(vec![1, 2]));
-        assert_eq!(next(&log(2, 1), &versions, &of(1), 0), Next::Reached);
-        assert_eq!(next(&log(1, 1), &released, &of(1), 0), Next::Reached);
+        assert_eq!(level(next(&Common::default(), &versions, &settings_of(1), 0)), Some(1));
+        assert_eq!(level(next(&log(1, 1), &versions, &settings_of(3), 0)), Some(2));
+        assert_eq!(next(&log(1, 3), &versions, &settings_of(1), 0), Next::Behind(vec![1, 2]));
+        assert_eq!(next(&log(2, 1), &versions, &settings_of(1), 0), Next::Reached);
+        assert_eq!(next(&log(1, 1), &released, &settings_of(1), 0), Next::Reached);
     }
 }

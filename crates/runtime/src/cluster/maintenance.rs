@@ -40,15 +40,15 @@ const COLLECT_MAX: usize = 4096;
 /// How many slots must be decided after a snapshot's slot before every node has saved that
 /// snapshot. A node does not save a new snapshot at once, but together with its next votes.
 const SAVED_AFTER: Slot = 2;
-/// How long the leader of an idle cluster waits before it again forces a snapshot with [`fill`] to
-/// free space. A node keeps its log while a peer is receiving a snapshot from it, so an earlier
-/// retry might free nothing. The node releases that log once the transfer has stalled for this
-/// long.
+/// How long the leader of an idle cluster waits before it again forces a snapshot with
+/// [`fill_until_snapshot`] to free space. A node keeps its log while a peer is receiving a snapshot
+/// from it, so an earlier retry might free nothing. The node releases that log once the transfer
+/// has stalled for this long.
 const FILL_AGAIN: Duration = Duration::from_secs(20);
-/// The least time that one command may take, in milliseconds.
+/// The minimum timeout of one command, in milliseconds.
 const TIMEOUT_MS: u32 = 5000;
 
-/// Samples of a number that tells how far this node has applied the log, such as a slot.
+/// Timestamped samples of a number that grows as this node applies the log, such as a slot.
 #[derive(Debug, Default)]
 pub(super) struct Samples(VecDeque<(Instant, Slot)>);
 
@@ -57,27 +57,27 @@ impl Samples {
         (timeout / STEPS).max(STEP_MIN)
     }
 
-    /// The time between two looks for work.
+    /// Returns the interval between two rounds of maintenance.
     pub(super) fn pause(limits: &Limits) -> Duration {
         limits.session_timeout.map_or(INTERVAL, |time| Samples::step(time).min(INTERVAL))
     }
 
-    /// Notes the `present` number, and returns what it was a session timeout ago.
-    pub(super) fn timed_out(&mut self, now: Instant, present: u64, limits: &Limits) -> Option<u64> {
+    /// Records `present`, and returns the value that the number had one session timeout ago.
+    pub(super) fn value_at_timeout(&mut self, now: Instant, present: u64, limits: &Limits) -> Option<u64> {
         let time = limits.session_timeout?;
-        self.note(now, present, Samples::step(time));
+        self.record(now, present, Samples::step(time));
         self.ago(now, time)
     }
 
     /// Adds a sample if the latest one is at least a `step` old.
-    fn note(&mut self, now: Instant, applied: Slot, step: Duration) {
+    fn record(&mut self, now: Instant, applied: Slot, step: Duration) {
         if self.0.back().is_none_or(|(at, _)| now.duration_since(*at) >= step) {
             self.0.push_back((now, applied));
         }
     }
 
-    /// How far this node had applied the log `time` ago: the slot of the latest sample that is at
-    /// least that old. `None` if this node has not run for that long.
+    /// Returns how far this node had applied the log `time` ago: the slot of the latest sample that
+    /// is at least that old. Returns `None` if this node has not run for that long.
     fn ago(&mut self, now: Instant, time: Duration) -> Option<Slot> {
         let old = |sample: Option<&(Instant, Slot)>| sample.is_some_and(|(at, _)| now.duration_since(*at) >= time);
         while old(self.0.get(1)) {
@@ -90,33 +90,35 @@ impl Samples {
 /// Runs maintenance until the task is aborted.
 pub async fn run<M: Hosted>(node: NodeHandle<M>, limits: Limits) {
     let mut samples = Samples::default();
-    let mut filled = None;
+    let mut last_fill = None;
     loop {
         sleep(Samples::pause(&limits)).await;
-        let (applied, leads, tombstones, full) = {
+        let (applied, is_leader, tombstones, full) = {
             let status = node.status();
             let status = status.borrow();
             (status.applied, status.role == "leader", status.tombstones, status.full)
         };
         let now = Instant::now();
         // Followers collect samples, too, since each of them may lead next.
-        let unused = samples.timed_out(now, applied, &limits);
-        if !leads {
+        let unused = samples.value_at_timeout(now, applied, &limits);
+        if !is_leader {
             continue;
         }
         if let Some(since) = unused {
             expire_unused(&node, since).await;
         }
         if tombstones > limits.tombstones_max {
-            collect(&node, limits.tombstones_max).await;
+            collect_tombstones(&node, limits.tombstones_max).await;
         }
-        // If the store is nearly full, `fill` forces a snapshot to free log space. If nothing was
-        // applied since the last `fill`, wait `FILL_AGAIN` before repeating it. Until then the node
-        // may be keeping its log for a peer, so another snapshot might free nothing.
-        let compacts = node.vitals().space().1.is_some();
-        if full && !compacts && filled.is_none_or(|(at, slot)| slot != applied || now.duration_since(at) >= FILL_AGAIN)
+        // If the store is nearly full, force a snapshot to free log space. If nothing was applied
+        // since the last forced snapshot, wait `FILL_AGAIN` before repeating it. Until then the
+        // node may be keeping its log for a peer, so another snapshot might free nothing.
+        let can_compact_log = node.vitals().space().1.is_some();
+        if full
+            && !can_compact_log
+            && last_fill.is_none_or(|(at, slot)| slot != applied || now.duration_since(at) >= FILL_AGAIN)
         {
-            filled = fill(&node, limits.snapshot_every).await.map(|slot| (now, slot));
+            last_fill = fill_until_snapshot(&node, limits.snapshot_every).await.map(|slot| (now, slot));
         }
     }
 }
@@ -134,18 +136,18 @@ async fn expire_unused<M: Hosted>(node: &NodeHandle<M>, since: Slot) {
         let before = executor.sessions.len();
         drop(executor);
         if submit(node, Act::ExpireUnused(since)).await.is_some() {
-            tracing::info!(since, before, "ended sessions that were not used for long");
+            tracing::info!(since, before, "ended sessions that were idle for longer than the session timeout");
         }
     }
 }
 
-/// Submits commands that forget deleted keys until only `most` are left. Stops earlier if the rest
-/// cannot be forgotten.
-async fn collect<M: Hosted>(node: &NodeHandle<M>, most: usize) {
+/// Submits commands that forget deleted keys until only `tombstones_max` are left. Stops earlier if
+/// the rest cannot be forgotten.
+async fn collect_tombstones<M: Hosted>(node: &NodeHandle<M>, tombstones_max: usize) {
     while let Ok(executor) = node.applied().await {
         let mut machine = executor.machine;
         let there = machine.tombstones();
-        let Some(command) = M::collect(there.saturating_sub(COLLECT_MAX).max(most) as u64) else { return };
+        let Some(command) = M::collect(there.saturating_sub(COLLECT_MAX).max(tombstones_max) as u64) else { return };
         // Try the command on a copy of the machine first. It may change nothing, because deleted
         // keys with very high versions cannot be forgotten. Such a command is not worth a slot.
         machine.apply(&command);
@@ -164,7 +166,7 @@ async fn collect<M: Hosted>(node: &NodeHandle<M>, most: usize) {
 /// the store long before the log reaches the next snapshot slot.
 ///
 /// Returns the first unapplied slot, or `None` if a command failed.
-async fn fill<M: Hosted>(node: &NodeHandle<M>, every: Slot) -> Option<Slot> {
+async fn fill_until_snapshot<M: Hosted>(node: &NodeHandle<M>, every: Slot) -> Option<Slot> {
     let settings = node.applied().await.ok()?.settings;
     let every = settings.map_or(every, |settings| settings.snapshot_every).max(1);
     let applied = || node.status().borrow().applied;
@@ -185,13 +187,14 @@ pub async fn submit<M: Hosted>(node: &NodeHandle<M>, act: Act<M::Command>) -> Op
     submit_in(node, None, act).await
 }
 
-/// The same in a session of its own: see [`apart`].
+/// Like [`submit`], but in a temporary session: see [`apart`].
 #[doc(hidden)]
 pub async fn submit_apart<M: Hosted>(node: &NodeHandle<M>, act: Act<M::Command>) -> Option<Done<M::Reply>> {
     apart(node, act, |session, act| async move { submit_in(node, session, act).await.ok_or(()) }.boxed()).await.ok()
 }
 
-/// An operation in a session, and the number below which that session is acknowledged.
+/// The ID of an operation in a session, and the sequence number below which the session's results
+/// are acknowledged. `None` selects the node's shared session.
 type InSession = Option<(OperationId, u64)>;
 
 /// Opens a temporary session, performs `act` in it, and ends the session. `perform` is the function
@@ -229,7 +232,7 @@ async fn submit_in<M: Hosted>(
     }
 }
 
-/// Waits until the cluster has this feature `level`. Returns `None` if the node ends before.
+/// Waits until the cluster has reached feature `level`. Returns `None` if the node stops first.
 pub(super) async fn until_level<M: Hosted>(node: &NodeHandle<M>, level: u32) -> Option<()> {
     node.common().wait_for(|it| it.settings.as_ref().is_some_and(|it| it.level >= level)).await.ok().map(drop)
 }
@@ -239,13 +242,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sample_is_never_younger_than_asked_for() {
+    fn a_returned_sample_is_at_least_as_old_as_requested() {
         let begin = Instant::now();
         let second = Duration::from_secs(1);
         let mut samples = Samples::default();
         for ms in 0..100_000 {
             let now = begin + Duration::from_millis(ms);
-            samples.note(now, ms, second);
+            samples.record(now, ms, second);
             let ago = samples.ago(now, 16 * second);
             assert_eq!(ago, (ms >= 16_000).then(|| ms / 1000 * 1000 - 16_000), "at {ms}");
             assert!(samples.0.len() <= 18, "{}", samples.0.len());

@@ -1,4 +1,4 @@
-//! Who the members are, and where they are reached.
+//! The cluster's members and their addresses.
 //!
 //! At first, membership comes from the configuration file. It comes from the log once the cluster
 //! has raised its feature level, the replicated version number that enables newer features.
@@ -14,32 +14,33 @@ use tokio::sync::watch;
 /// The addresses of a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Member {
-    /// Where other nodes reach it.
+    /// The address for peers.
     pub rpc: String,
-    /// Where clients reach it.
+    /// The address for clients.
     pub store: String,
 }
 
 /// The members with their addresses, as this node knows them.
 #[derive(Clone, Debug)]
 pub struct Members {
-    /// Those of the configuration file. The index is the member's number.
+    /// The members in the configuration file, indexed by their numbers.
     file: Arc<[Member]>,
     common: watch::Receiver<Common>,
 }
 
 impl Members {
-    /// Follows what `node` applies. `file` has the members of its configuration file.
+    /// Creates a view that follows the log of `node`. `file` has the members of its configuration
+    /// file.
     pub fn new<M: Hosted>(file: &[Member], node: &NodeHandle<M>) -> Members {
         Members { file: file.into(), common: node.common() }
     }
 
-    /// Each member under its number.
+    /// Returns all members, by their numbers.
     pub fn all(&self) -> BTreeMap<u64, Member> {
         self.of(self.common.borrow().settings.as_deref())
     }
 
-    /// The same for certain settings; `None` stands for feature level 0.
+    /// Returns the members according to `settings`. `None` stands for feature level 0.
     pub fn of(&self, settings: Option<&Settings>) -> BTreeMap<u64, Member> {
         match settings {
             None => (0..).zip(self.file.iter().cloned()).collect(),
@@ -47,7 +48,8 @@ impl Members {
         }
     }
 
-    /// Those that the latest change has removed. Until it is complete, the others may need them.
+    /// Returns the members that an incomplete membership change is removing. The others may still
+    /// need them.
     pub fn leaving(&self, common: &Common) -> BTreeMap<u64, Member> {
         let Some(settings) = common.settings.as_ref().filter(|_| !common.is_complete) else { return BTreeMap::new() };
         let before = settings.configurations.iter().flat_map(|(_, before)| before.members.keys());
@@ -55,7 +57,8 @@ impl Members {
         leave.map(|node| self.in_log(settings, *node)).collect()
     }
 
-    /// A member that the log names. If it has not registered, it has the addresses of the file.
+    /// Returns the number and addresses of a member in the log. A member that has not registered
+    /// its addresses gets those in the configuration file.
     fn in_log(&self, settings: &Settings, node: Id) -> (u64, Member) {
         let registered = settings
             .registration(node)

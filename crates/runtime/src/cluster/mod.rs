@@ -1,5 +1,5 @@
-//! What a node does for its cluster in the background: it registers itself, promotes learners,
-//! raises the feature level, expires what is unused, and admits a replaced disk.
+//! Background tasks that a node runs for its cluster. They register the node, promote learners,
+//! raise the feature level, expire leases and sessions, and admit replacement disks.
 //!
 //! Each task acts through the log, as a client of its own node would. The rules of membership are
 //! in [`paxos_model::replica::members`].

@@ -22,9 +22,9 @@ use tokio::time::sleep;
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// The learners that wait to become voters. A learner is listed only after it has registered its
-/// store's ID, because its peers must know which store votes.
-fn waiting(settings: &Settings) -> Vec<Id> {
+/// Returns the learners that await promotion. A learner is listed only after it has registered its
+/// disk ID, because its peers must know which disk votes.
+fn awaiting_promotion(settings: &Settings) -> Vec<Id> {
     let is_learner = |node: &Id| settings.latest().members.get(node) == Some(&Role::Learner);
     let waits = settings.registered.iter().filter(|(node, registration)| {
         registration.promotion != Promotion::Never && !registration.store.is_empty() && is_learner(node)
@@ -32,8 +32,9 @@ fn waiting(settings: &Settings) -> Vec<Id> {
     waits.map(|(node, _)| *node).collect()
 }
 
-/// The members once `learners` vote, in the place of those that they replace.
-fn promoted(settings: &Settings, learners: &[Id]) -> Vec<(Id, Role)> {
+/// Returns the membership after `learners` are promoted and the nodes that they replace are
+/// removed.
+fn members_after_promotion(settings: &Settings, learners: &[Id]) -> Vec<(Id, Role)> {
     let mut members: BTreeMap<Id, Role> = settings.latest().members.iter().map(|(node, role)| (*node, *role)).collect();
     for learner in learners {
         members.insert(*learner, Role::Voter);
@@ -44,32 +45,32 @@ fn promoted(settings: &Settings, learners: &[Id]) -> Vec<(Id, Role)> {
     members.into_iter().collect()
 }
 
-/// Lets learners vote while this node leads, until the task is aborted.
+/// Promotes learners while this node leads. Runs until the task is aborted.
 pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, book: Arc<AddressBook>, pins: Arc<Pins>) {
-    let is_asked = |common: &Common| {
-        common.is_complete && common.settings.as_ref().is_some_and(|settings| !waiting(settings).is_empty())
+    let has_candidates = |common: &Common| {
+        common.is_complete && common.settings.as_ref().is_some_and(|settings| !awaiting_promotion(settings).is_empty())
     };
     let mut common = node.common();
-    let mut attempts = 0;
-    while common.wait_for(is_asked).await.is_ok() {
+    let mut failed_attempts = 0;
+    while common.wait_for(has_candidates).await.is_ok() {
         let settings = common.borrow().settings.clone();
         let leads = node.status().borrow().role == "leader";
         if let Some(settings) = settings.filter(|_| leads)
             && let Ok(state) = node.applied_states().next().await
         {
             let connected = pins.versions.levels();
-            let mut ready = waiting(&settings);
+            let mut ready = awaiting_promotion(&settings);
             ready.retain(|learner| connected.contains_key(&(usize::from(*learner) as u64)));
             ready.retain(|learner| M::is_fit_to_vote(&state, *learner) && !node.vitals().is_full_learner(*learner));
             drop(state);
-            if attempts > 0 && !ready.is_empty() {
-                ready = vec![ready[attempts % ready.len()]];
+            if failed_attempts > 0 && !ready.is_empty() {
+                ready = vec![ready[failed_attempts % ready.len()]];
             }
-            let members = promoted(&settings, &ready);
+            let members = members_after_promotion(&settings, &ready);
             if !ready.is_empty() && has_quorum(&members, &book, &pins).await {
                 let done = submit_apart(&node, Act::ChangeMembers { based_on: settings.since, members }).await;
                 let is_done = matches!(done, Some(Done::Set { allowed: true, .. }));
-                attempts = if is_done { 0 } else { attempts + 1 };
+                failed_attempts = if is_done { 0 } else { failed_attempts + 1 };
                 if is_done {
                     let nodes: Vec<usize> = ready.into_iter().map(usize::from).collect();
                     tracing::info!(?nodes, "learners have caught up, and vote from now on");
@@ -103,9 +104,9 @@ mod tests {
             ],
             ..Settings::of_file(&configuration, &Options::default())
         };
-        let ready = waiting(&settings);
+        let ready = awaiting_promotion(&settings);
         assert_eq!(ready, [Id::from(3)]);
-        let members = promoted(&settings, &ready);
+        let members = members_after_promotion(&settings, &ready);
         let voters: Vec<usize> =
             members.iter().filter(|(_, role)| *role == Role::Voter).map(|(node, _)| usize::from(*node)).collect();
         assert_eq!((voters, members.len()), (vec![0, 2, 3], 5));

@@ -1,4 +1,4 @@
-//! Asks other nodes at their addresses for clients. Every call blocks.
+//! A blocking HTTP client with which one node queries other nodes at their client addresses.
 
 use crate::options::TlsMode;
 use crate::tls::Tls;
@@ -9,32 +9,32 @@ use std::time::Duration;
 use ureq::Agent;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// No status makes its reader wait longer than this.
+/// The upper bound on the allowance that is taken from a node's status.
 const ALLOWANCE_MAX: Duration = Duration::from_secs(60);
 
-/// By what a node is known where it asks others over HTTP.
+/// The credentials and the timeout with which a node queries other nodes over HTTP.
 #[derive(Clone, Default)]
 pub struct Asker {
     pub tls: Option<Arc<Tls>>,
-    /// It needs one if the cluster has users.
+    /// The bearer token, which is required if the cluster has users.
     pub token: Option<String>,
     /// How much longer an answer may take than on fast links and disks.
     pub allowance: Duration,
 }
 
-/// The [`Asker::allowance`] that a node's status suggests.
+/// Returns the [`Asker::allowance`] that a node reports in its `/status`.
 pub fn allowance_in(status: &Value) -> Duration {
     Duration::from_millis(status["allowance_ms"].as_u64().unwrap_or(0)).min(ALLOWANCE_MAX)
 }
 
 impl Asker {
-    /// In whole seconds, since errors name it.
+    /// Returns the timeout of a request. It is in whole seconds, because error messages show it.
     fn timeout(&self) -> Duration {
         TIMEOUT + Duration::from_secs(self.allowance.as_secs())
     }
 }
 
-/// Returns the body of an answer with status 200. An error says why there is none.
+/// Sends a GET request, and returns the body if the status is 200. Otherwise returns the reason.
 pub fn ask(address: &str, path: &str, asker: &Asker) -> Result<Value, String> {
     match get(address, path, asker)? {
         (200, body) => Ok(body),
@@ -42,37 +42,37 @@ pub fn ask(address: &str, path: &str, asker: &Asker) -> Result<Value, String> {
     }
 }
 
-/// What an answer with another status than 200 says.
+/// Returns the error message of a response whose status is not 200.
 pub(super) fn why_refused(status: u16, body: &Value) -> String {
     body["error"].as_str().map_or_else(|| format!("it answers with status {status}"), str::to_owned)
 }
 
 /// Sends a GET request to the node at `address`. Returns the status and the body of the answer.
 pub(super) fn get(address: &str, path: &str, asker: &Asker) -> Result<(u16, Value), String> {
-    // Neither a proxy of the environment nor a redirect may lead to another host.
+    // Disable proxies and redirects, so that the request cannot go to another host.
     let config = || {
         let config = Agent::config_builder().proxy(None).max_redirects(0).http_status_as_error(false);
         config.timeout_global(Some(asker.timeout()))
     };
-    let by = |scheme: &str, agent: Agent| get_by(&agent, &format!("{scheme}://{address}{path}"), asker);
-    let plain = || by("http", Agent::new_with_config(config().build()));
+    let get_with_scheme = |scheme: &str, agent: Agent| get_url(&agent, &format!("{scheme}://{address}{path}"), asker);
+    let plain = || get_with_scheme("http", Agent::new_with_config(config().build()));
     let Some(tls) =
         asker.tls.as_ref().filter(|tls| tls.clients() != TlsMode::Off && !tls.rules().queries_peers_without_tls)
     else {
         return plain();
     };
-    match by("https", tls.agent(address, config())) {
+    match get_with_scheme("https", tls.agent(address, config())) {
         Err(why) if tls.clients() == TlsMode::Optional => plain().or(Err(why)),
         answer => answer,
     }
 }
 
-fn get_by(agent: &Agent, url: &str, asker: &Asker) -> Result<(u16, Value), String> {
+fn get_url(agent: &Agent, url: &str, asker: &Asker) -> Result<(u16, Value), String> {
     let mut request = agent.get(url);
     if let Some(token) = &asker.token {
         request = request.header("authorization", format!("Bearer {token}"));
     }
     let mut answer = request.call().map_err(|error| no_answer::in_words(&error, asker.timeout()))?;
     let body = answer.body_mut().read_json();
-    Ok((answer.status().as_u16(), body.map_err(|error| format!("its answer is not that of a node: {error}"))?))
+    Ok((answer.status().as_u16(), body.map_err(|error| format!("its answer cannot be read as JSON: {error}"))?))
 }

@@ -1,7 +1,7 @@
 //! Keeps the store of feature level 3 within the memory of this node.
 //!
-//! The node declares its limits in the log. As the leader it hands over when it runs out of
-//! memory that others have.
+//! The node declares its limits in the log. A leader that runs out of memory hands over to a voter
+//! with a larger quota.
 
 use super::maintenance::{submit, until_level};
 use crate::machine::Hosted;
@@ -17,30 +17,34 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-/// The time between two attempts.
+/// The pause between two attempts to hand over or to declare the limits.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The time between two counts of the keys of leases.
+/// The interval at which the memory for deleting the largest lease is estimated again.
 const COUNT_PAUSE: Duration = Duration::from_secs(1);
-/// The first and the longest time between two hand-overs. Voters that have declared no quota may be
-/// just as full, so it doubles.
-const HAND_OVER_PAUSE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(600));
+/// The initial pause between two handovers. It doubles each time, because a voter that has declared
+/// no quota may be just as full.
+const HAND_OVER_PAUSE_MIN: Duration = Duration::from_millis(500);
+const HAND_OVER_PAUSE_MAX: Duration = Duration::from_secs(600);
 
-/// The memory for the end of the largest lease, which a store without headroom must keep free.
+/// Returns the memory needed to delete the keys of the largest lease, in bytes. A store without
+/// headroom must keep this much free.
 fn largest_lease_bytes(store: &Mvcc, memory: Gauge) -> u64 {
-    // The deletion of long keys takes several times as much memory as they do.
+    // Deleting long keys takes several times as much memory as the keys themselves.
     let may_matter = memory::used().is_some_and(|used| used > memory.limit() / 8);
     let of_lease = |(id, _)| store.keys_of(id).iter().map(|key| memory::deletion_bytes(key)).sum::<u64>();
     store.leases().take_while(|_| may_matter).map(of_lease).max().unwrap_or(0)
 }
 
-/// Runs for the node with this `number` until the task is aborted.
-pub async fn run(node: &NodeHandle<Mvcc>, number: u64, own: OwnLimits) {
-    tokio::join!(declare(node, number, own), hand_over(node, number));
+/// Declares the limits of node `number`, and hands over when it is out of memory. Runs until the
+/// task is aborted.
+pub async fn run(node: &NodeHandle<Mvcc>, number: u64, limits: OwnLimits) {
+    tokio::join!(declare(node, number, limits), hand_over(node, number));
 }
 
-/// A leader that is out of memory proposes no values, whichever node they come from.
-async fn hand_over(node: &NodeHandle<Mvcc>, own: u64) {
-    let mut pause = HAND_OVER_PAUSE.0;
+/// Hands the leadership to a voter with more memory whenever this node leads and is out of memory.
+/// Such a leader proposes no values, so it would block the writes of all nodes.
+async fn hand_over(node: &NodeHandle<Mvcc>, this_node: u64) {
+    let mut pause = HAND_OVER_PAUSE_MIN;
     let mut attempts = 0;
     loop {
         sleep(PAUSE).await;
@@ -52,28 +56,30 @@ async fn hand_over(node: &NodeHandle<Mvcc>, own: u64) {
         // The system may grant less than the quota.
         let granted = memory::used().filter(|_| node.memory.headroom() == Headroom::Spent);
         let quota = node.memory.quota().min(granted.unwrap_or(u64::MAX));
-        let is_outgrown = Mvcc::has_outgrown(&state, own);
-        let mut larger = Mvcc::larger_voters(&state, own, quota);
+        let is_outgrown = Mvcc::has_outgrown(&state, this_node);
+        let mut larger = Mvcc::larger_voters(&state, this_node, quota);
         let peers = node.vitals().read().peers;
         drop(state);
         larger.retain(|voter| peers.iter().any(|peer| !peer.silent && peer.node == *voter));
-        // A voter that lags ignores the request, so they take turns.
+        // A voter that lags ignores the request, so try the candidates in turn.
         let Some(&successor) = larger.get(attempts % larger.len().max(1)) else { continue };
         tracing::warn!(successor, "handing over: this node is out of memory");
         node.hand_over(Some(Id::from(successor as usize)));
-        sleep(if is_outgrown { HAND_OVER_PAUSE.0 } else { pause }).await;
-        (pause, attempts) = (HAND_OVER_PAUSE.1.min(2 * pause), attempts + 1);
+        sleep(if is_outgrown { HAND_OVER_PAUSE_MIN } else { pause }).await;
+        pause = HAND_OVER_PAUSE_MAX.min(2 * pause);
+        attempts += 1;
     }
 }
 
-async fn declare(node: &NodeHandle<Mvcc>, number: u64, own: OwnLimits) -> Option<()> {
+/// Keeps this node's declaration in the log up to date, and reserves memory for lease expiry.
+async fn declare(node: &NodeHandle<Mvcc>, number: u64, limits: OwnLimits) -> Option<()> {
     until_level(node, LEVEL_3).await?;
     loop {
         let state = node.applied_states().next().await.ok()?;
         let memory = node.memory;
         let declaration = state.machine.ceiling().map(|_| Declaration {
             memory_bytes: memory.enforce(!state.machine.is_upgraded()),
-            request_bytes: own.bytes,
+            request_bytes: limits.bytes,
         });
         let is_declared = declaration == Some(state.machine.declaration(number));
         let count = Some(state)

@@ -1,5 +1,5 @@
-//! Reads the survivor from which the server or the library makes a new cluster.
-//! [`paxos_model::storage::planner`] decides what is done with it.
+//! Reads the data directory of a surviving node, from which a recovery creates a new cluster.
+//! [`paxos_model::storage::planner`] decides what is done with the data.
 
 use crate::StoredOf;
 use crate::identity::predecessors::PredecessorFile;
@@ -18,28 +18,29 @@ use stateright::actor::{Actor, Id, Out};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// In the old data directory. It holds the command that starts the new node.
+/// The file that marks an old data directory as retired. It holds the command that starts the new
+/// node.
 pub const RETIRED_FILE: &str = "retired";
 
-/// The digest of a `command`, as the planner compares it.
+/// Returns the digest of a `command`, which the planner uses to compare commands.
 pub fn digest(command: &[u8]) -> u32 {
     crc32fast::hash(command)
 }
 
-/// The digest of the command of the node that has taken the place of the one in `data`, if one has.
+/// If the node in `data` was retired, returns the digest of the command that starts its successor.
 pub fn retired_for(data: &Path) -> Option<u32> {
     let path = data.join(RETIRED_FILE);
     path.exists().then(|| digest(&fs::read(path).unwrap_or_default()))
 }
 
-/// A store as it was read. No node can start on it while this value exists.
+/// The contents of a survivor's data directory. No node can start on it while this value exists.
 pub struct OldStore<M: Hosted> {
     pub identity: Identity,
     pub stored: StoredOf<M>,
     pub replica: Replica<M>,
-    /// Its state with its votes applied.
+    /// The state after all entries that the node voted for are applied, including undecided ones.
     pub voted: Executor<M>,
-    /// Whether it knows that it was removed.
+    /// Whether the node has applied its own removal.
     pub has_left: bool,
     pub facts: Survivor,
     pub data: PathBuf,
@@ -47,14 +48,15 @@ pub struct OldStore<M: Hosted> {
 }
 
 impl<M: Hosted> OldStore<M> {
-    /// Only reads, so a store of an earlier format stays one that its release can open. Its
-    /// cluster began with so many `founders`, which is 0 if the node has joined.
-    pub fn read(data: &Path, founders: usize, config: &Options) -> Result<Self, OpenError> {
+    /// Reads the directory `data`. It writes nothing, so an earlier release can still open its
+    /// store. `initial_members` is the size of the cluster at bootstrap, or 0 if the node joined
+    /// later.
+    pub fn read(data: &Path, initial_members: usize, config: &Options) -> Result<Self, OpenError> {
         let _lock = lock_for_reading(data);
         let (identity, stored) = peek_locked::<M>(data, _lock.as_ref())?;
         let id = Id::from(identity.node as usize);
         let stored = stored.unwrap_or_default();
-        let replica = Replica::<M>::new(Configuration::of_voters(founders), config.of_replica());
+        let replica = Replica::<M>::new(Configuration::of_voters(initial_members), config.of_replica());
         let decided = replica.on_start(id, &Some(stored.clone()), &mut Out::new());
         let voted = replica.state_after_votes(id, stored.clone());
         let facts = Survivor {
@@ -79,7 +81,8 @@ impl<M: Hosted> OldStore<M> {
         })
     }
 
-    /// The clusters whose nodes the new cluster fences: this one, and those that it has replaced.
+    /// Returns the clusters whose nodes the new cluster fences: the survivor's cluster, and the
+    /// clusters that it had replaced.
     pub fn predecessors(&self) -> Predecessors {
         let cluster = self.voted.settings.as_ref().map(|it| it.cluster_id);
         let survivor = Id::from(self.identity.node as usize);

@@ -1,4 +1,4 @@
-//! A node that starts registers its addresses and its store in the log, if the log has others.
+//! Registers the addresses and the disk ID of a starting node in the log, if the log's differ.
 
 use crate::cluster::maintenance::submit_apart;
 use crate::identity::pins::Pins;
@@ -15,10 +15,15 @@ use tokio::time::timeout;
 /// How long the node waits to see its registration before it tries again.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Compares `own`, the actual addresses and store of node `id`, with the registration that the log
-/// has for it. If they differ, returns the slot since which the cluster's current settings apply,
-/// and the registration to submit. Returns `None` if they agree, or if the node is not a member.
-fn missing(settings: Option<&Settings>, id: Id, own: &Registration, keeps_rpc: bool) -> Option<(u64, Registration)> {
+/// Compares `own`, the actual addresses and disk ID of node `id`, with its registration in the log.
+/// If they differ, returns the slot since which the cluster's current settings apply, and the
+/// registration to submit. Returns `None` if they agree, or if the node is not a member.
+fn needed_registration(
+    settings: Option<&Settings>,
+    id: Id,
+    own: &Registration,
+    keeps_rpc: bool,
+) -> Option<(u64, Registration)> {
     let settings = settings.filter(|settings| settings.latest().members.contains_key(&id))?;
     let present = settings.registration(id).cloned().unwrap_or_default();
     let rpc = if keeps_rpc && !present.rpc.is_empty() { present.rpc.clone() } else { own.rpc.clone() };
@@ -26,7 +31,7 @@ fn missing(settings: Option<&Settings>, id: Id, own: &Registration, keeps_rpc: b
     (present != wanted).then_some((settings.since, wanted))
 }
 
-/// Submits `own`, the addresses and store of node `id`, to the log, and returns once the log has
+/// Submits `own`, the addresses and disk ID of node `id`, to the log, and returns once the log has
 /// them. If the registration in the log is changed later, this node does not correct it until it
 /// restarts.
 pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, id: Id, own: Registration, pins: Arc<Pins>) {
@@ -37,19 +42,19 @@ pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, id: Id, own: Registratio
     let is_member =
         |common: &Common| common.settings.as_ref().is_some_and(|all| all.latest().members.contains_key(&id));
     while common.wait_for(is_member).await.is_ok() {
-        let (missing_now, may_register) = pins.apply(|identity, view| {
-            (missing(view.settings.as_deref(), id, &own, keeps_rpc), identity.may_register(view))
+        let (needed, may_register) = pins.apply(|identity, view| {
+            (needed_registration(view.settings.as_deref(), id, &own, keeps_rpc), identity.may_register(view))
         });
-        let Some((based_on, registration)) = missing_now else {
+        let Some((based_on, registration)) = needed else {
             is_registering.send_replace(false);
-            return pins.roster.registered();
+            return pins.roster.mark_registered();
         };
         if may_register {
             submit_apart(&node, Act::Register { based_on, node: id, registration: registration.into() }).await;
         }
-        // Whether this or something else was changed first, the settings are others now.
-        let is_other = |common: &Common| common.settings.as_ref().is_none_or(|settings| settings.since != based_on);
-        if timeout(PAUSE, common.wait_for(is_other)).await.is_err() {
+        // Wait until the settings change, whether by this registration or by another operation.
+        let has_changed = |common: &Common| common.settings.as_ref().is_none_or(|settings| settings.since != based_on);
+        if timeout(PAUSE, common.wait_for(has_changed)).await.is_err() {
             is_registering.send_replace(false);
         }
     }

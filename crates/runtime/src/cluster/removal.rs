@@ -1,15 +1,16 @@
-//! What a node does when its peers say that it was removed. It may lack the entry that says so.
+//! Handles the report of a peer that this node was removed. The node may never receive the log
+//! entry of its own removal.
 
 use crate::machine::Hosted;
 use crate::node::NodeHandle;
 use crate::transport::PeerVersions;
 use tokio::sync::watch;
 
-/// Whether to believe a peer's report that this node was removed from the cluster.
+/// Whether to trust a peer's report that this node was removed from the cluster.
 ///
 /// If this node has the cluster's settings from the log, it knows the cluster ID and checks peers
-/// against it, so the report is believed. Otherwise the report could come from an unrelated cluster
-/// with the same name. It is then believed only if no peer is connected, since a connected peer
+/// against it, so the report is trusted. Otherwise the report could come from an unrelated cluster
+/// with the same name. It is then trusted only if no peer is connected, since a connected peer
 /// still treats this node as a member.
 pub fn is_credible<M: Hosted>(node: &NodeHandle<M>, versions: &PeerVersions) -> bool {
     node.common().borrow().settings.is_some() || versions.levels().is_empty()
@@ -23,9 +24,9 @@ pub(crate) async fn run<M: Hosted>(
     mut removed: watch::Receiver<bool>,
 ) {
     if removed.wait_for(|removed| *removed).await.is_ok() && is_credible(&node, versions.as_ref()) {
-        // It says so itself if it has applied the entry.
+        // A node that has applied its removal logs that elsewhere.
         if !node.is_removed() {
-            tracing::warn!("this node was removed from the cluster, as others say, and can be switched off");
+            tracing::warn!("peers report that this node was removed from the cluster, and can be switched off");
         }
         node.interrupt();
     }

@@ -1,5 +1,5 @@
-//! Replaces a damaged store with an empty one, which its peers fill.
-//! `paxos_model::identity::repair` has the rules; this file supplies their facts, and moves the
+//! Replaces a damaged store with an empty one, which then catches up from its peers.
+//! `paxos_model::identity::repair` has the rules. This module gathers their inputs and moves the
 //! files.
 
 use crate::advice::Setup;
@@ -31,9 +31,10 @@ pub struct Repair {
 }
 
 impl Repair {
-    /// Node `number` has ended or not started, because of `failure`. If its store is damaged and
-    /// may be repaired, returns the empty store and the pins with which the node asks its peers.
-    /// Otherwise returns the error, with the reason why there is no repair.
+    /// Begins a repair after node `number` has stopped, or failed to start, with `failure`. If its
+    /// store is damaged and may be repaired, returns an empty store and the [`Pins`] with which the
+    /// node asks its peers for the repair. Otherwise returns the error, with the reason why there
+    /// is no repair.
     pub fn begin<M: Hosted>(
         (config, index): (&Options, usize),
         number: u64,
@@ -49,14 +50,15 @@ impl Repair {
             }
             _ => failure.to_string(),
         };
-        let replace = |note: &str| format!("{error}{note}. {steps}. If no other node has the data, restore a backup");
-        let in_pins = match failure {
+        let advise_replacement =
+            |note: &str| format!("{error}{note}. {steps}. If no other node has the data, restore a backup");
+        let damage_in_disk_ids = match failure {
             Failure::Damaged(_) => None,
             Failure::DamagedDiskIds(_) => identity_files::damage(|name| std::fs::read(data.join(name))),
-            Failure::Lost(_) => return Err(replace("")),
+            Failure::Lost(_) => return Err(advise_replacement("")),
             Failure::OutOfMemory(_) | Failure::Other(_) => return Err(error),
         };
-        let Ok(Some(content)) = Files::new(data).read_record() else { return Err(replace("")) };
+        let Ok(Some(content)) = Files::new(data).read_record() else { return Err(advise_replacement("")) };
         let damage = Damage {
             may_repair: is_enabled,
             has_files_aside: data.join(set_aside::DIRECTORY).try_exists().unwrap_or(true),
@@ -65,17 +67,20 @@ impl Repair {
         };
         let identity =
             Identity::start_damaged(Id::from(number as usize), content.record.clone(), damage, rand::random());
-        // Only a second look at the files is evidence.
+        // Read the files again: the damage counts only if a second read confirms it.
         let cluster = config.cluster_of::<M>();
         let opened =
             DiskStore::<M>::with_memory(data, &cluster, number, config.store_max_mib << 20, config.of_storage());
         let loaded = opened.and_then(|mut store| store.load());
-        let loaded = loaded.and_then(|_| in_pins.map_or(Ok(()), |why| Err(OpenError::Damaged(data.clone(), why))));
+        let loaded =
+            loaded.and_then(|_| damage_in_disk_ids.map_or(Ok(()), |why| Err(OpenError::Damaged(data.clone(), why))));
         if loaded.is_ok() {
-            return Err(format!("{cause}. But a second look finds the store sound: start the node again"));
+            return Err(format!("{cause}. But a second check found no damage: start the node again"));
         }
-        let identity = identity.map_err(|why| replace(&format!(". {}", explain(why))))?;
-        let (Err(OpenError::Damaged(_, why)), Ok(lock)) = (loaded, lock(data)) else { return Err(replace("")) };
+        let identity = identity.map_err(|why| advise_replacement(&format!(". {}", explain(why))))?;
+        let (Err(OpenError::Damaged(_, why)), Ok(lock)) = (loaded, lock(data)) else {
+            return Err(advise_replacement(""));
+        };
         tracing::error!(path = %data.display(), why, "the store is damaged, so this node asks its peers for a repair");
         let store = StoreIdentity { store: StoreId(content.record.store), ..StoreIdentity::new(&cluster, number) };
         let pins = Pins::of_damaged(number, identity, content.clone())?;
@@ -83,7 +88,7 @@ impl Repair {
         Ok((repair, MemoryStore::with_identity(store), pins))
     }
 
-    /// Waits until the peers have registered the new store, and returns its record.
+    /// Waits until the peers have registered the new disk ID, and returns the new store's record.
     pub async fn granted(&mut self) -> Record {
         let record = self.granted.wait_for(Option::is_some).await.ok().and_then(|record| record.clone());
         match record {
@@ -132,20 +137,23 @@ fn explain(why: NoRepair) -> String {
         NoRepair::Fenced => "this store is fenced, or belongs to another node",
         NoRepair::Unsupported => "that needs feature level 3 and three voters",
         NoRepair::FilesAside => {
-            "the files of an earlier repair are still in the subdirectory `damaged`. To have it repaired instead, check \
-             the disk, move that out of the data directory, and start the node again"
+            "the files of an earlier repair are still in the subdirectory `damaged`. To have it repaired instead, \
+             check the disk, move that out of the data directory, and start the node again"
         }
         NoRepair::NewVersion => {
-            "this version has never opened the store, and may be wrong. First try the version before"
+            "this version has never opened the store, so it may be wrong about the damage. Try the previous version \
+             first"
         }
         NoRepair::NoSpace => {
-            "the disk has no space for a second store. To have it repaired instead, free some and start it"
+            "the disk has no space for a second store. To have it repaired instead, free some space and start the \
+             node again"
         }
     };
     format!("Its peers do not repair it, because {why}")
 }
 
-/// Takes a step for each damaged peer that has answered a call. Runs until the task is aborted.
+/// Takes the next repair step for each damaged peer that has answered a handshake. Runs until the
+/// task is aborted.
 pub(crate) async fn run<M: Hosted>(pins: Arc<Pins>, node: NodeHandle<M>) {
     let mut requests = pins.repair_requests.subscribe();
     while requests.changed().await.is_ok() {

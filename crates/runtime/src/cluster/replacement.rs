@@ -1,8 +1,8 @@
-//! Admits a node that lost its disk and comes back with a new store.
+//! Admits a node that lost its disk and comes back with a new one.
 //!
-//! The operator declares the loss with `node replace` at a peer. When the new store, the
-//! *newcomer*, calls that peer, this file takes the steps that [`paxos_model::identity`] demands
-//! before it may vote.
+//! The operator declares the loss with `node replace` at a peer. When the node with the new disk,
+//! the *newcomer*, dials that peer, this module takes the steps that [`paxos_model::identity`]
+//! requires before the newcomer may vote.
 
 #[cfg(feature = "server")]
 pub use super::stopped_node::StoppedNode;
@@ -22,26 +22,26 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// How long one attempt to become certain may take, in milliseconds.
+/// The timeout of the read barrier that precedes an admission, in milliseconds.
 const TIMEOUT_MS: u32 = 2000;
-/// The most steps for one newcomer, before it must call again.
+/// The maximum number of steps for one newcomer. After that, it must dial again.
 const STEPS_MAX: usize = 16;
-/// The pause while a change of the members completes.
+/// The pause while a membership change completes.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Admits the new store of each peer that the operator has declared replaced, as soon as that is
+/// Admits the new disk of each peer that the operator has declared replaced, as soon as that is
 /// safe. Runs until the task is aborted.
 pub(crate) async fn run<M: Hosted>(pins: Arc<Pins>, node: NodeHandle<M>) {
     loop {
-        pins.awaited.notified().await;
+        pins.wake_replacement_task.notified().await;
         let waiting = pins.newcomers().borrow().clone();
         for (peer, store) in waiting {
             if let Some(barrier) = read_index(&node).await {
-                admit((peer, store), barrier, &pins, &node).await;
+                admit(peer, store, barrier, &pins, &node).await;
             } else {
                 let why = format_args!(
-                    "node {peer} was replaced and is back, and must wait until this node reaches a majority of the others. If these are \
-                     lost for good, stop this node and run `node recover`"
+                    "node {peer} was replaced and is back, and must wait until this node reaches a majority of the \
+                     others. If these are lost for good, stop this node and run `node recover`"
                 );
                 log_throttle::warn("not admitted yet", "newcomer", why);
             }
@@ -50,34 +50,36 @@ pub(crate) async fn run<M: Hosted>(pins: Arc<Pins>, node: NodeHandle<M>) {
             identity.owes_vote(view) || identity.record().pins.keys().any(|peer| identity.owes_save(*peer, view))
         });
         if owes_write {
-            write_nothing(&node).await;
+            fill_two_slots(&node).await;
         }
     }
 }
 
-async fn admit<M: Hosted>((peer, store): (u64, StoreId), barrier: Slot, pins: &Pins, node: &NodeHandle<M>) {
+/// Takes the steps that admit the disk `store` of `peer`. `barrier` is a current read index.
+async fn admit<M: Hosted>(peer: u64, store: StoreId, barrier: Slot, pins: &Pins, node: &NodeHandle<M>) {
     for _ in 0..STEPS_MAX {
-        // The peer may have lost that store, too, and have come with another one meanwhile.
+        // The peer may meanwhile have lost this disk too, and dialed with yet another one.
         if pins.newcomers().borrow().get(&peer) != Some(&store) {
             return;
         }
         match pins.apply(|identity, view| identity.replace(Id::from(peer as usize), store.0, barrier, view)) {
             Step::Wait => sleep(PAUSE).await,
-            Step::Save => write_nothing(node).await,
+            Step::Save => fill_two_slots(node).await,
             Step::Submit(act) => drop(submit_apart(node, act).await),
             _ => return,
         }
     }
 }
 
-/// Fills two slots. With its vote in the second, this node saves that the first is decided.
-async fn write_nothing<M: Hosted>(node: &NodeHandle<M>) {
+/// Fills two slots with operations that have no lasting effect. When this node saves its vote in
+/// the second slot, it also saves that the first is decided.
+async fn fill_two_slots<M: Hosted>(node: &NodeHandle<M>) {
     if let Some(Done::Opened(session)) = submit(node, Act::OpenSession).await {
         submit(node, Act::ExpireSession(session)).await;
     }
 }
 
-/// The slot below which a linearizable read that begins now sees everything.
+/// Returns the read index of a linearizable read that begins now, or `None` if the read fails.
 async fn read_index<M: Hosted>(node: &NodeHandle<M>) -> Option<Slot> {
     let barrier = node.queue_barrier(Consistency::Linearizable, node.timeouts().extend_ms(TIMEOUT_MS)).ok()?;
     node.ring();

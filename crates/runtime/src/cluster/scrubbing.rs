@@ -1,5 +1,5 @@
-//! Scrubs the data directory again and again, and reports what is damaged: in the log, to `kv
-//! doctor` and as a metric.
+//! Scrubs the data directory periodically, and reports damage in the log, to `kv doctor` and as a
+//! metric.
 
 use crate::identity::identity_files;
 use crate::node::health::vitals::Vitals;
@@ -17,11 +17,11 @@ use tokio::time::Instant;
 const PAUSE_FACTOR: u32 = 4;
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 
-/// The thread ends when this is dropped.
+/// The handle of the scrub thread. Dropping it ends the thread.
 pub(crate) struct Scrubbing {
     scrub: Arc<Scrub>,
     vitals: Arc<Vitals>,
-    _runs: Sender<()>,
+    _keep_alive: Sender<()>,
 }
 
 impl Scrubbing {
@@ -31,18 +31,19 @@ impl Scrubbing {
         node: u64,
         remedy: &'static str,
     ) -> Result<Scrubbing, String> {
-        let (runs, ends) = bounded(0);
-        let scrubbing = Scrubbing { scrub: Arc::new(scrub), vitals: vitals.clone(), _runs: runs };
+        let (keep_alive, stop) = bounded(0);
+        let scrubbing = Scrubbing { scrub: Arc::new(scrub), vitals: vitals.clone(), _keep_alive: keep_alive };
         let scrub = scrubbing.scrub.clone();
-        // The first scrape may come before the thread runs.
+        // Register the metric now, because the first scrape may come before the thread runs.
         let passes = metrics::counter!("paxos_scrubs_total", group::labels(&[("node", &node)]));
         passes.increment(0);
-        group::spawn("scrub", move || run(&scrub, &vitals, remedy, &passes, &ends))
+        group::spawn("scrub", move || run(&scrub, &vitals, remedy, &passes, &stop))
             .map_err(|error| no_thread(&error))?;
         Ok(scrubbing)
     }
 
-    /// Call this once the store is closed.
+    /// Evicts the files from the page cache if they are damaged, so that the next start sees the
+    /// damage. Call this once the store is closed.
     pub(crate) fn after_close(&self) {
         if self.vitals.read().damage.is_some()
             && let Err(error) = self.scrub.evict()
@@ -52,24 +53,27 @@ impl Scrubbing {
     }
 }
 
-fn run(scrub: &Scrub, vitals: &Vitals, remedy: &str, passes: &metrics::Counter, ends: &Receiver<()>) {
+fn run(scrub: &Scrub, vitals: &Vitals, remedy: &str, passes: &metrics::Counter, stop: &Receiver<()>) {
     let pause = |time| {
         vitals.set_files_aside(scrub.has_files_aside());
-        ends.recv_timeout(time) == Err(RecvTimeoutError::Timeout)
+        stop.recv_timeout(time) == Err(RecvTimeoutError::Timeout)
     };
     let mut wait = PAUSE_MIN;
     while pause(wait) {
         let begin = Instant::now();
-        let in_pins = || identity_files::damage(|name| scrub.read(name));
-        let ended =
-            in_pins().and_then(|_| in_pins()).map_or_else(|| scrub.pass(&pause), |why| Err(ScrubError::Damaged(why)));
+        let check_identity_files = || identity_files::damage(|name| scrub.read(name));
+        // Damage in these files counts only if a second read confirms it.
+        let ended = match check_identity_files().and_then(|_| check_identity_files()) {
+            Some(why) => Err(ScrubError::Damaged(why)),
+            None => scrub.pass(&pause),
+        };
         wait = PAUSE_MIN.max(PAUSE_FACTOR * begin.elapsed());
         let damage = match ended {
             _ if !pause(Duration::ZERO) => return,
             Ok(()) => None,
             Err(ScrubError::Damaged(why)) => Some(why),
             Err(ScrubError::Inconclusive(why)) => {
-                log_throttle::warn("a scrub has not ended", "scrub", why);
+                log_throttle::warn("a scrub could not be completed", "scrub", why);
                 continue;
             }
         };

@@ -1,7 +1,8 @@
-//! Logs a slow disk, and lets a leader hand over whose disk stays much slower than a majority's.
+//! Logs a slow disk, and makes a leader hand over if its disk stays much slower than those of a
+//! majority.
 //!
-//! A peer's round trip includes its sync, so the leader knows a bound for each disk without asking.
-//! Only the time of the hand-over is chosen here; the replica makes it safe at any time.
+//! A peer's round trip includes its sync, so it gives the leader an upper bound on that peer's sync
+//! time. This module only chooses when to hand over; the replica makes a handover safe at any time.
 
 use crate::machine::Hosted;
 use crate::node::NodeHandle;
@@ -12,42 +13,43 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How many looks in a row it takes to call a disk slow, to call it fast again, and to hand over.
-/// Looks without a new sync don't count.
+/// The number of consecutive checks after which a disk counts as slow, counts as fast again, or
+/// causes a handover. Checks without a new sync do not count.
 const LOOKS_UNTIL_SLOW: u32 = 3;
 const LOOKS_UNTIL_FAST: u32 = 10;
 const LOOKS_UNTIL_HAND_OVER: u32 = 10;
-/// A peer is much faster if its round trip takes at most this part of the leader's sync.
+/// A peer is much faster if its round trip takes at most this fraction of the leader's sync time.
 const FASTER: f64 = 0.25;
-/// The least time between two hand-overs of one node. It doubles each time, since the cause may be
-/// the load of leading, which follows the leader around.
+/// The minimum time between two handovers of one node. It doubles each time, because the cause may
+/// be the leader's extra load, which any leader would have.
 const PAUSE_MIN: Duration = Duration::from_secs(60);
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 
-/// The fastest voter, if the much faster peers are a quorum without this node.
+/// Returns the fastest voter, if this node's disk is slow and the much faster peers form a quorum
+/// without this node.
 fn successor(sync_ms: f64, peers: &[Contact], members: &Configuration) -> Option<Id> {
-    let heard = peers.iter().filter(|peer| !peer.silent);
-    let timed = heard.filter_map(|peer| Some((Id::from(peer.node as usize), peer.round_trip_ms?)));
+    let responsive = peers.iter().filter(|peer| !peer.silent);
+    let timed = responsive.filter_map(|peer| Some((Id::from(peer.node as usize), peer.round_trip_ms?)));
     let faster = timed.filter(|(peer, ms)| members.is_voter(*peer) && *ms <= FASTER * sync_ms);
     let is_due = sync_ms >= in_ms(SLOW_SYNC) && members.is_quorum(&faster.clone().map(|(peer, _)| peer).collect());
     faster.min_by(|a, b| a.1.total_cmp(&b.1)).map(|(peer, _)| peer).filter(|_| is_due)
 }
 
-/// Whether the log calls the disk slow.
+/// Whether the disk currently counts as slow. The state changes only after several checks agree.
 #[derive(Default)]
 struct Verdict {
     is_slow: bool,
-    contrary_looks: u32,
+    contrary_checks: u32,
 }
 
 impl Verdict {
-    /// Returns whether the verdict has changed.
-    fn look(&mut self, sync_ms: f64) -> bool {
+    /// Records one sync time, and returns whether `is_slow` has changed.
+    fn check(&mut self, sync_ms: f64) -> bool {
         let is_contrary = (sync_ms >= in_ms(SLOW_SYNC)) != self.is_slow;
-        self.contrary_looks = if is_contrary { self.contrary_looks + 1 } else { 0 };
-        let changes = self.contrary_looks == if self.is_slow { LOOKS_UNTIL_FAST } else { LOOKS_UNTIL_SLOW };
+        self.contrary_checks = if is_contrary { self.contrary_checks + 1 } else { 0 };
+        let changes = self.contrary_checks == if self.is_slow { LOOKS_UNTIL_FAST } else { LOOKS_UNTIL_SLOW };
         if changes {
-            *self = Verdict { is_slow: !self.is_slow, contrary_looks: 0 };
+            *self = Verdict { is_slow: !self.is_slow, contrary_checks: 0 };
         }
         changes
     }
@@ -56,38 +58,38 @@ impl Verdict {
 /// Keeps the leadership from flapping.
 #[derive(Default)]
 struct Damper {
-    looks: u32,
-    /// The last hand-over, and the pause after it.
+    checks: u32,
+    /// The time of the last handover, and the minimum pause after it.
     last: Option<(Instant, Duration)>,
 }
 
 impl Damper {
-    /// Returns whether to hand over now.
-    fn look(&mut self, has_successor: bool, now: Instant) -> bool {
-        self.looks = if has_successor { self.looks + 1 } else { 0 };
-        if self.looks < LOOKS_UNTIL_HAND_OVER || self.last.is_some_and(|(at, pause)| now < at + pause) {
+    /// Records whether a successor exists at this check, and returns whether to hand over now.
+    fn check(&mut self, has_successor: bool, now: Instant) -> bool {
+        self.checks = if has_successor { self.checks + 1 } else { 0 };
+        if self.checks < LOOKS_UNTIL_HAND_OVER || self.last.is_some_and(|(at, pause)| now < at + pause) {
             return false;
         }
         let recent = self.last.filter(|(at, _)| now < *at + 2 * PAUSE_MAX);
         let pause = recent.map_or(PAUSE_MIN, |(_, pause)| PAUSE_MAX.min(2 * pause));
-        *self = Damper { looks: 0, last: Some((now, pause)) };
+        *self = Damper { checks: 0, last: Some((now, pause)) };
         true
     }
 }
 
-/// Runs until the task is aborted.
+/// Checks the sync times of this node periodically. Runs until the task is aborted.
 pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, this_node: u64) {
     let vitals = node.vitals();
-    let mut verdict = Verdict::default();
+    let mut disk_state = Verdict::default();
     let mut damper = Damper::default();
-    let mut seen = None;
+    let mut previous_sync = None;
     loop {
         sleep(LOOK_EVERY).await;
         let reading = vitals.read();
         let last_sync = vitals.last_sync();
-        let is_new = std::mem::replace(&mut seen, last_sync) != last_sync;
+        let is_new = std::mem::replace(&mut previous_sync, last_sync) != last_sync;
         let Some(sync_ms) = reading.sync_ms.filter(|_| is_new) else { continue };
-        match (verdict.look(sync_ms), verdict.is_slow) {
+        match (disk_state.check(sync_ms), disk_state.is_slow) {
             (true, true) => tracing::warn!(this_node, sync_ms, "the disk is slow: a sync takes {sync_ms:.0} ms"),
             (true, false) => tracing::info!(this_node, sync_ms, "the disk is fast again"),
             (false, _) => {}
@@ -96,7 +98,7 @@ pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, this_node: u64) {
         // At feature level 0 there are no settings, and no hand-over.
         let settings = node.common().borrow().settings.clone().filter(|_| status.role == "leader");
         let to = settings.and_then(|settings| successor(sync_ms, &reading.peers, settings.latest()));
-        if damper.look(to.is_some(), Instant::now()) {
+        if damper.check(to.is_some(), Instant::now()) {
             let successor = to.map(usize::from);
             tracing::warn!(this_node, successor, sync_ms, "handing over: a majority has much faster disks");
             vitals.note_event(
@@ -115,12 +117,12 @@ mod tests {
     #[test]
     fn only_a_majority_of_much_faster_voters_gets_the_leadership() {
         let peer = |node, ms| Contact { node, round_trip_ms: Some(ms), ..Contact::default() };
-        let of = |sync_ms, peers: [Contact; 2]| successor(sync_ms, &peers, &Configuration::of_voters(3));
-        assert_eq!(of(200.0, [peer(1, 50.0), peer(2, 3.0)]), Some(2.into()));
-        assert_eq!(of(200.0, [peer(1, 51.0), peer(2, 3.0)]), None);
-        assert_eq!(of(49.0, [peer(1, 1.0), peer(2, 1.0)]), None);
-        assert_eq!(of(200.0, [peer(1, 1.0), peer(7, 1.0)]), None);
-        assert_eq!(of(200.0, [peer(1, 1.0), Contact { silent: true, ..peer(2, 1.0) }]), None);
+        let successor_for = |sync_ms, peers: [Contact; 2]| successor(sync_ms, &peers, &Configuration::of_voters(3));
+        assert_eq!(successor_for(200.0, [peer(1, 50.0), peer(2, 3.0)]), Some(2.into()));
+        assert_eq!(successor_for(200.0, [peer(1, 51.0), peer(2, 3.0)]), None);
+        assert_eq!(successor_for(49.0, [peer(1, 1.0), peer(2, 1.0)]), None);
+        assert_eq!(successor_for(200.0, [peer(1, 1.0), peer(7, 1.0)]), None);
+        assert_eq!(successor_for(200.0, [peer(1, 1.0), Contact { silent: true, ..peer(2, 1.0) }]), None);
     }
 
     #[test]
@@ -128,16 +130,16 @@ mod tests {
         let hand_overs = |is_slow: fn(u32) -> bool| {
             let mut damper = Damper::default();
             let start = Instant::now();
-            (1..8000).filter(|look| damper.look(is_slow(*look), start + *look * LOOK_EVERY)).collect::<Vec<_>>()
+            (1..8000).filter(|check| damper.check(is_slow(*check), start + *check * LOOK_EVERY)).collect::<Vec<_>>()
         };
         assert_eq!(hand_overs(|_| true), [10, 70, 190, 430, 910, 1870, 3790, 7390]);
-        assert!(hand_overs(|look| look % 10 != 0).is_empty());
+        assert!(hand_overs(|check| check % 10 != 0).is_empty());
     }
 
     #[test]
     fn a_disk_near_the_limit_is_logged_once() {
-        let mut verdict = Verdict::default();
+        let mut disk_state = Verdict::default();
         let syncs = [[60.0, 60.0, 60.0, 40.0].repeat(5), vec![1.0; 20]].concat();
-        assert_eq!((0..40).filter(|look| verdict.look(syncs[*look])).collect::<Vec<_>>(), [2, 28]);
+        assert_eq!((0..40).filter(|check| disk_state.check(syncs[*check])).collect::<Vec<_>>(), [2, 28]);
     }
 }

@@ -1,4 +1,5 @@
-//! The checks with which `node replace` refuses a hopeless attempt. They ask the other nodes.
+//! The checks with which `node replace` refuses an unsafe or pointless replacement. They query the
+//! other nodes over HTTP.
 
 use crate::StoredOf;
 use crate::cluster::questions::{Asker, allowance_in, ask, get, why_refused};
@@ -17,7 +18,7 @@ use stateright::actor::{Actor, Id, Out};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a node may take to find out whether it is ready, at least.
+/// The minimum timeout of a `/readyz` request.
 const READY_TIME: Duration = Duration::from_secs(1);
 
 /// The error code of a node that is up to date, but whose store a peer refuses.
@@ -70,19 +71,22 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
         self.members().members.contains_key(&Id::from(node as usize))
     }
 
-    /// Whether this node has every answered write, since it and `peer` are the only voters.
+    /// Whether this node and `peer` are the only voters, so that this node has every acknowledged
+    /// write.
     pub fn is_pair(&self, peer: usize) -> bool {
         identity::is_pair(&self.replica, &self.state, self.number.into(), peer.into())
     }
 
-    /// Whether `--accept-lost-writes` may be obeyed. A vote may be for a raise of the level.
+    /// Whether `--accept-lost-writes` is allowed. The answer depends on the feature level, and an
+    /// undecided vote may be for a higher level, so votes count too.
     pub fn may_accept_lost_writes(&self) -> bool {
         let voted = self.state.durable.log.range(self.decided..).map(|(_, entry)| entry_level::<M>(entry));
         let level = voted.fold(self.state.executor.level(), u32::max);
         succession::may_accept_lost_writes(level)
     }
 
-    /// The addresses of `node` for peers and for clients: those in the file, then those in the log.
+    /// Returns the peer and client addresses of `node`: first those in the configuration file, then
+    /// those in the log.
     fn addresses(&self, node: usize) -> impl Iterator<Item = (String, String)> {
         let in_file = self.file.get(node).map(|known| (known.rpc.clone(), known.store.clone()));
         let in_log = self.state.executor.settings.as_ref().and_then(|settings| settings.registration(node.into()));
@@ -91,9 +95,9 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
         in_file.into_iter().chain(in_log)
     }
 
-    /// The first address at which `node` answers, and its status. A file may keep the old address
-    /// of a node that has moved.
-    fn find(&self, node: usize, asker: &Asker) -> Result<(String, Value), String> {
+    /// Returns the first client address at which `node` answers, and its status. Several are tried,
+    /// because the configuration file may have the old address of a node that has moved.
+    fn find_status(&self, node: usize, asker: &Asker) -> Result<(String, Value), String> {
         let mut tried = Vec::new();
         for (_, address) in self.addresses(node) {
             match ask(&address, "/status", asker) {
@@ -112,24 +116,24 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
         Ok(Asker { tls, token: self.state.executor.machine.peer_token(), ..Asker::default() })
     }
 
-    /// The status of `peer`, if it runs on the store `known`.
+    /// Returns the status of `peer`, if it is running with the disk ID `known`.
     pub fn status_on(&self, peer: usize, known: StoreId) -> Result<Option<Value>, String> {
-        let status = self.find(peer, &self.asker()?).ok().map(|(_, status)| status);
+        let status = self.find_status(peer, &self.asker()?).ok().map(|(_, status)| status);
         Ok(status.filter(|status| status["store"] == known.to_string()))
     }
 
-    /// Fails if `peer` runs on the store `known`, so that there is nothing to replace.
+    /// Fails if `peer` is running with the disk ID `known`, so that there is nothing to replace.
     pub fn check_is_lost(&self, peer: usize, known: StoreId) -> Result<(), String> {
         match self.status_on(peer, known)? {
-            Some(status) if status["fenced"].is_null() => {
-                Err(format!("node {peer} runs, and still has the store that it always had"))
-            }
+            Some(status) if status["fenced"].is_null() => Err(format!(
+                "node {peer} runs, and still has the store that it had before, so there is nothing to replace"
+            )),
             _ => Ok(()),
         }
     }
 
-    /// Checks that it is safe to tell this node that `peer` has a new store. `known` is the ID of
-    /// the peer's old store. An error names the violated rule and the remedy.
+    /// Checks that it is safe to tell this node that `peer` has a new disk. `known` is the peer's
+    /// old disk ID. An error names the violated rule and the remedy.
     pub fn check(&self, peer: usize, known: StoreId) -> Result<(), String> {
         let index = self.number;
         let decided = self.decided;
@@ -142,7 +146,7 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
         let others: Vec<usize> =
             members.voters().map(usize::from).filter(|other| ![index, peer].contains(other)).collect();
         for other in &others {
-            let (address, status) = self.find(*other, asker).map_err(|tried| {
+            let (address, status) = self.find_status(*other, asker).map_err(|tried| {
                 let why = "and may be the only one that has some writes";
                 format!("node {other} does not answer at {tried}, {why}. Start it first")
             })?;

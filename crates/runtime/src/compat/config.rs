@@ -1,7 +1,7 @@
-//! The configuration file, as programs build and read it.
+//! The released form of the configuration file, which library users build and read.
 //!
-//! [`Config`] has the options that were released as fields. Later ones are read from a file like
-//! the others, and some have methods.
+//! [`Config`] has a field for each option of the first releases. Later options are read from a file
+//! like the others, and some have accessor methods.
 
 use crate::options::Options;
 use crate::options::node::{NodeOptions, Spelling};
@@ -37,8 +37,8 @@ pub struct Config {
     /// How many slots may be proposed and undecided at a time. It must be the same at every node.
     /// From feature level 1 on, the value is replicated through the log instead of taken from here.
     pub window: u64,
-    /// A batch that is not full is proposed only while fewer than this many slots are undecided.
-    /// Unless this is set, batches overlap as far as the round trip calls for.
+    /// A batch that is not full is proposed only while fewer than this many slots are undecided. If
+    /// this is not set, the node adapts the number to the round trip time.
     pub pipeline: u64,
     /// The most operations in one slot.
     pub batch_max: usize,
@@ -62,7 +62,7 @@ pub struct Config {
     /// The leader raises the feature level, which enables the features of newer releases, once all
     /// nodes have supported the next level for this long. With 0, only an operator raises it.
     pub raise_level_after_ms: u64,
-    /// Encrypts connections. Without this, none are.
+    /// The options for TLS. Without them, no connection is encrypted.
     pub tls: Option<TlsOptions>,
     /// How many deleted keys are remembered with their versions. Beyond that number, the deleted
     /// keys with the lowest versions are forgotten. A read of a forgotten or never written key then
@@ -79,18 +79,19 @@ pub struct Config {
 pub struct NodeDetails {
     /// Where the node listens.
     pub listen: Listen,
-    /// Where peers are reached if the log has old addresses: `host:port` by the number of the node.
+    /// Peer addresses that override outdated ones in the log: `host:port`, by node number.
     pub peers: BTreeMap<u64, String>,
     spelling: Spelling,
     later: Later,
 }
 
-/// The options for which [`Config`] has no field; the others have their defaults. A parsed file
-/// must not lose them, and the first [`NodeDetails`] is the only private place in a `Config`.
+/// The options for which [`Config`] has no field; all others have their defaults here. They are
+/// stored in the first [`NodeDetails`], because that is the only part of a `Config` with private
+/// fields.
 #[derive(Clone, Debug, Default, Eq)]
 struct Later(Box<Options>);
 
-/// It makes no difference whether a file spells out the default of `pipeline`.
+/// Ignores `pipeline`, so that it makes no difference whether a file spells out its default.
 impl PartialEq for Later {
     fn eq(&self, other: &Later) -> bool {
         Options { pipeline: other.0.pipeline, ..*self.0.clone() } == *other.0
@@ -101,7 +102,8 @@ fn unless_default(pipeline: u64) -> Option<u64> {
     (pipeline != replica::Options::default().pipeline).then_some(pipeline)
 }
 
-/// Converts in both directions. `Config` is closed, so a new option changes nothing here.
+/// Generates the conversions between [`Config`] and [`Options`]. `Config` gets no new fields, so a
+/// new option needs no change here.
 macro_rules! conversions {
     ($($field:ident)*) => {
         #[doc(hidden)]
@@ -142,7 +144,7 @@ conversions! {
 }
 
 impl Default for Config {
-    /// The default of each option. There are no nodes.
+    /// Returns the default of each option, and no nodes.
     fn default() -> Config {
         Config::of(Options::default())
     }
@@ -171,7 +173,7 @@ impl Config {
         Options::parse(text).map(Config::of)
     }
 
-    /// A configuration with these nodes. All other options have their defaults.
+    /// Returns a configuration with these nodes. All other options have their defaults.
     pub fn of_nodes(nodes: Vec<NodeConfig>) -> Config {
         Config { nodes, ..Config::default() }
     }
@@ -181,7 +183,7 @@ impl Config {
         Options::from(&self).of_joining(cluster, node, listen).map(Config::of)
     }
 
-    /// The same for a node that finds these peers at other addresses than the log has.
+    /// Overrides the addresses that the log has for these peers.
     pub fn with_peers(self, peers: impl IntoIterator<Item = (u64, String)>) -> Result<Config, ConfigError> {
         Options::from(&self).with_peers(peers).map(Config::of)
     }
@@ -199,53 +201,53 @@ impl Config {
         Options::from(self).validate()
     }
 
-    /// Whether the first release could read the file, as far as its options go.
+    /// Whether the first release knows all options that this configuration uses.
     pub fn is_of_first_release(&self) -> bool {
         Options::from(self).is_of_first_release()
     }
 
-    /// The options of node `index`.
+    /// Returns the options of node `index`.
     pub fn node(&self, index: usize) -> Result<&NodeConfig, ConfigError> {
         Options::from(self).node(index).map(|_| &self.nodes[index])
     }
 
-    /// What the file says of node `index` beyond [`NodeConfig`].
+    /// Returns the options of node `index` that [`NodeConfig`] has no field for.
     pub fn details(&self, index: usize) -> NodeDetails {
         self.details.get(index).cloned().unwrap_or_default()
     }
 
-    /// The path of the field `name` of [`NodeConfig`] in the file, such as `nodes[0].http`.
+    /// Returns the path in the file of the [`NodeConfig`] field `name`, such as `nodes[0].http`.
     pub fn field(&self, index: usize, name: &str) -> String {
         Options::from(self).field(index, name)
     }
 
-    /// The options of the replica.
+    /// Returns the options of the replica.
     pub fn options(&self) -> replica::Options {
         Options::from(self).of_replica()
     }
 
-    /// The limits that the leader keeps by maintenance.
+    /// Returns the limits that the leader's maintenance enforces.
     pub fn limits(&self) -> Limits {
         Options::from(self).limits()
     }
 
-    /// The feature level at which a new cluster starts: by default the newest. A node reads it only
-    /// when it creates its store, and goes no higher than its state machine does.
+    /// Returns the feature level at which a new cluster starts: by default the newest. A node reads
+    /// it only when it creates its store, and caps it at the highest level of its state machine.
     pub fn initial_feature_level(&self) -> u32 {
         Options::from(self).initial_level()
     }
 
-    /// The same configuration with another [`Config::initial_feature_level`].
+    /// Sets [`Config::initial_feature_level`].
     pub fn with_initial_feature_level(self, level: u32) -> Config {
         Config::of(Options { initial_feature_level: Some(level), ..Options::from(&self) })
     }
 
-    /// How often a watch of etcd's API is told its progress, if it asks for that and has no events.
+    /// Returns the interval of progress notifications for idle etcd watches that ask for them.
     pub fn watch_progress(&self) -> Duration {
         Options::from(self).watch_progress
     }
 
-    /// The same configuration with another [`Config::watch_progress`], of a millisecond at least.
+    /// Sets [`Config::watch_progress`]. An interval below one millisecond is rounded up.
     pub fn with_watch_progress(self, interval: Duration) -> Config {
         Config::of(Options { watch_progress: interval.max(Duration::from_millis(1)), ..Options::from(&self) })
     }

@@ -1,8 +1,8 @@
-//! [`Order`] and [`Report`], with which programs run a [`ReplicaDriver`] themselves.
+//! [`Order`] and [`Report`], with which library users run a [`ReplicaDriver`] themselves.
 //!
-//! They carry less than [`Job`] and [`Completion`]. So such a driver times a commit until its
-//! report, gives its store the applied state with every commit, and asks a full store only whether
-//! it has any room.
+//! They carry less information than [`Job`] and [`Completion`]. So such a driver measures a commit
+//! until its report arrives, passes the applied state to the store with every commit, and asks a
+//! full store only whether it has any free space.
 
 use crate::machine::Hosted;
 use crate::memory::Gauge;
@@ -21,12 +21,12 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 use tokio::sync::watch;
 
-/// What the disk is told to do.
+/// A job for the disk.
 #[derive(Debug)]
 pub enum Order<M: Hosted = Kv> {
     /// Commit the save of this batch, and then release the messages after it.
     Commit(Batch<M>),
-    /// Find out whether a store that was short of space has some again.
+    /// Check whether a store that was full has free space again.
     Probe,
 }
 
@@ -37,9 +37,9 @@ pub enum Report<M: Hosted = Kv> {
     /// that the node sent to itself, the durable state that is now stored, and how full the store
     /// is.
     Committed(Vec<MessageOf<M>>, StoredOf<M>, Usage),
-    /// The store had no room for the save. No message was released.
+    /// The store had no space for the save. No message was released.
     Full {
-        /// The store's own message.
+        /// The store's error message.
         why: String,
         /// The value that did not fit.
         failed: StoredOf<M>,
@@ -91,7 +91,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         })
     }
 
-    /// Takes the result of the order that the disk was given. An error says why the node must stop.
+    /// Handles the result of the disk's last order. An error says why the node must stop.
     pub fn take_report(&mut self, report: Report<M>, now: Instant) -> Result<(), String> {
         let (outcome, usage) = match report {
             Report::Committed(to_self, stored, usage) => (Outcome::Committed(to_self, stored), Some(usage)),
@@ -104,7 +104,7 @@ impl<M: Hosted> ReplicaDriver<M> {
 }
 
 impl ReplicaDriver {
-    /// Now [`ReplicaDriver::take_request`].
+    /// The old name of [`ReplicaDriver::take_request`].
     #[deprecated(note = "now `take_request`")]
     #[inline]
     pub fn take_ask(&mut self, ask: node::Ask, now: Instant) {

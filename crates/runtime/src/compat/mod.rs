@@ -1,7 +1,9 @@
-//! The released types that have private successors, and the released functions that take them.
+//! Released types that the runtime no longer uses internally, and the released functions that take
+//! them.
 //!
-//! They are closed: programs match on them and build them. So each is converted here, and other
-//! modules only re-export them under their released paths.
+//! These types cannot change, because library users construct them and match on them. So this
+//! module converts them to the internal types, and other modules only re-export them under their
+//! released paths.
 
 pub mod config;
 pub(crate) mod driver;

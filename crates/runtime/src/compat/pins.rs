@@ -1,4 +1,4 @@
-//! The methods of [`Pins`] for programs with a transport of their own, which has no handshakes.
+//! The methods of [`Pins`] for library users whose own transport has no handshakes.
 
 use crate::identity::pins::{Pins, id};
 use crate::storage::identity::StoreId;
@@ -6,7 +6,8 @@ use paxos_model::identity::{Contact, Greeting, Holder, Identity, Pin};
 use std::path::Path;
 
 impl Pins {
-    /// Reads the pins from `directory`. Without a directory, pins last as long as the process.
+    /// Reads the peers' disk IDs from `directory`. Without a directory, they are kept only in
+    /// memory.
     ///
     /// Fails if the file belongs to a cluster with another number of nodes, if it is damaged, or if
     /// it is missing although `used` says that this node's store already holds data.
@@ -15,8 +16,7 @@ impl Pins {
     }
 
     /// Like [`Pins::open`], for a node that takes the cluster's members from the replicated log
-    /// instead of its configuration file. Does not check the number of nodes recorded in the pins
-    /// file.
+    /// instead of its configuration file. Does not check the number of nodes in `peers.json`.
     pub fn open_in_log(directory: &Path, used: bool) -> Result<Pins, String> {
         Pins::read(Some(directory), 0, used, true).map_err(String::from)
     }
@@ -26,7 +26,8 @@ impl Pins {
     /// returning. A peer that was declared replaced is refused until [`Pins::clear`] is called.
     pub fn admit(&self, node: u64, store: StoreId) -> bool {
         let mut state = self.lock();
-        // Without a handshake nothing says which number is this node's.
+        // Without a handshake this node's own number is unknown, so use one that differs from the
+        // peer's.
         if state.identity.record().store == 0 {
             state.node = node.wrapping_add(1);
             state.edit(|_| ());
@@ -39,10 +40,10 @@ impl Pins {
         self.apply_verdict(&greeting, verdict).is_ok()
     }
 
-    /// Pins the new `store` of a replaced peer, so that it is admitted from now on. The caller
-    /// vouches that this is safe.
+    /// Records `store` as the new disk ID of a replaced peer, so that it is admitted from now on.
+    /// The caller must ensure that this is safe.
     pub fn clear(&self, node: u64, store: StoreId) {
-        // The peer may have lost that store, too, and have come with another one meanwhile.
+        // The peer may meanwhile have lost this disk too, and dialed with yet another one.
         if self.newcomers.borrow().get(&node) != Some(&store) {
             return;
         }

@@ -115,14 +115,14 @@ pub fn connect_udp(book: &Arc<AddressBook>, sockets: impl Into<UdpSockets>) -> P
     udp::queues(book, sockets.into(), Gauge::default())
 }
 
-/// Does what the store needs a clock for, from feature level 2 on, until the task is aborted:
-/// expires leases, frees history, and forgets idempotency keys.
+/// Runs the store's timed maintenance from feature level 2 on: expires leases, compacts the
+/// history, and forgets idempotency keys. Runs until the task is aborted.
 pub async fn maintain(node: NodeHandle<Mvcc>, timers: Timers, limits: Limits, store_bytes_max: u64) {
     let policy = history::Policy::new(None, None, store_bytes_max);
     tokio::join!(leases::expire(&node, &timers), history::run(&node, policy, limits));
 }
 
-/// For programs that pass no gauge. All their nodes share this one, which nothing measures.
+/// The gauge for library users who pass none. All their nodes share it, and nothing updates it.
 impl Default for Gauge {
     fn default() -> Gauge {
         static SHARED: OnceLock<Gauge> = OnceLock::new();
@@ -131,7 +131,7 @@ impl Default for Gauge {
 }
 
 impl<M: Hosted> DiskStore<M> {
-    /// The same for a machine of one's own.
+    /// Like [`DiskStore::open`], for a custom state machine.
     pub fn of_machine(path: &Path, cluster: &str, node: u64, bytes_max: usize) -> Result<Self, OpenError> {
         DiskStore::with_memory(
             path,
@@ -166,7 +166,7 @@ impl DiskStore {
 }
 
 impl Network {
-    /// A network that sends by `kind`.
+    /// Creates a network that sends by the transport `kind`.
     pub fn new(kind: Kind, tcp: PeerQueues, udp: PeerQueues) -> Self {
         Network::of_machine(kind, tcp, udp)
     }

@@ -1,12 +1,12 @@
-//! The error of [`Store::commit`](crate::storage::Store::commit), which tells damage only by its
-//! text.
+//! The released error type of [`Store::commit`](crate::storage::Store::commit). It has no variant
+//! for damage, which only its text reveals.
 
 use crate::storage::SaveError;
 
 /// Why a commit failed.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommitError {
-    /// There is no room. The store normally still holds the previously committed state, but after a
+    /// The store is full. It normally still holds the previously committed state, but after a
     /// failed sync it may hold the new one. [`Store::load`](crate::storage::Store::load) tells
     /// which.
     #[error("no space in the store: {0}")]

@@ -1,12 +1,12 @@
-//! How this node names itself in a handshake, and where its peers are at its start.
+//! This node's identity in handshakes, and the addresses of its peers at startup.
 
 use crate::wire::codec::Hello;
 use std::collections::BTreeMap;
 
-/// How this node introduces itself, and where its peers are.
+/// This node's identity in handshakes, and the configured addresses of its peers.
 #[derive(Clone, Debug)]
 pub struct AddressBook {
-    /// This node's introduction. The field `to` is set anew for each peer.
+    /// The start of this node's handshakes. The field `to` is overwritten for each peer.
     pub me: Hello,
     /// The address of each other member, as `host:port`, by the member's number.
     pub addresses: BTreeMap<u64, String>,

@@ -10,13 +10,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-/// For each peer, a signal that it was let in.
+/// For each peer, a signal that is notified when this node has admitted the peer.
 #[derive(Debug, Default)]
 pub(crate) struct Arrivals(Mutex<BTreeMap<u64, Arc<Notify>>>);
 
 impl Arrivals {
-    /// The signal of `peer`. It lasts until somebody waits for it.
-    pub(crate) fn of(&self, peer: u64) -> Arc<Notify> {
+    /// Returns the signal of `peer`. A notification is stored until a task waits for it.
+    pub(crate) fn signal_for(&self, peer: u64) -> Arc<Notify> {
         self.0.lock().entry(peer).or_default().clone()
     }
 }

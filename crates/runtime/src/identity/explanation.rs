@@ -1,4 +1,4 @@
-//! Fences and refusals in words, each with its remedy.
+//! The messages that explain fences and refused handshakes to the operator, each with its remedy.
 
 use crate::advice::EMBEDDED_WITHOUT_DISK;
 use crate::advice::Setup;
@@ -7,7 +7,7 @@ use paxos_model::identity::{Fence, History, Holder, Identity, Origin, Refusal, V
 
 const JOIN_AGAIN: &str = "To bring it back, call `Handle::add` at a member, and `Node::join` with a new directory";
 
-/// Why the node neither votes nor serves, if that is so, and what to do.
+/// If the node neither votes nor serves, returns the reason and the remedy.
 pub(crate) fn of_exclusion(identity: &Identity, view: &View, setup: &Setup) -> Option<String> {
     let record = identity.record();
     if let Some(founder) = record.lone_founder.map(usize::from) {
@@ -21,17 +21,17 @@ pub(crate) fn of_exclusion(identity: &Identity, view: &View, setup: &Setup) -> O
     }
     if let Some(witness) = identity.waits_for().map(usize::from) {
         return Some(format!(
-            "it waits with its restored snapshot, because node {witness} of an earlier restore of that snapshot still \
-             runs. If you want the new restore, stop all such nodes, and this one goes on by itself. If you want this \
-             node in their cluster, {}",
+            "it waits with its restored snapshot, because node {witness} of an earlier restore of that snapshot \
+             still runs. If you want the new restore, stop all such nodes, and this one continues automatically. If \
+             you want this node in their cluster, {}",
             setup.replace()
         ));
     }
     let Some(fence) = record.fence else {
         return (record.origin == Origin::Awaiting).then(|| {
             format!(
-                "its store is empty, and --require-init keeps it from founding a cluster. If this is the first start \
-                 of a new cluster, {}. If its disk is not mounted, mount it. Otherwise the disk is lost. {}",
+                "its store is empty, and --require-init keeps it from bootstrapping a cluster. If this is the first \
+                 start of a new cluster, {}. If its disk is not mounted, mount it. Otherwise the disk is lost. {}",
                 setup.init(),
                 setup.without_its_disk(true)
             )
@@ -41,8 +41,8 @@ pub(crate) fn of_exclusion(identity: &Identity, view: &View, setup: &Setup) -> O
         return Some(of_embedded(fence, identity.is_paused(view)));
     }
     let is_in_log = matches!(fence, Fence::OtherStore { holder: Some(Holder::Registered(..)), .. });
-    let replace = || setup.without_its_disk(record.cluster.is_none() && !is_in_log);
-    let keep = || {
+    let how_to_replace = || setup.without_its_disk(record.cluster.is_none() && !is_in_log);
+    let how_to_keep_data = || {
         format!(
             "Either cluster may have your data: {} prints the keys of this one. If this node has your data, switch \
              the other cluster off, {}",
@@ -51,48 +51,52 @@ pub(crate) fn of_exclusion(identity: &Identity, view: &View, setup: &Setup) -> O
         )
     };
     let remedy = match fence {
-        // At level 0, the older disk of another cluster looks like a witness of the node's own.
+        // At level 0 there is no cluster ID, so the older disk that fences this node may be of any
+        // cluster.
         Fence::OtherStore { .. } if record.cluster.is_none() && view.history != History::Blank => {
-            format!("That node may belong to another cluster. {}. {}", keep(), replace())
+            format!("That node may belong to another cluster. {}. {}", how_to_keep_data(), how_to_replace())
         }
         Fence::OtherStore { .. } => format!(
             "If its disk is not mounted, mount it. If that store runs on another host, stop this node for good. \
              Otherwise the disk is lost. {}",
-            replace()
+            how_to_replace()
         ),
         Fence::SecondCluster { .. } if identity.is_paused(view) => {
-            format!("It pauses until the calls of that cluster end. {}. {}", keep(), replace())
+            format!("It pauses until that cluster stops connecting to it. {}. {}", how_to_keep_data(), how_to_replace())
         }
-        Fence::SecondCluster { .. } => format!("{}. {}", keep(), replace()),
+        Fence::SecondCluster { .. } => format!("{}. {}", how_to_keep_data(), how_to_replace()),
         Fence::Copy { .. } => format!(
-            "A reverted machine is such a copy, and so is a directory that has lost its identity.json. If the \
-             original exists, use only that. Otherwise the disk is lost. {}",
-            replace()
+            "A virtual machine that was reverted to a snapshot is such a copy, and so is a directory that has lost \
+             its identity.json. If the original exists, use only that. Otherwise the disk is lost. {}",
+            how_to_replace()
         ),
         Fence::Removed => format!("If you want it back, under a new number, {}", setup.add()),
         Fence::Damaged { .. } => format!(
             "They repair one node at a time, if most voters are healthy and reach this one at its registered \
-             address, and if it is no old copy. Otherwise the disk is lost. {}",
-            replace()
+             address, and if its data directory is not an old copy. Otherwise the disk is lost. {}",
+            how_to_replace()
         ),
-        Fence::Succeeded { .. } => format!("{}. If you want this node in the new cluster, {}", keep(), setup.add()),
-        _ => replace(),
+        Fence::Succeeded { .. } => {
+            format!("{}. If you want this node in the new cluster, {}", how_to_keep_data(), setup.add())
+        }
+        _ => how_to_replace(),
     };
     let may_be_new = record.cluster.is_none()
         && view.history == History::Blank
         && matches!(fence, Fence::OtherStore { .. } | Fence::Removed);
     let as_new = may_be_new.then(|| {
         format!(
-            ". Only if you are founding a new cluster, and the other node is left from an old one, {}",
+            ". Only if you are bootstrapping a new cluster, and the other node is left from an old one, {}",
             setup.unfence()
         )
     });
     Some(format!("{}. {remedy}{}", cause(fence, false), as_new.unwrap_or_default()))
 }
 
-/// For commands that find a fence in a data directory, and don't know how its node is started.
+/// Explains `fence` for commands that find it in a data directory, and do not know how the node is
+/// started.
 pub(crate) fn of_fence(fence: Fence) -> String {
-    format!("{}. While it runs, its log and `kv doctor` print the commands that end this", cause(fence, false))
+    format!("{}. While it runs, its log and `kv doctor` print the commands that lift the fence", cause(fence, false))
 }
 
 fn cause(fence: Fence, is_embedded: bool) -> String {
@@ -100,7 +104,7 @@ fn cause(fence: Fence, is_embedded: bool) -> String {
     match fence {
         Fence::OtherStore { witness, .. } => format!("node {} knows another store under its number", number(witness)),
         Fence::SecondCluster { witness } => format!(
-            "it seems to have founded a second cluster: node {} of another one knows another store at its address",
+            "it seems to have bootstrapped a second cluster: node {} of another one knows another store at its address",
             number(witness)
         ),
         Fence::Copy { witness } => format!(
@@ -118,8 +122,9 @@ fn cause(fence: Fence, is_embedded: bool) -> String {
     }
 }
 
-/// The refusals for which a [`crate::transport::Rejection`] has no words of its own.
-pub(crate) fn of_refusal(refusal: Refusal, (refuser, refused): (u64, u64)) -> Option<String> {
+/// Explains a refusal of node `refused` by node `refuser`. Returns `None` if the text of the
+/// corresponding [`crate::transport::Rejection`] is sufficient.
+pub(crate) fn of_refusal(refusal: Refusal, refuser: u64, refused: u64) -> Option<String> {
     Some(match refusal {
         Refusal::Copy => {
             format!("node {refused} runs on a copy of its data directory, and node {refuser} has met the original")
@@ -133,23 +138,26 @@ pub(crate) fn of_refusal(refusal: Refusal, (refuser, refused): (u64, u64)) -> Op
         Refusal::Excluded => format!("node {refuser} is fenced, or node {refused} refuses its store: its log says why"),
         Refusal::BelowFloor => {
             format!(
-                "node {refuser} has a new store, and waits until node {refused} has stored what the lost one voted on"
+                "node {refuser} has a new store, and waits until node {refused} has stored the entries that the lost \
+                 store may have voted for"
             )
         }
         _ => return None,
     })
 }
 
+/// Explains `fence` with the remedies of the embedding library.
 fn of_embedded(fence: Fence, is_paused: bool) -> String {
     let remedy = match fence {
         Fence::Removed | Fence::Succeeded { .. } => JOIN_AGAIN,
         _ => &format!("If its own disk exists, start it on that. {EMBEDDED_WITHOUT_DISK}"),
     };
-    let pause = if is_paused { ". It pauses until the calls of that cluster end" } else { "" };
+    let pause = if is_paused { ". It pauses until that cluster stops connecting to it" } else { "" };
     format!("{}{pause}. {remedy}", cause(fence, true))
 }
 
-/// The text of `rejection` has the server's commands.
+/// Explains `rejection`. Its own text suggests the server's commands, so an embedded node gets
+/// another text.
 pub(crate) fn of_rejection(rejection: &Rejection, setup: &Setup) -> String {
     match rejection {
         _ if !setup.is_embedded => rejection.to_string(),

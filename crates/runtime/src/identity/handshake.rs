@@ -1,6 +1,7 @@
-//! The bytes of a handshake.
+//! Encodes and decodes the handshake between two nodes.
 //!
-//! Each release appends to what the one before sends, and ignores what it does not know:
+//! Each release appends fields to the handshake of the previous release, and ignores the fields
+//! that it does not know:
 //!
 //! | part | since |
 //! |---|---|
@@ -9,15 +10,15 @@
 //! | [`Addendum`] | the rules of [`paxos_model::identity`] |
 //! | [`Hosts`] | certificates that name only hosts |
 //! | the draft of the highest feature level, the request for a repair | feature level 3 |
-//! | whether it reads reports of space, its cluster's [`Predecessors`] | the same |
-//! | the digest of its founders | the same |
+//! | whether the sender reads space reports, its cluster's [`Predecessors`] | feature level 3 |
+//! | the digest of its initial members | feature level 3 |
 //! | whether it reads probes | flow control |
 //! | whether it lacks a quorum, and how much data it has | feature level 4 |
 //! | whether it reads delegations, the kind of its digests | release 0.5.0 |
 //!
-//! An answer has `Ok` before its `Hello`, or else is a [`Rejection`]. A caller that sent an
-//! addendum, and is refused for a store, gets a whole handshake after the rejection: it may be
-//! evidence. So does one that is refused by a recovered cluster, or by a namesake.
+//! An answer is either `Ok` followed by a handshake, or a [`Rejection`]. A rejection is followed by
+//! a full handshake, which the dialer may use as evidence, if the dialer sent an [`Addendum`] and is
+//! refused because of a disk ID, by a recovered cluster, or by another cluster of the same name.
 
 use crate::identity::pins::id;
 use crate::identity::roster::{Hosts, Told};
@@ -32,32 +33,33 @@ use paxos_model::identity::{Abandoned, Greeting, Refusal, Testimony};
 use paxos_model::replica::registration::TEXT_MAX;
 use serde::{Deserialize, Serialize};
 
-/// The part of a handshake that the rules of identity add.
+/// The part of a handshake that the identity rules need.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Addendum {
     pub(crate) testimony: Testimony,
-    /// Whether the caller only wants to know who answers. No messages follow.
+    /// Whether the dialer only wants to know who answers. No messages follow a probe.
     pub(crate) is_probe: bool,
-    /// In an answer: why the caller is refused.
+    /// In an answer, the reason why the dialer is refused.
     pub(crate) refusal: Option<Refusal>,
-    /// The addresses that the sender does not call: see [`paxos_model::identity::Calling`].
+    /// The addresses that the sender no longer dials: see [`paxos_model::identity::Calling`].
     pub(crate) abandoned: Abandoned,
 }
 
-/// What one side says in a handshake.
+/// The message that one side sends in a handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Handshake {
     pub(crate) hello: Hello,
     pub(crate) versions: Versions,
-    pub(crate) told: Told,
+    pub(crate) advertised: Told,
     pub(crate) addendum: Option<Addendum>,
     /// The hosts of the members, as far as the sender knows them. Only nodes with TLS send any.
     pub(crate) hosts: Hosts,
-    /// The draft of the sender's highest feature level; 0 if that is released.
+    /// The draft number of the sender's highest feature level; 0 if that level is released.
     pub(crate) draft: u32,
     /// See [`Greeting::successor`].
     pub(crate) successor: Option<u128>,
-    /// Whether the sender reads a report after a message: see [`paxos_model::replica::room`].
+    /// Whether the sender accepts a space report after a message: see
+    /// [`paxos_model::replica::room`].
     pub(crate) reads_reports: bool,
     pub(crate) predecessors: Predecessors,
     /// See [`Serving::founders`](crate::options::Serving::founders).
@@ -66,17 +68,18 @@ pub(crate) struct Handshake {
     pub(crate) reads_probes: bool,
     /// See [`Greeting::lacks_quorum`].
     pub(crate) lacks_quorum: bool,
-    pub(crate) extent: Option<DataSummary>,
+    /// A summary of the sender's data, which helps the operator to tell two clusters apart.
+    pub(crate) data_summary: Option<DataSummary>,
     /// Whether the sender reads the frames of `node/requests/delegation.rs`.
     pub(crate) reads_delegations: bool,
     pub(crate) digests: DigestKind,
 }
 
 fn append(bytes: Vec<u8>, part: &impl Serialize) -> Vec<u8> {
-    postcard::to_extend(part, bytes).expect("a handshake has a form in bytes")
+    postcard::to_extend(part, bytes).expect("a handshake can be serialized")
 }
 
-/// Reads the next part. After one that is missing or malformed, all are missing.
+/// Decodes the next field. Once a field is missing or malformed, all later calls return `None`.
 fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Option<T> {
     let (part, rest) = postcard::take_from_bytes(std::mem::take(bytes)).ok()?;
     *bytes = rest;
@@ -84,17 +87,17 @@ fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Option<T> {
 }
 
 impl Handshake {
-    /// `None` if the `Hello` or the versions are malformed.
+    /// Decodes a handshake. Returns `None` if the `Hello` or the versions are malformed.
     pub(crate) fn read(bytes: &[u8]) -> Option<Handshake> {
         let rest = &mut &*bytes;
         let hello = take(rest)?;
         let versions = if rest.is_empty() { Versions::RELEASED } else { take(rest)? };
-        let told = take::<Told>(rest).filter(|told| told.address.len() <= TEXT_MAX);
-        let rest = if told.is_some() { rest } else { &mut &[][..] };
+        let advertised = take::<Told>(rest).filter(|advertised| advertised.address.len() <= TEXT_MAX);
+        let rest = if advertised.is_some() { rest } else { &mut &[][..] };
         Some(Handshake {
             hello,
             versions,
-            told: told.unwrap_or_default(),
+            advertised: advertised.unwrap_or_default(),
             addendum: take(rest),
             hosts: take(rest).unwrap_or_default(),
             draft: take(rest).unwrap_or_default(),
@@ -104,7 +107,7 @@ impl Handshake {
             founders: take(rest).unwrap_or_default(),
             reads_probes: take(rest).unwrap_or_default(),
             lacks_quorum: take(rest).unwrap_or_default(),
-            extent: take(rest).unwrap_or_default(),
+            data_summary: take(rest).unwrap_or_default(),
             reads_delegations: take(rest).unwrap_or_default(),
             digests: take(rest).unwrap_or_default(),
         })
@@ -112,17 +115,19 @@ impl Handshake {
 
     /// Appends the handshake to `bytes`.
     pub(crate) fn write(&self, bytes: Vec<u8>) -> Vec<u8> {
-        let bytes = append(bytes, &(&self.hello, self.versions, &self.told));
+        let bytes = append(bytes, &(&self.hello, self.versions, &self.advertised));
         let Some(addendum) = &self.addendum else { return bytes };
         let bytes = append(bytes, addendum);
-        // A handshake that is too long is refused. The newest members are the least known.
+        // Peers refuse a handshake that is too long, so drop hosts until it fits. Drop the lowest
+        // node numbers first: peers are least likely to know the newest members.
         let mut hosts = self.hosts.clone();
         loop {
             let whole = append(
                 bytes.clone(),
                 &(&hosts, self.draft, self.successor, self.reads_reports, &self.predecessors, self.founders),
             );
-            let whole = append(whole, &(self.reads_probes, self.lacks_quorum, self.extent, self.reads_delegations));
+            let whole =
+                append(whole, &(self.reads_probes, self.lacks_quorum, self.data_summary, self.reads_delegations));
             let whole = append(whole, &self.digests);
             if whole.len() <= HELLO_MAX || hosts.pop_first().is_none() {
                 return whole;
@@ -130,20 +135,20 @@ impl Handshake {
         }
     }
 
-    /// Reads an answer: the callee's verdict, and its handshake if it sent one.
+    /// Decodes an answer: the verdict of the dialed node, and its handshake if it sent one.
     pub(crate) fn read_answer(bytes: &[u8]) -> Option<(Result<(), Rejection>, Option<Handshake>)> {
         let (verdict, rest) = postcard::take_from_bytes::<Result<(), Rejection>>(bytes).ok()?;
         Some((verdict, Handshake::read(rest)))
     }
 
-    /// The opposite of [`Handshake::read_answer`].
+    /// Encodes an answer for [`Handshake::read_answer`].
     pub(crate) fn write_answer(verdict: &Result<(), Rejection>, own: Option<&Handshake>) -> Vec<u8> {
         own.into_iter().fold(append(Vec::new(), verdict), |bytes, own| own.write(bytes))
     }
 
-    /// The part that the rules of identity read.
+    /// Returns the part of the handshake that the identity rules read.
     pub(crate) fn greeting(&self) -> Greeting {
-        let cluster = Some(self.told.cluster_id).filter(|cluster| *cluster != 0);
+        let cluster = Some(self.advertised.cluster_id).filter(|cluster| *cluster != 0);
         let testimony = self.addendum.as_ref().map(|addendum| addendum.testimony.clone());
         let mut greeting = Greeting::new(id(self.hello.from), self.hello.store.0, cluster, testimony);
         (greeting.successor, greeting.lacks_quorum) = (self.successor, self.lacks_quorum);
@@ -175,7 +180,7 @@ mod tests {
         let of_0_4 = Handshake::read(&bytes[..bytes.len() - 4]);
         assert_eq!(of_0_4, Some(Handshake { reads_delegations: false, ..own.clone() }));
         let (released, _) = postcard::take_from_bytes::<(Hello, Versions, Told)>(&bytes).unwrap();
-        assert_eq!(released, (me.clone(), Versions::OWN, own.told.clone()));
+        assert_eq!(released, (me.clone(), Versions::OWN, own.advertised.clone()));
         assert_eq!(
             Handshake::read(&append(Vec::new(), &released)),
             Some(Handshake {

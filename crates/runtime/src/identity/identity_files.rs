@@ -1,9 +1,10 @@
 //! The two files in which a node keeps the [`Record`] of its identity.
 //!
-//! `peers.json` has the layout that every release reads: the pinned stores, and the number of
-//! nodes. That number determines the size of a majority at feature level 0, so the data must not be
-//! used with another. `identity.json` has the whole record. An earlier release may have run in
-//! between, so a pin in `peers.json` outranks a different one in the record.
+//! `peers.json` has the layout that every release reads: the disk IDs of the peers, and the number
+//! of nodes. That number determines the size of a majority at feature level 0, so the data must not
+//! be used with a different number. `identity.json` has the whole record. An earlier release, which
+//! updates only `peers.json`, may have run in between. So if the files disagree on a disk ID,
+//! `peers.json` wins.
 //!
 //! Losing `peers.json` would disable the checks. So each file has a checksum, and a missing
 //! `peers.json` is an error unless the store has never been used.
@@ -21,9 +22,9 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 /// What an operator can do if `peers.json` is damaged or missing.
-const REMEDY: &str = "It says how many nodes the cluster has, and which store each peer has. Bring it back as it was, or replace this node as \
-    one that lost its disk. If no peer has ever lost or changed its disk, you may instead write a new file, where N is the number of \
-    nodes in the cluster: {\"nodes\": N, \"stores\": {}}";
+const REMEDY: &str = "It says how many nodes the cluster has, and which store each peer has. Bring it back as it \
+    was, or replace this node as one that lost its disk. If no peer has ever lost or changed its disk, you may \
+    instead write a new file, where N is the number of nodes in the cluster: {\"nodes\": N, \"stores\": {}}";
 
 /// Stands for [`Holder::Expected`]. The first release reads it as an ordinary ID, and also refuses
 /// the peer, because no store has this ID.
@@ -31,17 +32,17 @@ const EXPECTED: StoreId = StoreId(0);
 /// Stands for [`Holder::Any`].
 const ANY: StoreId = StoreId(u128::MAX);
 
-fn placeholder_or_store(holder: Holder) -> StoreId {
+fn disk_id_in_peers_file(holder: Holder) -> StoreId {
     holder.store().map_or(if holder == Holder::Any { ANY } else { EXPECTED }, StoreId)
 }
 
 fn checksum(content: &impl Serialize) -> String {
-    format!("{:08x}", crc32fast::hash(&serde_json::to_vec(content).expect("it has a form in JSON")))
+    format!("{:08x}", crc32fast::hash(&serde_json::to_vec(content).expect("the content can be serialized as JSON")))
 }
 
-fn verify(told: &str, content: &impl Serialize) -> Result<(), String> {
+fn verify(stored: &str, content: &impl Serialize) -> Result<(), String> {
     let sum = checksum(content);
-    if told == sum { Ok(()) } else { Err(format!("its checksum is {told:?}, but its content has {sum:?}")) }
+    if stored == sum { Ok(()) } else { Err(format!("its checksum is {stored:?}, but its content has {sum:?}")) }
 }
 
 /// The content of `peers.json`.
@@ -63,12 +64,12 @@ impl Peers {
 
     fn read(bytes: &[u8]) -> Result<Peers, String> {
         let Object::<Peers>(peers) = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
-        peers.checksum.as_ref().map_or(Ok(()), |told| verify(told, &(peers.nodes, &peers.stores)))?;
+        peers.checksum.as_ref().map_or(Ok(()), |stored| verify(stored, &(peers.nodes, &peers.stores)))?;
         Ok(peers)
     }
 }
 
-/// What `identity.json` holds.
+/// The content of `identity.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Content {
@@ -81,24 +82,25 @@ pub(crate) struct Content {
     /// so they are saved only from feature level 3 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) opened_by: Option<String>,
-    /// Whether the record is that of a damaged store's successor, which is still to be created.
+    /// Whether the record belongs to the replacement of a damaged store, which has yet to be
+    /// created.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) awaits_store: bool,
 }
 
-/// The version of this program.
+/// Returns the version of this binary.
 pub(crate) fn version() -> String {
     env!("CARGO_PKG_VERSION").into()
 }
 
-/// What is damaged in the two files, which `read` reads by their names.
+/// Checks both files, and describes the first damage found. `read` reads a file by its name.
 pub(crate) fn damage(read: impl Fn(&str) -> io::Result<Vec<u8>>) -> Option<String> {
     let check = |name: &str, parse: fn(&[u8]) -> Option<String>| {
         let why = match read(name) {
             Ok(bytes) => parse(&bytes)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => "it is missing".into(),
             Err(error) if error.raw_os_error() == Some(libc::EIO) => error.to_string(),
-            // A lack of file descriptors, for example, says nothing about the file.
+            // Other errors, such as a lack of file descriptors, say nothing about the file.
             Err(_) => return None,
         };
         Some(format!("{name}: {why}"))
@@ -107,7 +109,7 @@ pub(crate) fn damage(read: impl Fn(&str) -> io::Result<Vec<u8>>) -> Option<Strin
 }
 
 impl Default for Content {
-    /// No store has the number 0.
+    /// Returns a placeholder with the disk ID 0, which no real store has.
     fn default() -> Content {
         let record = Record::new(0, Origin::Existing, false, 0);
         Content {
@@ -135,11 +137,11 @@ impl RecordFile {
     }
 }
 
-/// The files of one data directory.
+/// The identity files of one data directory.
 #[derive(Debug)]
 pub(crate) struct Files {
     directory: PathBuf,
-    /// What `peers.json` holds.
+    /// The current content of `peers.json`.
     peers: Peers,
 }
 
@@ -148,8 +150,8 @@ impl Files {
         Files { directory: directory.into(), peers: Peers::default() }
     }
 
-    /// Reads both files, and creates `peers.json` for a store that was not `used`. Unless the
-    /// members are `in_log`, that file must be one of `nodes` nodes.
+    /// Reads both files. Creates `peers.json` if it is missing and the store was never `used`. That
+    /// file must record `nodes` nodes, unless the members come from the log (`in_log`).
     pub(crate) fn open(&mut self, nodes: u64, used: bool, in_log: bool) -> Result<Content, Failure> {
         let file = self.directory.join(FILE);
         let path = file.display();
@@ -171,10 +173,12 @@ impl Files {
         }
         if self.peers.nodes != nodes && !in_log {
             return Err(format!(
-                "it was used in a cluster of {} nodes, and the configuration has {nodes}: the members of a cluster cannot be changed by \
-                 editing its configuration. Configure all nodes as they were, or name another directory",
+                "it was used in a cluster of {} nodes, and the configuration has {nodes}: the members of a cluster \
+                 cannot be changed by editing its configuration. Configure all nodes as they were, or name another \
+                 directory",
                 self.peers.nodes
-            ).into());
+            )
+            .into());
         }
         if let Err(error) = self.write_peers(Peers::new(self.peers.nodes, self.peers.stores.clone())) {
             tracing::warn!(%error, "{FILE} has no checksum, and adding one failed");
@@ -187,14 +191,15 @@ impl Files {
                 StoreId(store) => Holder::Met(store),
             };
             let pin = content.record.pins.entry(id(*node)).or_insert_with(|| Pin::new(holder));
-            if placeholder_or_store(pin.holder) != *store {
+            if disk_id_in_peers_file(pin.holder) != *store {
                 *pin = Pin::new(holder);
             }
         }
         Ok(content)
     }
 
-    /// The number of nodes in the configuration file of this directory's node; 0 if it has joined.
+    /// Returns the number of nodes that `peers.json` records; 0 if this node joined its cluster
+    /// later.
     pub(crate) fn read_nodes(&self) -> Result<u64, String> {
         let file = self.directory.join(FILE);
         let path = file.display();
@@ -202,7 +207,7 @@ impl Files {
         Ok(Peers::read(&bytes).map_err(|why| format!("{path} is damaged: {why}. {REMEDY}"))?.nodes)
     }
 
-    /// `None` for a store that only earlier releases have used.
+    /// Reads `identity.json`. Returns `None` for a store that only earlier releases have used.
     pub(crate) fn read_record(&self) -> Result<Option<Content>, Failure> {
         let file = self.directory.join(RECORD_FILE);
         let path = file.display();
@@ -212,17 +217,18 @@ impl Files {
         };
         RecordFile::read(&bytes).map(Some).map_err(|why| {
             Failure::Lost(format!(
-                "{path} is damaged: {why}. It says whether this store may vote. Bring it back as it was, or replace this node as one that \
-                 lost its disk"
+                "{path} is damaged: {why}. It says whether this store may vote. Bring it back as it was, or replace \
+                 this node as one that lost its disk"
             ))
         })
     }
 
-    /// Writes and syncs both files. A pin must not count without its floor, so the record is first.
+    /// Writes and syncs both files. The record is written first, because a peer's disk ID must not
+    /// take effect without its floor, which only the record has.
     pub(crate) fn write(&mut self, content: &Content) -> io::Result<()> {
         self.write_record(content)?;
         let pins = content.record.pins.iter();
-        let stores = pins.map(|(node, pin)| (usize::from(*node) as u64, placeholder_or_store(pin.holder)));
+        let stores = pins.map(|(node, pin)| (usize::from(*node) as u64, disk_id_in_peers_file(pin.holder)));
         self.write_peers(Peers::new(self.peers.nodes, stores.collect()))
     }
 
@@ -230,7 +236,8 @@ impl Files {
         self.write_file(RECORD_FILE, &RecordFile { checksum: checksum(content), content: content.clone() })
     }
 
-    /// Writes both files for a new store, which has no pins. Its configuration has `nodes` nodes.
+    /// Writes both files for a new store, which knows no peer disk IDs. Its configuration has
+    /// `nodes` nodes.
     pub(crate) fn begin_again(&mut self, nodes: u64, content: &Content) -> io::Result<()> {
         self.write_peers(Peers::new(nodes, BTreeMap::new()))?;
         self.write_record(content)

@@ -1,5 +1,5 @@
-//! The nodes of other clusters of this name that were heard lately. Two clusters only refuse each
-//! other, so both must tell the operator enough to see which one has the data.
+//! Tracks recent handshakes with nodes of other clusters that have the same name. Two such clusters
+//! merely refuse each other, so each must show the operator enough to see which one has the data.
 
 use super::refused_stores::REPEATED_WITHIN;
 use crate::advice::Setup;
@@ -12,25 +12,26 @@ use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
-/// Anybody can claim an address.
+/// The maximum number of foreign nodes that are remembered, since anybody can claim any address.
 const NODES_MAX: usize = 16;
 
-/// What tells the cluster of one node from another.
+/// Describes one node's cluster, so that the operator can tell it from another cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterSummary {
     /// The node's address for peers.
     pub address: String,
     /// `None` at feature level 0.
     pub cluster_id: Option<u64>,
-    /// `None` until the node has counted, and from earlier releases.
-    pub extent: Option<DataSummary>,
+    /// The node's revision and key count. `None` until it has counted, or if its release sends
+    /// none.
+    pub data_summary: Option<DataSummary>,
 }
 
 impl fmt::Display for ClusterSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let id = self.cluster_id.map_or("no cluster ID".into(), |id| format!("cluster ID {id:x}"));
         write!(f, "{} ({id}", self.address.escape_debug())?;
-        match self.extent {
+        match self.data_summary {
             Some(DataSummary { revision, keys: 1 }) => write!(f, ", revision {revision}, 1 key)"),
             Some(DataSummary { revision, keys }) => write!(f, ", revision {revision}, {keys} keys)"),
             None => write!(f, ", unknown data)"),
@@ -41,62 +42,72 @@ impl fmt::Display for ClusterSummary {
 #[derive(Debug, Default)]
 struct Heard {
     own: Option<ClusterSummary>,
-    /// This node's, and when it was counted.
-    extent: Option<(Instant, DataSummary)>,
+    /// The summary of this node's data, and the time when it was computed.
+    data_summary: Option<(Instant, DataSummary)>,
+    /// The nodes of other clusters, each with the time of its last handshake.
     others: Vec<(Instant, ClusterSummary)>,
 }
 
+/// The nodes of other clusters that this node has recently refused, or was refused by.
 #[derive(Debug, Default)]
 pub struct OtherClusters {
-    heard: Mutex<Heard>,
-    noted: Notify,
+    sightings: Mutex<Heard>,
+    /// Wakes the task that counts this node's keys.
+    summary_wanted: Notify,
 }
 
 impl OtherClusters {
     fn recent(&self) -> MutexGuard<'_, Heard> {
-        let mut heard = self.heard.lock();
-        heard.others.retain(|(at, _)| at.elapsed() < REPEATED_WITHIN);
-        heard
+        let mut sightings = self.sightings.lock();
+        sightings.others.retain(|(at, _)| at.elapsed() < REPEATED_WITHIN);
+        sightings
     }
 
-    /// Counts the keys of `node` while another cluster is heard. Runs until the task is aborted.
+    /// Counts the keys of `node` whenever a handshake needs a summary. Runs until the task is
+    /// aborted.
     pub(crate) async fn count_keys<M: Hosted>(&self, node: NodeHandle<M>) {
         loop {
-            self.noted.notified().await;
+            self.summary_wanted.notified().await;
             let Ok(state) = node.applied().await else { return };
-            let extent = spawn_blocking(move || state.machine.extent()).await.ok().flatten();
-            self.recent().extent = extent.map(|extent| (Instant::now(), extent));
+            let data_summary = spawn_blocking(move || state.machine.extent()).await.ok().flatten();
+            self.recent().data_summary = data_summary.map(|data_summary| (Instant::now(), data_summary));
             sleep(REPEATED_WITHIN / 2).await;
         }
     }
 
-    /// An old count could make the real cluster look empty.
+    /// Returns the summary of this node's data, if it is recent. An outdated one could make the
+    /// real cluster look empty.
     pub fn own_data_summary(&self) -> Option<DataSummary> {
-        self.recent().extent.filter(|(at, _)| at.elapsed() < REPEATED_WITHIN).map(|(_, extent)| extent)
+        self.recent()
+            .data_summary
+            .filter(|(at, _)| at.elapsed() < REPEATED_WITHIN)
+            .map(|(_, data_summary)| data_summary)
     }
 
-    /// Makes the next handshakes tell this node's extent.
+    /// Requests a summary of this node's data for the next handshakes.
     pub(crate) fn want_extent(&self) {
-        self.noted.notify_one();
+        self.summary_wanted.notify_one();
     }
 
+    /// Records a handshake with `other`, a node of another cluster. Warns when that node is first
+    /// seen, and again when it first reports its data.
     pub(crate) fn note(&self, setup: Option<&Setup>, own: ClusterSummary, other: ClusterSummary) {
-        let heard = &mut *self.recent();
-        let before = heard.others.extract_if(.., |(_, known)| known.address == other.address).last();
-        if heard.others.len() < NODES_MAX {
-            if before.is_none_or(|(_, known)| known.extent.is_none() && other.extent.is_some()) {
+        let sightings = &mut *self.recent();
+        let before = sightings.others.extract_if(.., |(_, known)| known.address == other.address).last();
+        if sightings.others.len() < NODES_MAX {
+            if before.is_none_or(|(_, known)| known.data_summary.is_none() && other.data_summary.is_some()) {
                 let hint = if setup.is_some_and(|it| it.is_embedded) { "" } else { ": see `kv doctor`" };
                 tracing::warn!(
                     "this node, {own}, refuses a node of another cluster, {other}. Either may have your data{hint}"
                 );
             }
-            heard.others.push((Instant::now(), other));
-            heard.others.sort_by_key(|(_, known)| known.address.clone());
+            sightings.others.push((Instant::now(), other));
+            sightings.others.sort_by_key(|(_, known)| known.address.clone());
         }
-        heard.own = Some(own);
+        sightings.own = Some(own);
     }
 
-    /// Notes that the node at `address` was admitted.
+    /// Forgets the node at `address`, because it has now been admitted.
     pub(crate) fn forget(&self, address: &str) {
         self.recent().others.retain(|(_, known)| known.address != address);
     }
@@ -105,7 +116,8 @@ impl OtherClusters {
         self.recent().others.iter().map(|(_, other)| other.clone()).collect()
     }
 
-    /// `message`, and a sentence that shows both sides, if another cluster is heard.
+    /// Returns `message`, followed by a description of both sides if another cluster was seen
+    /// recently.
     pub fn appended_to(&self, message: &str) -> String {
         let Heard { own, others, .. } = &*self.recent();
         match own.as_ref().zip(others.first()) {

@@ -1,7 +1,8 @@
-//! Keeps a node's [`Identity`]: what it knows of its own store, and of those of its peers.
+//! Holds a node's [`Identity`]: what it knows about its own disk and the disks of its peers. The
+//! disk ID that a node has recorded for a peer is called a *pin* in the released API.
 //!
-//! The rules are in [`paxos_model::identity`]. This file feeds them the replica's state, and saves
-//! what they change (`identity_files.rs`). `verification.rs` applies them to handshakes.
+//! The rules are in [`paxos_model::identity`]. This module passes them the replica's state, and
+//! saves their changes (`identity_files.rs`). `verification.rs` applies them to handshakes.
 
 use super::explanation;
 use super::identity_files::{Content, Files, version};
@@ -31,18 +32,18 @@ use std::time::{Duration, SystemTime};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
-/// The name of the file in a node's data directory.
+/// The file in a node's data directory that holds the disk IDs of its peers.
 pub const FILE: &str = "peers.json";
-/// The name of the file beside it that has the whole record. Earlier releases ignore it.
+/// The file in a node's data directory that holds the whole record. Earlier releases ignore it.
 pub const RECORD_FILE: &str = "identity.json";
-/// How long a handshake waits for the disk. The caller waits longer for its answer.
+/// How long a handshake waits for the record to be saved. The dialer's timeout is longer.
 const SAVE_TIME: Duration = Duration::from_millis(250);
 
 pub(crate) fn id(node: u64) -> Id {
     Id::from(node as usize)
 }
 
-/// The creation time of a store that is created now.
+/// Returns the current Unix time in milliseconds, as the creation time of a new store.
 #[allow(clippy::disallowed_methods, reason = "the time only says which of two clusters at level 0 yields")]
 pub(crate) fn now_ms() -> u64 {
     SystemTime::UNIX_EPOCH.elapsed().map_or(1, |time| time.as_millis() as u64)
@@ -54,14 +55,14 @@ pub(crate) struct State {
     pub(crate) node: u64,
     /// The history of the store when it was opened.
     history: History,
-    /// What the files hold, and the addresses that they are to hold.
+    /// The content of the identity files as last read or written.
     pub(crate) saved: Content,
-    /// The greeting with which each peer was last admitted, and whether it still is.
-    pub(crate) sessions: BTreeMap<u64, (Greeting, Result<(), Refusal>)>,
+    /// For each admitted peer, its last handshake and the current verdict on that handshake.
+    pub(crate) handshakes: BTreeMap<u64, (Greeting, Result<(), Refusal>)>,
 }
 
 impl State {
-    /// Changes the record other than by a step of the running node.
+    /// Changes the record directly, outside the identity rules, and rebuilds the identity from it.
     pub(crate) fn edit<T>(&mut self, change: impl FnOnce(&mut Record) -> T) -> T {
         let mut record = self.identity.record().clone();
         let result = change(&mut record);
@@ -69,7 +70,8 @@ impl State {
         result
     }
 
-    /// Whether the files lack something that keeps `peer`, or this node, from voting wrongly.
+    /// Whether the disk ID or the floor of `peer`, or this node's own floor, is not saved yet.
+    /// These keep a replaced disk from voting wrongly.
     pub(crate) fn is_unsaved_for(&self, peer: Id) -> bool {
         let pin = |record: &Record| record.pins.get(&peer).map(|pin| (pin.holder.store(), pin.floor));
         let record = self.identity.record();
@@ -77,9 +79,9 @@ impl State {
         pin(record) != pin(saved) || record.floor > saved.floor
     }
 
-    /// Whether the files lack more than what can wait for a background task.
+    /// Whether the record has an unsaved change that cannot wait for the background task.
     fn must_save(&self) -> bool {
-        let own = |record: &Record| {
+        let urgent_fields = |record: &Record| {
             (
                 record.origin,
                 record.fence,
@@ -90,44 +92,48 @@ impl State {
             )
         };
         let record = self.identity.record();
-        own(record) != own(&self.saved.record) || record.pins.keys().any(|peer| self.is_unsaved_for(*peer))
+        urgent_fields(record) != urgent_fields(&self.saved.record)
+            || record.pins.keys().any(|peer| self.is_unsaved_for(*peer))
     }
 }
 
-/// The pinned stores, and the files that keep them.
+/// The disk IDs that this node has recorded (*pinned*) for its peers, and the files that store
+/// them. It also holds the other state that the node's handshakes share.
 #[derive(Debug)]
 pub struct Pins {
-    /// Locked while the files are written, and before `state`.
+    /// Held while the files are written. Lock order: `files` before `state`.
     files: Option<Mutex<Files>>,
     state: Mutex<State>,
     /// The state of the replica, once it runs.
     view: OnceLock<watch::Receiver<View>>,
-    /// How far this node takes part. Its receivers are told of every change of the record.
+    /// Whether this node may vote and serve. Receivers are also notified when a peer's admission
+    /// changes.
     pub(crate) admission: watch::Sender<Admission>,
-    /// The new stores of replaced peers that have called and are not admitted yet.
+    /// The new disk IDs of replaced peers that have dialed this node and are not admitted yet.
     pub(crate) newcomers: watch::Sender<BTreeMap<u64, StoreId>>,
-    /// Notified whenever such a store calls, or one waits for a write of this node.
-    pub(crate) awaited: Notify,
-    /// The answers of damaged peers, until a task has acted on them.
+    /// Wakes the replacement task when a newcomer dials, or when a new disk needs this node to
+    /// write.
+    pub(crate) wake_replacement_task: Notify,
+    /// Pending repair requests of damaged peers, by node.
     pub(crate) repair_requests: watch::Sender<BTreeMap<u64, Request>>,
-    /// If this node's store is damaged, the record of its successor once the peers have registered
-    /// it.
+    /// If this node's store is damaged: the record for its new store, once the peers have
+    /// registered it.
     pub(crate) successor: watch::Sender<Option<Record>>,
     pub(crate) timeouts: TimeoutSource,
     /// Asks the background task to save now.
-    pub(crate) unsaved: Notify,
-    /// Told whenever that task has tried to.
+    pub(crate) save_requested: Notify,
+    /// Notified after each attempt of the background task to save.
     pub(crate) save_tried: watch::Sender<()>,
-    /// The stores that are refused at present, which the operator is told.
+    /// The current refusals of disks, which are reported to the operator.
     #[doc(hidden)]
     pub refused: Arc<RefusedStores>,
-    /// What the peers have said about their versions.
+    /// The versions that the peers have advertised.
     #[doc(hidden)]
     pub versions: Arc<PeerVersions>,
     pub(crate) predecessors: PredecessorFile,
-    /// Which peers have connected.
+    /// Signals that a peer has connected.
     pub(crate) arrivals: Arrivals,
-    /// Who the peers are.
+    /// The peers and their addresses.
     #[doc(hidden)]
     pub roster: Roster,
     /// How connections are encrypted, if they are.
@@ -136,11 +142,13 @@ pub struct Pins {
     pub(crate) source: Option<IpAddr>,
     /// See [`View::is_restored`].
     pub(crate) is_restored: bool,
-    /// Read-locked by each handshake that must end before this node stops listening.
+    /// Read-locked by each handshake that must finish before this node's initial listening period
+    /// ends.
     pub(crate) first_calls: tokio::sync::RwLock<()>,
 }
 
-/// Why the node with the data in `directory` is fenced, if it is. The node may run.
+/// Returns why the node with the data in `directory` is fenced, if it is. This may be called while
+/// the node is running.
 pub fn fence_in(directory: &Path) -> Result<Option<String>, String> {
     Ok(Files::new(directory).read_record()?.and_then(|content| content.record.fence).map(explanation::of_fence))
 }
@@ -153,7 +161,7 @@ pub fn unfence_in(directory: &Path) -> Result<bool, String> {
     Ok(fence_in(directory)?.is_some() && Pins::open_in_log(directory, true)?.init(true)?)
 }
 
-/// The address for peers with which `node` has last started on the data in `directory`.
+/// Returns the peer address with which `node` last started on the data in `directory`.
 #[doc(hidden)]
 pub fn last_address_in(directory: &Path, node: u64) -> Option<String> {
     Files::new(directory).read_record().ok()??.addresses.remove(&node)
@@ -165,37 +173,38 @@ pub fn has_run_in(directory: &Path) -> Result<bool, String> {
     Ok(Files::new(directory).read_record()?.is_some_and(|content| content.record.runs.latest().is_some()))
 }
 
-/// Whether the node with the data in `directory` has joined its cluster, and so is in no file.
+/// Whether the node with the data in `directory` joined a running cluster, and so is not listed in
+/// a configuration file.
 #[doc(hidden)]
 pub fn has_joined_in(directory: &Path) -> Result<bool, String> {
     Ok(Files::new(directory).read_nodes()? == 0)
 }
 
 impl Pins {
-    /// The pins of a node that asks for a repair. They are never saved.
+    /// Creates the state for a node that asks for a repair. It is never saved.
     pub(crate) fn of_damaged(node: u64, identity: Identity, saved: Content) -> Result<Pins, String> {
         let pins = Pins::read(None, 0, false, true)?;
-        *pins.lock() = State { identity, node, history: History::Voted, saved, sessions: BTreeMap::new() };
+        *pins.lock() = State { identity, node, history: History::Voted, saved, handshakes: BTreeMap::new() };
         Ok(pins)
     }
 
-    /// `used` says that the store beside the files has data, and `in_log` that the log has the
-    /// members.
+    /// Reads the identity files in `directory`. `used` says whether the store there has data, and
+    /// `in_log` whether the members come from the log.
     pub(crate) fn read(directory: Option<&Path>, nodes: u64, used: bool, in_log: bool) -> Result<Pins, Failure> {
         let mut files = directory.map(Files::new);
         let saved = files.as_mut().map_or_else(|| Ok(Content::default()), |files| files.open(nodes, used, in_log))?;
         let identity = Identity::start(id(0), saved.record.clone(), None);
         Ok(Pins {
             files: files.map(Mutex::new),
-            state: Mutex::new(State { identity, node: 0, history: History::Blank, saved, sessions: BTreeMap::new() }),
+            state: Mutex::new(State { identity, node: 0, history: History::Blank, saved, handshakes: BTreeMap::new() }),
             view: OnceLock::new(),
             admission: watch::Sender::default(),
             newcomers: watch::Sender::default(),
-            awaited: Notify::new(),
+            wake_replacement_task: Notify::new(),
             repair_requests: watch::Sender::default(),
             successor: watch::Sender::default(),
             timeouts: TimeoutSource::default(),
-            unsaved: Notify::new(),
+            save_requested: Notify::new(),
             save_tried: watch::Sender::default(),
             refused: Arc::default(),
             versions: Arc::default(),
@@ -213,18 +222,18 @@ impl Pins {
         self.state.lock()
     }
 
-    /// The clusters that this node may call replaced. A fenced node gives no evidence.
+    /// Returns the clusters that this node reports as replaced. A fenced node reports none.
     pub(crate) fn predecessors(&self) -> Predecessors {
         if self.lock().identity.is_excluded() { Predecessors::default() } else { self.predecessors.get() }
     }
 
-    /// Why this node is fenced.
+    /// Returns why this node is fenced, if it is.
     #[doc(hidden)]
     pub fn fence(&self) -> Option<Fence> {
         self.lock().identity.record().fence
     }
 
-    /// Whether this node has a fence that `node init --force` ends.
+    /// Whether this node has a fence that `node init --force` would lift.
     #[doc(hidden)]
     pub fn can_unfence(&self) -> bool {
         self.fence().is_some() && self.lock().identity.record().clone().init(true)
@@ -236,20 +245,21 @@ impl Pins {
         self.apply(|identity, view| identity.record().fence.is_some() && !identity.is_paused(view))
     }
 
-    /// Says whose pins these are. A store that has no record gets one.
-    pub(crate) fn adopt(&self, (node, store): (u64, StoreId), opened: Opened) -> Result<(), String> {
+    /// Binds this state to the node number `node` and the disk ID `store`. Creates the record if
+    /// the store has none.
+    pub(crate) fn bind_to_store(&self, (node, store): (u64, StoreId), opened: Opened) -> Result<(), String> {
         let mut state = self.lock();
         let history = opened.history();
         (state.node, state.history) = (node, history);
         state.edit(|record| record.adopt(store.0, opened, now_ms()));
         let is_new = history == History::Blank && state.saved.record.store != store.0;
         drop(state);
-        // A store with data must start on a full disk, too.
+        // Only a new store is saved here, because a store with data must start even on a full disk.
         if is_new { self.save().map_err(|error| format!("{RECORD_FILE} cannot be written: {error}")) } else { Ok(()) }
     }
 
-    /// Makes the rules go by the number and the store that the handshakes name.
-    pub(crate) fn name(&self, node: u64, store: StoreId) {
+    /// Sets the node number and disk ID that the rules use to those that the handshakes advertise.
+    pub(crate) fn set_own_ids(&self, node: u64, store: StoreId) {
         let mut state = self.lock();
         if (state.node, state.identity.record().store) != (node, store.0) {
             state.node = node;
@@ -257,12 +267,13 @@ impl Pins {
         }
     }
 
-    /// Begins a run of the store. `cluster` is the ID of the cluster that the node joins, or 0.
+    /// Records a new run (start) of this node. `cluster` is the ID of the cluster that it joins, or
+    /// 0.
     pub(crate) fn begin_run(&self, node: u64, store: StoreId, cluster: u64) {
-        self.name(node, store);
+        self.set_own_ids(node, store);
         let before = {
             let mut state = self.lock();
-            // The operator may correct the ID until the store has taken part.
+            // The operator may correct the cluster ID as long as the store is empty.
             if cluster != 0 && (state.history == History::Blank || state.identity.record().cluster.is_none()) {
                 state.edit(|record| record.cluster = Some(cluster));
             }
@@ -272,7 +283,7 @@ impl Pins {
             before
         };
         if let Err(error) = self.save() {
-            // Peers must meet no run that a restart would forget.
+            // Peers must not see a run that is not saved, because a restart would forget it.
             self.lock().identity = before;
             tracing::warn!(%error, "{RECORD_FILE} cannot be written");
         }
@@ -282,22 +293,23 @@ impl Pins {
         self.publish(&mut state, &view);
     }
 
-    /// Goes by the state of a replica from now on.
+    /// Makes the rules use `view`, the state of the running replica, from now on.
     pub(crate) fn follow(&self, view: watch::Receiver<View>) {
         let _ = self.view.set(view);
     }
 
-    /// Whether the rules go by a running replica.
-    pub(crate) fn follows(&self) -> bool {
+    /// Whether the rules use the state of a running replica.
+    pub(crate) fn has_replica(&self) -> bool {
         self.view.get().is_some()
     }
 
-    /// Applies a rule to the latest state of the replica, and saves what it changes. Without a
-    /// replica, the rule sees a blank one whose file has `file` nodes.
-    pub(crate) fn apply_with_node_count<T>(&self, file: u64, rule: impl FnOnce(&mut Identity, &View) -> T) -> T {
+    /// Applies `rule` to the identity and the latest state of the replica, and saves urgent
+    /// changes. If no replica runs, the rule sees an empty one whose configuration has `node_count`
+    /// nodes.
+    pub(crate) fn apply_with_node_count<T>(&self, node_count: u64, rule: impl FnOnce(&mut Identity, &View) -> T) -> T {
         let mut state = self.lock();
         let mut view = View::default();
-        view.file = file as usize;
+        view.file = node_count as usize;
         let mut view = self.view.get().map_or(view, |view| view.borrow().clone());
         view.is_restored = self.is_restored;
         let before = state.identity.clone();
@@ -310,18 +322,23 @@ impl Pins {
         drop(state);
         if must_save && let Err(error) = self.save() {
             // Throttled: anybody who claims to be a peer can cause this again and again.
-            log_throttle::warn("cannot pin", "pin", format_args!("{FILE} cannot be written: {error}"));
+            log_throttle::warn(
+                "cannot save the disk ID of a peer",
+                "pin",
+                format_args!("{FILE} cannot be written: {error}"),
+            );
         }
         self.publish(&mut self.lock(), &view);
         result
     }
 
-    /// [`Pins::apply_with_node_count`] for a running replica.
+    /// Like [`Pins::apply_with_node_count`], for a node whose replica is running.
     pub(crate) fn apply<T>(&self, rule: impl FnOnce(&mut Identity, &View) -> T) -> T {
         self.apply_with_node_count(0, rule)
     }
 
-    /// Ends the wait of each peer whose new store `record` has pinned.
+    /// For each peer whose disk ID changed from `before` to `record`: logs the admission, clears
+    /// the refusal, and wakes the task that dials the peer.
     fn tell_admitted(&self, before: &Record, record: &Record) {
         for (node, pin) in &record.pins {
             let peer = usize::from(*node) as u64;
@@ -330,16 +347,17 @@ impl Pins {
                 tracing::info!(peer, %store, "the new store of a replaced node is admitted");
                 self.newcomers.send_if_modified(|newcomers| newcomers.remove(&peer).is_some());
                 self.refused.admit(peer);
-                self.arrivals.of(peer).notify_one();
+                self.arrivals.signal_for(peer).notify_one();
             }
         }
     }
 
-    /// Judges the admitted peers again, and tells the node loop and the connections what changed.
+    /// Checks the admitted peers again, and notifies the node loop and the connections of any
+    /// change.
     fn publish(&self, state: &mut State, view: &View) {
-        let State { identity, sessions, node, .. } = state;
+        let State { identity, handshakes, node, .. } = state;
         let mut has_changed = false;
-        for (greeting, verdict) in sessions.values_mut().filter(|_| self.follows()) {
+        for (greeting, verdict) in handshakes.values_mut().filter(|_| self.has_replica()) {
             let again = identity.admit_again(greeting, view);
             has_changed |= std::mem::replace(verdict, again) != again;
         }
@@ -351,18 +369,19 @@ impl Pins {
         };
         self.admission.send_if_modified(|known| {
             match (&known.fenced, &admission.fenced) {
-                // The node loop says so itself.
+                // The node loop logs the removal itself.
                 _ if admission.is_removed => {}
                 (before, Some(why)) if before.as_ref() != Some(why) => tracing::warn!("this node is fenced: {why}"),
-                (Some(_), None) => tracing::info!("the fence has ended, and this node takes part again"),
+                (Some(_), None) => tracing::info!("this node is no longer fenced, and takes part in the cluster again"),
                 _ => {}
             }
             std::mem::replace(known, admission.clone()) != admission || has_changed
         });
     }
 
-    /// Counts and logs input that was dropped for `reason`. A fenced node refuses every call of its
-    /// peers, and only counts these, so that they do not bury the line with the remedy.
+    /// Counts and logs input that was dropped for `reason`. A fenced node refuses all connections
+    /// of its peers. It only counts these refusals, so that they do not bury the log line with the
+    /// remedy.
     pub(crate) fn note_dropped(&self, reason: &'static str, why: fmt::Arguments<'_>) {
         if reason == "recipient" && self.admission.borrow().fenced.is_some() {
             log_throttle::count_dropped(reason);
@@ -376,15 +395,15 @@ impl Pins {
         self.save_with(|_| ())
     }
 
-    /// The same, with a `change` of what the files hold beside the record.
+    /// Like [`Pins::save`], but first applies `change` to the content that is written.
     pub(crate) fn save_with(&self, change: impl FnOnce(&mut Content)) -> io::Result<()> {
         let mut files = self.files.as_ref().map(|files| files.lock());
         let (saved, mut content) = {
             let state = self.lock();
             (state.saved.clone(), Content { record: state.identity.record().clone(), ..state.saved.clone() })
         };
-        // A replica runs only once this version has read the whole store.
-        if self.follows() && content.record.is_repairable {
+        // A running replica proves that this version has read the whole store.
+        if self.has_replica() && content.record.is_repairable {
             content.opened_by = Some(version());
         }
         change(&mut content);
@@ -401,18 +420,19 @@ impl Pins {
         *state.identity.record() != state.saved.record
     }
 
-    /// Waits until the run of a peer that was just admitted is saved. A disk that is full or hangs
-    /// must not keep this node from its peers, so the wait is bounded.
+    /// Waits until the run of a peer that was just admitted is saved. The wait is bounded, because
+    /// a full or hanging disk must not cut this node off from its peers.
     pub(crate) async fn until_saved(&self) {
         let mut tried = self.save_tried.subscribe();
-        if self.follows() && self.is_unsaved() {
-            self.unsaved.notify_one();
+        if self.has_replica() && self.is_unsaved() {
+            self.save_requested.notify_one();
             let _ = timeout(SAVE_TIME, tried.changed()).await;
         }
     }
 
-    /// Makes the store one of a new cluster, as `node init` does. Returns false, and changes
-    /// nothing, for a store that has data, unless `force` is set. Fails if the node is fenced.
+    /// Allows this store to bootstrap a new cluster, as `node init` does. Returns false, and
+    /// changes nothing, for a store that has data, unless `force` is set. Fails if the node is
+    /// fenced.
     pub fn init(&self, force: bool) -> Result<bool, String> {
         let mut state = self.lock();
         let fence = state.identity.record().fence;
@@ -426,7 +446,7 @@ impl Pins {
         self.save().map(|()| true).map_err(|error| format!("{RECORD_FILE} cannot be written: {error}"))
     }
 
-    /// Keeps a store without data from founding a cluster by itself. Call this before the node
+    /// Keeps an empty store from bootstrapping a cluster by itself. Call this before the node
     /// starts.
     pub fn require_init(&self) {
         let mut state = self.lock();
@@ -434,55 +454,57 @@ impl Pins {
         state.edit(|record| record.require_init(history));
     }
 
-    /// The new stores of replaced peers that wait to be admitted.
+    /// Subscribes to the new disk IDs of the replaced peers that wait to be admitted.
     pub fn newcomers(&self) -> watch::Receiver<BTreeMap<u64, StoreId>> {
         self.newcomers.subscribe()
     }
 
-    /// The pinned store of `node`. None if there is none, or if a new one is expected.
+    /// Returns the recorded disk ID of `node`. Returns `None` if there is none, or a new one is
+    /// expected.
     pub fn known(&self, node: u64) -> Option<StoreId> {
         self.lock().identity.record().pins.get(&id(node))?.holder.store().map(StoreId)
     }
 
-    /// Whether the pinned store of the peer `node` has taken the place of a lost one.
+    /// Whether the recorded disk of the peer `node` has replaced a lost one.
     #[doc(hidden)]
     pub fn is_successor(&self, node: u64) -> bool {
         self.lock().identity.record().pins.get(&id(node)).is_some_and(|pin| pin.floor > 0)
     }
 
-    /// The peers that were replaced and whose new store is not admitted yet.
+    /// Returns the peers that were declared replaced and whose new disk is not admitted yet.
     pub fn expected(&self) -> impl Iterator<Item = u64> {
         let pins = self.lock().identity.record().pins.clone();
         pins.into_iter().filter(|(_, pin)| pin.holder == Holder::Expected).map(|(node, _)| usize::from(node) as u64)
     }
 
-    /// Makes this node expect a new store of the peer `node`. The peer is refused until
-    /// [`Pins::clear`] pins its new store.
+    /// Makes this node expect a new disk at the peer `node`. The peer is refused until
+    /// [`Pins::clear`] records its new disk ID.
     ///
-    /// Returns whether this node had a pin for the peer. The peer is refused even if there was
-    /// none: it may have sent votes to other nodes, and lost those votes with its old store.
+    /// Returns whether this node had a disk ID for the peer. The peer is refused even if there was
+    /// none: it may have sent votes to other nodes, and lost those votes with its old disk.
     pub fn expect_new(&self, node: u64) -> io::Result<bool> {
-        let was = self.lock().edit(|record| record.declare_lost(id(node), false));
-        self.save().map(|()| was)
+        let was_known = self.lock().edit(|record| record.declare_lost(id(node), false));
+        self.save().map(|()| was_known)
     }
 
-    /// Removes the pin of the peer `node`, so that the next store ID that the peer presents is
-    /// pinned, whichever store the log names. Returns false if there was no pin.
+    /// Forgets the disk ID of the peer `node`, so that the next ID that the peer presents is
+    /// recorded, whichever ID the log has. Returns false if none was recorded.
     pub fn forget(&self, node: u64) -> io::Result<bool> {
-        let was = self.lock().edit(|record| {
+        let was_known = self.lock().edit(|record| {
             let is_any = record.pins.get(&id(node)).is_some_and(|pin| pin.holder == Holder::Any);
             record.declare_lost(id(node), true) && !is_any
         });
-        self.save().map(|()| was)
+        self.save().map(|()| was_known)
     }
 
-    /// Whether this node's store holds all that was ever stored under its number. `stored` is its
-    /// first undecided slot.
+    /// Whether this node's store holds everything that was ever stored under its node number.
+    /// `stored` is its first undecided slot.
     pub fn is_whole(&self, stored: u64) -> bool {
         self.lock().identity.record().is_whole(stored)
     }
 
-    /// Whether a file of `nodes` nodes may be used beside a log that names the members.
+    /// Whether this node knows enough of the `nodes` nodes in a configuration file to use that file
+    /// although the log lists the members: see [`Identity::has_met_majority_of`].
     pub(crate) fn has_met_majority_of(&self, nodes: usize) -> bool {
         self.lock().identity.has_met_majority_of(nodes)
     }
@@ -571,7 +593,7 @@ mod tests {
     fn the_record_survives_a_restart_and_is_refused_if_it_is_altered() {
         let directory = tempfile::tempdir().unwrap();
         let pins = Pins::open(Some(directory.path()), 3, false).unwrap();
-        pins.adopt((0, StoreId(5)), Opened::of(&Durable::<paxos_model::kv::Kv>::of_founder(5), false)).unwrap();
+        pins.bind_to_store((0, StoreId(5)), Opened::of(&Durable::<paxos_model::kv::Kv>::of_founder(5), false)).unwrap();
         assert!(pins.admit(1, StoreId(u128::MAX / 3)) && pins.expect_new(1).unwrap());
         let record = pins.lock().identity.record().clone();
         assert_eq!(*open(directory.path()).unwrap().lock().identity.record(), record);

@@ -1,7 +1,8 @@
-//! The file that names the clusters which this node's cluster has replaced. The rules are in
+//! The file that lists the clusters which this node's cluster has replaced. The rules are in
 //! [`paxos_model::identity::succession`].
 //!
-//! It is apart from `identity.json`, which the releases would refuse with another field.
+//! It is separate from `identity.json`, because earlier releases refuse unknown fields in that
+//! file.
 
 use crate::util::mutex::Mutex;
 use crate::util::private_files::NewFile;
@@ -19,7 +20,8 @@ pub struct PredecessorFile {
 }
 
 impl PredecessorFile {
-    /// Reads the file in `directory`. It only fences other nodes, so this one runs without it.
+    /// Reads the file in `directory`. The file only serves to fence other nodes, so a missing or
+    /// unreadable one counts as empty.
     pub fn open(directory: &Path) -> PredecessorFile {
         let read = || io::Result::Ok(serde_json::from_slice(&std::fs::read(directory.join(FILE))?)?);
         let known = read().unwrap_or_else(|error| {
@@ -31,7 +33,7 @@ impl PredecessorFile {
         PredecessorFile { directory: Some(directory.into()), known: Mutex::new(known) }
     }
 
-    /// What the file says.
+    /// Returns the known predecessors.
     pub fn get(&self) -> Predecessors {
         self.known.lock().clone()
     }
@@ -43,10 +45,10 @@ impl PredecessorFile {
         file.finish(true)
     }
 
-    /// Takes over what an admitted peer has `told`.
-    pub(crate) fn adopt(&self, told: &Predecessors) {
+    /// Adopts the predecessors that an admitted peer has `advertised`, and saves any change.
+    pub(crate) fn adopt(&self, advertised: &Predecessors) {
         let mut known = self.known.lock();
-        if known.adopt(told)
+        if known.adopt(advertised)
             && let Some(Err(error)) = self.directory.as_ref().map(|directory| Self::write(directory, &known))
         {
             tracing::warn!(%error, "{FILE} cannot be written");

@@ -25,22 +25,22 @@ pub(super) const REPEATED_WITHIN: Duration = Duration::from_secs(10);
 
 const MOVE_ASIDE: &str = "move its data directory aside (`kv backup --data DIR -` prints the keys in it)";
 
-/// Why this node refuses the store of a peer.
+/// Why this node refuses the disk of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reason {
-    /// The peer had another store before, and no operator has said that it was replaced.
+    /// The peer had another disk before, and no operator has declared it replaced.
     Unexpected,
-    /// The peer was replaced, and answered writes could be lost if its new store voted now.
+    /// The peer was replaced, and acknowledged writes could be lost if its new disk voted now.
     NotSafeYet,
     /// The peer was replaced, but comes with a log that may be another cluster's.
     NotEmpty,
-    /// The peer's store is a copy, or was displaced by one.
+    /// The peer's data directory is a copy, or a copy of it was admitted in its place.
     Copy,
-    /// The identity of the store cannot be saved.
+    /// This node cannot save the peer's disk ID.
     NotSaved,
 }
 
-/// What was noted of each node, and when.
+/// The latest observation about each node, with its time.
 #[derive(Debug)]
 struct Notes<T>(Mutex<BTreeMap<u64, (T, Instant)>>);
 
@@ -55,7 +55,7 @@ impl<T: Copy> Notes<T> {
         self.0.lock()
     }
 
-    /// The notes that are still true at `now`.
+    /// Returns the observations that have not expired at `now`.
     fn at(&self, now: Instant) -> Vec<(u64, T)> {
         let notes = self.lock();
         let recent = notes.iter().filter(|(_, (_, noted))| now.saturating_duration_since(*noted) < REPEATED_WITHIN);
@@ -63,26 +63,30 @@ impl<T: Copy> Notes<T> {
     }
 }
 
-/// The stores that are refused at present.
+/// The current refusals of disks between this node and its peers.
 #[derive(Debug, Default)]
 pub struct RefusedStores {
+    /// The peers that this node refuses.
     of_peers: Notes<Reason>,
+    /// The peers that refuse this node.
     by_peers: Notes<()>,
+    /// The peers that this node has refused since its start.
     ever: Notes<()>,
     /// The peers at whose addresses another cluster answers.
     displaced: Notes<()>,
-    /// Whether a client has called the port for peers since the node's start.
+    /// Whether a client has connected to the peer port since the node's start.
     pub(crate) has_refused_client: AtomicBool,
-    /// The nodes that are refused for their cluster.
+    /// The nodes that are refused because they belong to another cluster.
     pub other_clusters: OtherClusters,
     /// Whether a peer has said that this node was removed from the cluster.
     removed: watch::Sender<bool>,
-    /// What completes the commands in this node's advice. It is set before the node starts.
+    /// How this node was started, to fill in the commands in its advice. Set before the node
+    /// starts.
     pub setup: OnceLock<Setup>,
 }
 
 impl RefusedStores {
-    /// A node that a library runs gets placeholders.
+    /// Returns the setup. If none was set, as in a node that a library runs, it has placeholders.
     pub(crate) fn setup_of(&self, this_node: u64) -> &Setup {
         self.setup.get_or_init(|| Setup::unknown(this_node))
     }
@@ -92,12 +96,13 @@ impl RefusedStores {
         self.removed.send_replace(true);
     }
 
-    /// Call this when the node has got a cluster ID. Until then it could not tell who said so.
+    /// Discards an earlier report of removal. Call this when the node learns its cluster ID: until
+    /// then, the report could have come from another cluster.
     pub(crate) fn forget_removed(&self) {
         self.removed.send_replace(false);
     }
 
-    /// Whether a peer has said so. The receiver is told of it.
+    /// Subscribes to whether a peer has reported that this node was removed.
     pub fn removed(&self) -> watch::Receiver<bool> {
         self.removed.subscribe()
     }
@@ -113,8 +118,8 @@ impl RefusedStores {
         self.of_peers.lock().remove(&peer);
     }
 
-    /// Notes how `peer` has answered the introduction of this node.
-    pub(crate) fn answered(&self, peer: u64, refuses: bool) {
+    /// Records whether `peer` refused this node's disk in its answer to a handshake.
+    pub(crate) fn record_answer(&self, peer: u64, refuses: bool) {
         let mut notes = self.by_peers.lock();
         if refuses {
             notes.insert(peer, ((), Instant::now()));
@@ -128,13 +133,13 @@ impl RefusedStores {
         self.displaced.lock().insert(peer, ((), Instant::now()));
     }
 
-    /// The peers at whose addresses another cluster answers.
+    /// Returns the peers at whose addresses another cluster answers.
     #[doc(hidden)]
     pub fn displaced_peers(&self) -> Vec<u64> {
         self.displaced.at(Instant::now()).into_iter().map(|(peer, ())| peer).collect()
     }
 
-    /// Whether a client has called the port for peers since the node's start.
+    /// Whether a client has connected to the peer port since the node's start.
     #[doc(hidden)]
     pub fn has_refused_client(&self) -> bool {
         self.has_refused_client.load(Ordering::Relaxed)
@@ -148,12 +153,12 @@ impl RefusedStores {
         refused.into_iter().map(|(peer, reason)| (peer, advice(self.setup_of(this_node), peer, reason))).collect()
     }
 
-    /// The peers whose store this node has refused since its start.
+    /// Returns the peers whose disk this node has refused since its start.
     pub fn ever_refused(&self) -> BTreeSet<u64> {
         self.ever.lock().keys().copied().collect()
     }
 
-    /// The peers that refuse the store of this node.
+    /// Returns the peers that refuse this node's disk.
     pub fn by_peers(&self) -> Vec<u64> {
         self.by_peers.at(Instant::now()).into_iter().map(|(peer, ())| peer).collect()
     }
@@ -171,9 +176,10 @@ fn advice(setup: &Setup, peer: u64, reason: Reason) -> String {
              that is lost, `kv doctor` prints the commands that replace the member"
         ),
         Reason::Unexpected => format!(
-            "node {peer} has another store than before, and this node refuses it. If the disk of node {peer} was replaced, give it a new \
-             number: `kv member replace {peer} HOST:PORT`. Or, if this node has a configuration file, stop it, run `node replace \
-             CONFIG {this_node} {peer}`, and start it again. If nothing was replaced, give node {peer} the disk that it had"
+            "node {peer} has another store than before, and this node refuses it. If the disk of node {peer} was \
+             replaced, give it a new number: `kv member replace {peer} HOST:PORT`. Or, if this node has a \
+             configuration file, stop it, run `node replace CONFIG {this_node} {peer}`, and start it again. If \
+             nothing was replaced, give node {peer} the disk that it had"
         ),
         Reason::NotSafeYet => format!(
             "node {peer} was replaced, and this node admits its new store as soon as it is up to date with a majority"
@@ -183,8 +189,8 @@ fn advice(setup: &Setup, peer: u64, reason: Reason) -> String {
              start it again"
         ),
         Reason::Copy => format!(
-            "two copies of the data directory of node {peer} were started, and this node refuses one. Stop that one for good. If it is the \
-             only one left, {MOVE_ASIDE}, and replace node {peer} as one that lost its disk"
+            "two copies of the data directory of node {peer} were started, and this node refuses one. Stop that one \
+             for good. If it is the only one left, {MOVE_ASIDE}, and replace node {peer} as one that lost its disk"
         ),
         Reason::NotSaved => format!("this node refuses node {peer}, because it cannot write its file peers.json"),
     }
@@ -195,16 +201,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_is_forgotten_when_it_is_taken_back_or_not_repeated() {
+    fn a_refusal_is_forgotten_when_it_is_withdrawn_or_not_repeated() {
         let refused = RefusedStores::default();
         refused.refuse(2, Reason::Unexpected);
-        refused.answered(1, true);
+        refused.record_answer(1, true);
         assert!(matches!(&*refused.of_peers(0), [(2, why)] if why.contains("`node replace CONFIG 0 2`")));
         assert_eq!(refused.by_peers(), [1]);
         let later = Instant::now() + REPEATED_WITHIN;
         assert!(refused.of_peers.at(later).is_empty() && refused.by_peers.at(later).is_empty());
         refused.admit(2);
-        refused.answered(1, false);
+        refused.record_answer(1, false);
         assert!(refused.of_peers(0).is_empty() && refused.by_peers().is_empty());
     }
 }

@@ -1,9 +1,9 @@
 //! Decides which peers may talk to this node.
 //!
-//! Two nodes introduce themselves to each other before they exchange messages. This file checks the
-//! names and versions in a handshake, and leaves all that concerns stores to
-//! [`paxos_model::identity`]. While neither node has the members from the log, their files must
-//! also list the same number of nodes.
+//! Two nodes exchange handshakes before they exchange messages. This module checks the cluster
+//! name, the node numbers and the versions in a handshake, and leaves disk IDs to
+//! [`paxos_model::identity`]. While neither node has the members from the log, their configuration
+//! files must also list the same number of nodes.
 
 use super::explanation;
 use super::other_clusters::ClusterSummary;
@@ -21,15 +21,15 @@ use paxos_model::identity::Abandoned;
 use paxos_model::identity::{Contact, Greeting, History, Refusal};
 use stateright::actor::Id;
 
-/// The most admitted peers that are remembered. Anybody can claim a number that is not given out.
+/// The maximum number of remembered handshakes, since anybody can claim an unassigned node number.
 const SESSIONS_MAX: usize = 128;
 
 /// Why a handshake is refused.
 #[derive(Clone, Debug)]
 pub(crate) enum Refused {
-    /// For its names or versions. The peer learns nothing more.
+    /// Because of its cluster name, node numbers or versions. The peer learns nothing more.
     Outright(Rejection),
-    /// For its store, or for that of this node.
+    /// Because of the peer's disk, or this node's own.
     Store(Refusal),
 }
 
@@ -39,7 +39,7 @@ impl Refused {
         matches!(self, Refused::Store(Refusal::OtherCluster | Refusal::OtherStore | Refusal::Copy | Refusal::Displaced))
     }
 
-    /// The reason as every release reads it. `hello` is that of the peer.
+    /// Converts the reason to the form that every release understands. `hello` is the peer's.
     pub(crate) fn rejection(&self, hello: &Hello) -> Rejection {
         match self {
             Refused::Outright(rejection) => rejection.clone(),
@@ -49,16 +49,16 @@ impl Refused {
             Refused::Store(Refusal::OtherStore | Refusal::NotAdmittedYet | Refusal::Copy | Refusal::Displaced) => {
                 Rejection::Store(hello.from)
             }
-            // This node is not the one that the peer wants, or not yet.
+            // This node is not the node that the peer is dialing, or cannot act as that node yet.
             Refused::Store(_) => Rejection::Recipient(hello.to),
         }
     }
 }
 
 impl AddressBook {
-    /// This node's side of a handshake with `peer`.
+    /// Builds this node's side of a handshake with `peer`.
     pub(crate) fn handshake(&self, peer: u64, contact: Contact, pins: &Pins) -> Handshake {
-        pins.name(self.me.from, self.me.store);
+        pins.set_own_ids(self.me.from, self.me.store);
         let connected = pins.versions.levels().into_keys().map(id);
         let (greeting, lacks_quorum) = pins.apply_with_node_count(self.me.nodes, |identity, view| {
             (identity.greet(id(peer), contact, view), identity.lacks_quorum(id(peer), connected, view))
@@ -67,7 +67,7 @@ impl AddressBook {
         Handshake {
             hello: Hello { to: peer, ..self.me.clone() },
             versions: pins.versions.own(),
-            told: pins.roster.own(greeting.cluster.unwrap_or(0)),
+            advertised: pins.roster.advertisement(greeting.cluster.unwrap_or(0)),
             addendum: greeting.testimony.map(|testimony| Addendum {
                 testimony,
                 is_probe: false,
@@ -82,14 +82,14 @@ impl AddressBook {
             reads_delegations: true,
             digests: pins.versions.of(self.me.from).digests,
             lacks_quorum,
-            extent: pins.extent(),
+            data_summary: pins.data_summary(),
             predecessors: pins.predecessors(),
             founders: pins.roster.founders(),
         }
     }
 
-    /// Checks all of a `Hello` but its store. `knows_cluster` says whether the peer has a cluster
-    /// ID.
+    /// Checks everything in a `Hello` except its disk ID. `knows_cluster` says whether the peer has
+    /// a cluster ID.
     pub(crate) fn check_names(&self, hello: &Hello, knows_cluster: bool, pins: &Pins) -> Result<(), Rejection> {
         if hello.protocol != PROTOCOL {
             return Err(Rejection::Protocol(hello.protocol));
@@ -106,12 +106,12 @@ impl AddressBook {
         if hello.from == self.me.from {
             return Err(Rejection::Sender(hello.from));
         }
-        pins.name(self.me.from, self.me.store);
+        pins.set_own_ids(self.me.from, self.me.store);
         Ok(())
     }
 
-    /// Checks a peer's handshake, and notes what it tells. `verdict` is the peer's own, if this
-    /// node has called it.
+    /// Checks a peer's handshake, and records what it advertises. If this node dialed the peer,
+    /// `verdict` is the peer's verdict on this node.
     pub(crate) fn check_all(
         &self,
         peer: &Handshake,
@@ -119,51 +119,53 @@ impl AddressBook {
         contact: Contact,
         pins: &Pins,
     ) -> Result<(), Refused> {
-        let Handshake { hello, versions, told, .. } = peer;
+        let Handshake { hello, versions, advertised, .. } = peer;
         let greeting = peer.greeting();
         self.check_names(hello, greeting.cluster.is_some(), pins).map_err(Refused::Outright)?;
-        let judged = pins.apply_with_node_count(self.me.nodes, |identity, view| match verdict {
+        let checked = pins.apply_with_node_count(self.me.nodes, |identity, view| match verdict {
             None => identity.meet(&greeting, contact, view),
             Some(verdict) => identity.answered((&greeting, verdict), contact, view),
         });
         if let Some(record) = pins.lock().identity.successor(&greeting, now_ms()) {
             pins.successor.send_replace(Some(record));
         }
-        pins.apply_verdict(&greeting, judged)?;
-        pins.refused.other_clusters.forget(&told.address);
+        pins.apply_verdict(&greeting, checked)?;
+        pins.refused.other_clusters.forget(&advertised.address);
         pins.versions.note(hello.from, |it| {
             (it.draft, it.reads_reports, it.digests) = (peer.draft, peer.reads_reports, peer.digests)
         });
         pins.predecessors.adopt(&peer.predecessors);
         pins.versions.admit(hello.from, *versions).map_err(Refused::Outright)?;
         let mut state = pins.lock();
-        let has_room = state.sessions.len() < SESSIONS_MAX || state.identity.record().pins.contains_key(&greeting.node);
-        let before = has_room.then(|| state.sessions.insert(hello.from, (greeting, Ok(())))).flatten();
+        let has_capacity =
+            state.handshakes.len() < SESSIONS_MAX || state.identity.record().pins.contains_key(&greeting.node);
+        let before = has_capacity.then(|| state.handshakes.insert(hello.from, (greeting, Ok(())))).flatten();
         drop(state);
         if before.is_some() {
-            // An earlier run of the peer may still be connected.
+            // An earlier run of the peer may still be connected, so make its connection check
+            // again.
             pins.admission.send_modify(|_| ());
         }
-        peer.addendum
-            .iter()
-            .for_each(|addendum| abandon_with_peer((hello.from, &told.address), &addendum.abandoned, pins));
-        pins.roster.vouched(told.since, &peer.hosts);
-        pins.roster.told(hello.from, told, self);
+        if let Some(addendum) = &peer.addendum {
+            adopt_abandoned_addresses(hello.from, &advertised.address, &addendum.abandoned, pins);
+        }
+        pins.roster.record_hosts(advertised.since, &peer.hosts);
+        pins.roster.record_advertised(hello.from, advertised, self);
         if *versions != Versions::RELEASED {
-            pins.versions.note(hello.from, |it| it.snapshot_every_max = Some(told.snapshot_every_max));
+            pins.versions.note(hello.from, |it| it.snapshot_every_max = Some(advertised.snapshot_every_max));
         }
         Ok(())
     }
 
-    /// Whether this node would admit `peer` now. Nothing is remembered of it.
+    /// Checks whether this node would admit `peer` now, without recording anything about it.
     pub(crate) fn would_admit(&self, peer: &Greeting, pins: &Pins) -> Result<(), Refused> {
-        let judged = pins.apply_with_node_count(self.me.nodes, |identity, view| {
+        let checked = pins.apply_with_node_count(self.me.nodes, |identity, view| {
             identity.clone().admit(peer, Contact::default(), view)
         });
-        judged.map_err(Refused::Store)
+        checked.map_err(Refused::Store)
     }
 
-    /// Waits until this node refuses the `peer` that it has admitted.
+    /// Waits until this node would refuse `peer`, which it admitted earlier.
     pub(crate) async fn until_refused(&self, peer: &Handshake, pins: &Pins) -> Refused {
         let mut changes = pins.admission.subscribe();
         let greeting = peer.greeting();
@@ -174,20 +176,20 @@ impl AddressBook {
             if let Err(rejection) = pins.versions.check_level(peer.versions) {
                 return Refused::Outright(rejection);
             }
-            // The sender is in `pins`.
+            // This cannot fail, because `pins` owns the sender.
             let _ = changes.changed().await;
         }
     }
 
     /// Checks a peer's `Hello`, and returns the peer's node number. At first contact, this also
-    /// pins (remembers) the identity of the peer's store.
+    /// records (pins) the peer's disk ID.
     pub fn check(&self, hello: &Hello, pins: &Pins) -> Result<Id, Rejection> {
-        // A datagram has only a `Hello`. The peer has said the rest in its last handshake.
-        let session = pins.lock().sessions.get(&hello.from).and_then(|(greeting, verdict)| {
+        // A datagram has only a `Hello`, so take the rest from the peer's last handshake.
+        let last_handshake = pins.lock().handshakes.get(&hello.from).and_then(|(greeting, verdict)| {
             (greeting.store == hello.store.0).then_some((greeting.cluster.is_some(), *verdict))
         });
-        self.check_names(hello, session.is_some_and(|(knows_cluster, _)| knows_cluster), pins)?;
-        let judged = match session.filter(|_| pins.follows()) {
+        self.check_names(hello, last_handshake.is_some_and(|(knows_cluster, _)| knows_cluster), pins)?;
+        let checked = match last_handshake.filter(|_| pins.has_replica()) {
             Some((_, verdict)) => verdict.map_err(Refused::Store),
             None => {
                 let greeting = Greeting::new(id(hello.from), hello.store.0, None, None);
@@ -197,7 +199,7 @@ impl AddressBook {
                 pins.apply_verdict(&greeting, verdict)
             }
         };
-        judged.map(|()| id(hello.from)).map_err(|refused| refused.rejection(hello))
+        checked.map(|()| id(hello.from)).map_err(|refused| refused.rejection(hello))
     }
 
     /// Explains why this node refused the sender of `hello`. For a refused store, includes the
@@ -207,7 +209,7 @@ impl AddressBook {
         let advice =
             pins.refused.of_peers(self.me.from).into_iter().find(|(node, _)| rejection == Rejection::Store(*node));
         let in_words = match refused {
-            Refused::Store(refusal) => explanation::of_refusal(*refusal, (self.me.from, hello.from)),
+            Refused::Store(refusal) => explanation::of_refusal(*refusal, self.me.from, hello.from),
             Refused::Outright(_) => None,
         };
         advice
@@ -218,15 +220,15 @@ impl AddressBook {
 }
 
 impl Pins {
-    fn extent(&self) -> Option<DataSummary> {
+    fn data_summary(&self) -> Option<DataSummary> {
         self.refused.other_clusters.own_data_summary()
     }
 
-    /// Tells the operator of `peer`, which is refused, if it has the data of another cluster.
+    /// Reports the refused `peer` to the operator, if it has the data of another cluster.
     pub(crate) fn note_if_foreign(&self, peer: &Handshake) {
         let greeting = peer.greeting();
         let record = self.lock().identity.record().clone();
-        let has_data = greeting.testimony.as_ref().is_some_and(|told| told.history != History::Blank);
+        let has_data = greeting.testimony.as_ref().is_some_and(|evidence| evidence.history != History::Blank);
         let is_foreign = match record.cluster.zip(greeting.cluster) {
             Some((own, other)) => own != other,
             None => {
@@ -237,7 +239,7 @@ impl Pins {
                         .is_none_or(|pin| pin.holder.store().is_some_and(|it| it != greeting.store))
             }
         };
-        // An empty node that this one fences shows it to the operator, too.
+        // An empty node that this node fences also shows the summary to the operator.
         if is_foreign || !has_data {
             self.refused.other_clusters.want_extent();
         }
@@ -247,23 +249,23 @@ impl Pins {
                 ClusterSummary {
                     address: self.roster.own_address(),
                     cluster_id: record.cluster,
-                    extent: self.extent(),
+                    data_summary: self.data_summary(),
                 },
                 ClusterSummary {
-                    address: peer.told.address.clone(),
+                    address: peer.advertised.address.clone(),
                     cluster_id: greeting.cluster,
-                    extent: peer.extent,
+                    data_summary: peer.data_summary,
                 },
             );
         }
     }
 
-    /// Carries out the `verdict` on `peer`: tells the operator, and the task that admits new
-    /// stores.
+    /// Acts on the `verdict` on `peer`: records a refusal for the operator, and wakes the task that
+    /// admits new disks.
     pub(crate) fn apply_verdict(&self, peer: &Greeting, verdict: Result<(), Refusal>) -> Result<(), Refused> {
         let node = usize::from(peer.node) as u64;
-        if peer.testimony.as_ref().is_some_and(|told| told.floor > 0) {
-            self.awaited.notify_one();
+        if peer.testimony.as_ref().is_some_and(|evidence| evidence.floor > 0) {
+            self.wake_replacement_task.notify_one();
         }
         let is_awaited =
             || self.lock().identity.record().pins.get(&peer.node).is_some_and(|pin| pin.holder.store().is_none());
@@ -275,7 +277,7 @@ impl Pins {
             Err(Refusal::NotAdmittedYet) => {
                 let store = StoreId(peer.store);
                 self.newcomers.send_if_modified(|newcomers| newcomers.insert(node, store) != Some(store));
-                self.awaited.notify_one();
+                self.wake_replacement_task.notify_one();
                 self.refused.refuse(node, Reason::NotSafeYet);
             }
             Err(Refusal::OtherCluster) if is_awaited() => self.refused.refuse(node, Reason::NotEmpty),
@@ -288,9 +290,9 @@ impl Pins {
     }
 }
 
-/// Abandons the addresses that the admitted peer `node` has `abandoned`, if this node cannot tell
-/// by itself. The peer's own `address` is called in any case.
-fn abandon_with_peer((node, address): (u64, &str), abandoned: &Abandoned, pins: &Pins) {
+/// Adopts the addresses that the admitted peer `node` has `abandoned`, since this node may be
+/// unable to find that out by itself. The peer's own `address` is dialed in any case.
+fn adopt_abandoned_addresses(node: u64, address: &str, abandoned: &Abandoned, pins: &Pins) {
     let known = &pins.roster.known;
     if known.send_if_modified(|known| known.calling.follow(abandoned) | known.calling.met_at(node, address)) {
         warn_unless(pins.save_with(|content| content.abandoned.clone_from(known.borrow().calling.abandoned())));
@@ -302,6 +304,7 @@ fn abandon_with_peer((node, address): (u64, &str), abandoned: &Abandoned, pins: 
     }
 }
 
+/// Logs a warning if saving the identity files has failed.
 pub(crate) fn warn_unless(saved: std::io::Result<()>) {
     if let Err(error) = saved {
         tracing::warn!(%error, "{RECORD_FILE} cannot be written");

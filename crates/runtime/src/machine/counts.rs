@@ -3,18 +3,19 @@
 use paxos_model::mvcc::{Command, Operation, OperationResponse, Read, Reply, Request, Response, Txn, TxnResponse};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Every member counts a write when it applies it. Only the member that answers a read counts it.
+/// Counters of key operations. Every member counts a write when it applies it. A read is counted
+/// only by the member that answers it.
 #[derive(Default)]
 pub struct OperationCounts {
     puts: AtomicU64,
     deletes: AtomicU64,
     ranges: AtomicU64,
-    /// Those of more than one compare or operation.
+    /// Counts only transactions that have more than one comparison or operation.
     transactions: AtomicU64,
 }
 
 impl OperationCounts {
-    /// The puts, deletes, ranges and transactions so far.
+    /// Returns the numbers of puts, deletes, ranges and transactions, in this order.
     pub fn get(&self) -> [u64; 4] {
         [&self.puts, &self.deletes, &self.ranges, &self.transactions].map(|count| count.load(Relaxed))
     }
@@ -32,8 +33,8 @@ impl OperationCounts {
         let Command::Call(call) = command else { return };
         let result = if let Some(Reply::Returned(returned)) = reply { Some(&returned.result) } else { None };
         match (&call.request, result) {
-            (Request::Txn(txn), Some(Ok(Response::Txn(done) | Response::Abridged(done)))) => {
-                self.add_txn(txn, Some(done))
+            (Request::Txn(txn), Some(Ok(Response::Txn(response) | Response::Abridged(response)))) => {
+                self.add_txn(txn, Some(response))
             }
             (Request::Txn(txn), None) => self.add_txn(txn, None),
             (Request::Write(write), Some(Ok(Response::Written(_))) | None) => {
@@ -43,19 +44,20 @@ impl OperationCounts {
         }
     }
 
-    fn add_txn(&self, txn: &Txn, done: Option<&TxnResponse>) {
-        if self.add_branch(txn, done) > 1 {
+    fn add_txn(&self, txn: &Txn, response: Option<&TxnResponse>) {
+        if self.add_branch(txn, response) > 1 {
             self.transactions.fetch_add(1, Relaxed);
         }
     }
 
-    /// Returns the number of compares and operations. Without a response, the compares hold.
-    fn add_branch(&self, txn: &Txn, done: Option<&TxnResponse>) -> usize {
-        let branch = if done.is_none_or(|done| done.succeeded) { &txn.success } else { &txn.failure };
+    /// Counts the operations in the branch of `txn` that ran, and returns the number of its
+    /// comparisons and operations. Without a response, the success branch is assumed.
+    fn add_branch(&self, txn: &Txn, response: Option<&TxnResponse>) -> usize {
+        let branch = if response.is_none_or(|response| response.succeeded) { &txn.success } else { &txn.failure };
         let add = |(index, operation): (usize, &Operation)| {
-            let count = match (operation, done.and_then(|done| done.responses.get(index))) {
-                (Operation::Txn(nested), Some(OperationResponse::Txn(done))) => {
-                    return self.add_branch(nested, Some(done));
+            let count = match (operation, response.and_then(|response| response.responses.get(index))) {
+                (Operation::Txn(nested), Some(OperationResponse::Txn(response))) => {
+                    return self.add_branch(nested, Some(response));
                 }
                 (Operation::Txn(nested), _) => return self.add_branch(nested, None),
                 (Operation::Put(_), _) => &self.puts,

@@ -12,9 +12,10 @@ use paxos_model::machine::StateMachine;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// What one write of a command takes in memory beside its key and value.
+/// The memory that one write of a command takes in addition to its key and value.
 const WRITE_BYTES: usize = 128;
-/// LMDB has no empty keys. No text contains this byte.
+/// Stands for the empty key on disk, because LMDB does not allow empty keys. No UTF-8 text contains
+/// the byte 0xff.
 const EMPTY_KEY: &[u8] = b"\xffusers";
 
 /// Whether this entry is valid. The empty key is hidden from clients and may only hold the users.
@@ -38,7 +39,7 @@ impl Hosted for Kv {
         Kv::changes(self, before)
     }
 
-    /// An empty value is a delete, and needs little room.
+    /// A write of an empty value is a delete, and needs little space.
     fn brings_values(command: &Command) -> bool {
         Kv::adds_data(command)
     }
@@ -59,9 +60,9 @@ impl Hosted for Kv {
     }
 
     fn memory(command: &Command) -> usize {
-        let of_put = |put: &Put| put.key.len() + put.val.len() + WRITE_BYTES;
+        let put_bytes = |put: &Put| put.key.len() + put.val.len() + WRITE_BYTES;
         match command {
-            Command::Write { puts, .. } => puts.iter().map(of_put).sum(),
+            Command::Write { puts, .. } => puts.iter().map(put_bytes).sum(),
             Command::Collect { .. } | Command::RaiseFloor { .. } => 0,
         }
     }

@@ -1,10 +1,10 @@
-//! The laws of [`Hosted`], on which the disk relies.
+//! Tests that a state machine obeys the laws of [`Hosted`], on which the storage layer relies.
 
 use super::Hosted;
 use super::readable::{KEY_MAX, check_command, check_item, check_reply};
 use std::collections::BTreeMap;
 
-/// How many commands are applied.
+/// The number of commands to apply.
 const STEPS: usize = 200;
 
 /// Tests the laws of [`Hosted`] on `M` with `commands`, and returns a violated law if it finds one.
@@ -21,58 +21,61 @@ const STEPS: usize = 200;
 /// ```
 pub fn broken_law<M: Hosted>(commands: &[M::Command]) -> Option<String> {
     let mut machine = M::default();
-    // Every second time around, one command is left out, so that each follows different ones.
+    // Cycle through the commands, but skip one in every second cycle, so that each command is
+    // applied after varying predecessors.
     let steps = (0..STEPS).filter(|step| commands.len() < 2 || step % (2 * commands.len() + 1) != 0);
     for command in steps.filter_map(|step| commands.get(step % commands.len().max(1))) {
         let before = machine.clone();
         let reply = machine.apply(command);
-        let why = misreported(&before, &machine).or_else(|| miswritten(&machine));
-        let why = why.or_else(|| {
+        let violation = misreported(&before, &machine).or_else(|| miswritten(&machine));
+        let violation = violation.or_else(|| {
             let items = || machine.items(None).try_for_each(|(place, item)| check_item::<M>(&place, &item));
             // A command that the machine itself refuses breaks no law.
-            let of_command = if M::is_allowed(command) { check_command::<M>(command) } else { Ok(()) };
-            of_command.and(check_reply::<M>(&reply)).and_then(|()| items()).err().filter(|_| !M::IS_BUILT_IN)
+            let command_check = if M::is_allowed(command) { check_command::<M>(command) } else { Ok(()) };
+            command_check.and(check_reply::<M>(&reply)).and_then(|()| items()).err().filter(|_| !M::IS_BUILT_IN)
         });
-        if let Some(why) = why {
-            return Some(format!("{why}\nafter {command:?}, in the state {before:?}"));
+        if let Some(violation) = violation {
+            return Some(format!("{violation}\nafter {command:?}, in the state {before:?}"));
         }
     }
     None
 }
 
-/// `changes` has exactly the items that differ.
+/// Checks that `changes` reports exactly the items that differ, and describes a violation.
 fn misreported<M: Hosted>(before: &M, after: &M) -> Option<String> {
     let old: BTreeMap<_, _> = before.items(None).collect();
     let new: BTreeMap<_, _> = after.items(None).collect();
-    let mut differ: BTreeMap<_, _> = old.keys().map(|place| (place.clone(), new.get(place).cloned())).collect();
-    differ.extend(new.iter().map(|(place, item)| (place.clone(), Some(item.clone()))));
-    differ.retain(|place, item| old.get(place) != item.as_ref());
-    let told: Vec<_> = after.changes(before).collect();
-    (!told.iter().cloned().eq(differ.clone()))
-        .then(|| format!("`changes` tells {told:?}, and these differ: {differ:?}"))
+    let mut expected: BTreeMap<_, _> = old.keys().map(|place| (place.clone(), new.get(place).cloned())).collect();
+    expected.extend(new.iter().map(|(place, item)| (place.clone(), Some(item.clone()))));
+    expected.retain(|place, item| old.get(place) != item.as_ref());
+    let reported: Vec<_> = after.changes(before).collect();
+    (!reported.iter().cloned().eq(expected.clone()))
+        .then(|| format!("`changes` reports {reported:?}, but these items differ: {expected:?}"))
 }
 
-/// Each item has a record and a key of its own, and all records together make the same machine.
+/// Checks that each item has its own key on disk, and that reading all records back restores the
+/// same machine. Describes a violation.
 fn miswritten<M: Hosted>(machine: &M) -> Option<String> {
     let mut records = BTreeMap::new();
-    let mut again = M::default();
-    again.set_floor(machine.floor());
+    let mut restored = M::default();
+    restored.set_floor(machine.floor());
     for (place, item) in machine.items(None) {
         let Some(key) = M::key(&place) else { continue };
         if key.len() > KEY_MAX {
-            return Some(format!("`key` has {} bytes for {place:?}, and at most {KEY_MAX} are allowed", key.len()));
+            return Some(format!("`key` has {} bytes for {place:?}, but at most {KEY_MAX} are allowed", key.len()));
         }
         let record = M::write_item(&place, &item, Vec::new());
         match M::read_item(&key, &record) {
-            Ok((read, as_written)) if (&read, &as_written) == (&place, &item) => again.put(read, as_written),
-            Ok(read) => return Some(format!("{:?} is written to the disk, and {read:?} is read", (place, item))),
+            Ok((read, as_written)) if (&read, &as_written) == (&place, &item) => restored.put(read, as_written),
+            Ok(read) => return Some(format!("{:?} was written to disk, but {read:?} was read back", (place, item))),
             Err(why) => return Some(format!("the record of {place:?} cannot be read: {why}")),
         }
         if let Some(other) = records.insert(key.into_owned(), place.clone()) {
-            return Some(format!("{other:?} and {place:?} have one `key`"));
+            return Some(format!("{other:?} and {place:?} have the same `key`"));
         }
     }
-    (again != *machine).then(|| format!("read from the disk it is {again:?}, and was {machine:?}"))
+    (restored != *machine)
+        .then(|| format!("the state read back from disk is {restored:?}, but {machine:?} was written"))
 }
 
 #[cfg(test)]
@@ -84,7 +87,7 @@ mod tests {
     use std::borrow::Cow;
 
     #[test]
-    fn the_store_keeps_the_laws() {
+    fn the_store_obeys_the_laws() {
         let put = |key: &str, val: &str| {
             let puts = vec![Put { key: key.into(), val: val.into(), ver: None }];
             Command::Write { puts, atomic: false }
@@ -149,10 +152,10 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_is_not_told_and_a_key_for_two_items_are_found() {
-        let told = broken_law::<Pair<true>>(&[1]).unwrap_or_default();
-        assert!(told.starts_with("`changes` tells []"), "{told}");
-        let told = broken_law::<Pair<false>>(&[1]).unwrap_or_default();
-        assert!(told.starts_with("false and true have one `key`"), "{told}");
+    fn an_unreported_change_and_a_shared_key_are_detected() {
+        let violation = broken_law::<Pair<true>>(&[1]).unwrap_or_default();
+        assert!(violation.starts_with("`changes` reports []"), "{violation}");
+        let violation = broken_law::<Pair<false>>(&[1]).unwrap_or_default();
+        assert!(violation.starts_with("false and true have the same `key`"), "{violation}");
     }
 }

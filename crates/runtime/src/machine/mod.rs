@@ -58,27 +58,29 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// A key of a table has at most this many bytes. LMDB allows 511.
+/// The maximum length of a key on disk, in bytes. LMDB allows 511.
 const KEY_BYTES_MAX: usize = 480;
 
 /// The version and the text of a machine's record of permissions. The text is empty if it has none.
 pub type PermissionsRecord = (u64, Arc<str>);
 
-/// What an applied state says about the requests that its node may take.
+/// The limits that the applied state puts on the requests that a node accepts.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestConstraints {
-    /// The state is only a part of a backup, and serves no client.
+    /// The state holds a partly restored backup, and must not serve clients.
     pub awaits_restore: bool,
-    /// It has as much data as the memory quota of a quorum allows.
+    /// The state has as much data as the memory quota of a quorum allows.
     pub lacks_memory: bool,
-    /// It is from before the quota, which has not kept memory free for its deletions.
+    /// The state has grown without a memory quota, or beyond it, so no memory was kept free for
+    /// deleting its data.
     pub lacks_headroom: bool,
     /// For each [`AlarmKind`](paxos_model::mvcc::AlarmKind), whether such an alarm is raised.
     pub alarms: [bool; 2],
-    /// The cluster's limits of a request, if they can be set.
+    /// The cluster's limits on a request, if they are configurable.
     pub limits: Option<RequestLimits>,
-    /// The size of the largest command that any node takes; 0 if the least credit covers it.
+    /// The size of the largest command that any node accepts, in bytes. 0 if the minimum space
+    /// credit covers every command.
     pub command_bytes: usize,
 }
 
@@ -95,27 +97,31 @@ pub struct DataSummary {
 /// Only `NAME` and `probe` are required. A machine that knows what has changed can shorten the
 /// pause of a snapshot by implementing [`Hosted::changes`].
 pub trait Hosted: StateMachine {
-    /// The name of the machine. A node refuses the stores of another machine, and its nodes.
+    /// The name of the machine. A node refuses data directories and peers that belong to a machine
+    /// with another name.
     const NAME: &'static str;
 
-    /// Raise this if a new version of the machine has other items for the same log. Embedded nodes
-    /// compare their states only with peers of the same version.
+    /// Raise this if a new version of the machine derives different snapshot items from the same
+    /// log. Embedded nodes compare their states only with peers of the same version.
     const VERSION: u32 = 0;
 
-    /// Whether this is the key-value store, whose clones are cheap and whose values are readable.
+    /// Whether this is the built-in key-value store. It is cheap to clone, and its values are known
+    /// to survive encoding and decoding.
     #[doc(hidden)]
     const IS_BUILT_IN: bool = false;
 
-    /// Whether `paxos-embed` runs it. The server's commands are then no remedy.
+    /// Whether `paxos-embed` runs the machine. Error messages then do not suggest the server's
+    /// commands.
     #[doc(hidden)]
     const IS_EMBEDDED: bool = false;
 
-    /// How deeply the parts of a message may be nested: fields, elements and the contents of
-    /// variants count. Set it if a type of the machine is recursive, or a peer can overflow the
-    /// decoder's stack. The replica's own types take fewer than 16 levels.
+    /// The maximum nesting depth of a message. Fields, elements and the contents of variants each
+    /// count as one level. Set this if one of the machine's types is recursive; otherwise a peer
+    /// can overflow the decoder's stack. The replica's own types take fewer than 16 levels.
     const NESTING_MAX: usize = usize::MAX;
 
-    /// Any query that is answered quickly. Nodes ask it to find out whether the cluster answers.
+    /// Returns any query that is cheap to answer. Nodes use it to find out whether the cluster
+    /// responds.
     fn probe() -> Self::Query;
 
     /// The snapshot items that changed since `before`, ordered by their keys (`Place`). Each key
@@ -154,7 +160,7 @@ pub trait Hosted: StateMachine {
         true
     }
 
-    /// Whether `command` keeps the cluster alive, and so goes before the writes that wait.
+    /// Whether `command` must not wait behind ordinary writes, like a lease renewal.
     #[doc(hidden)]
     fn is_urgent(_command: &Self::Command) -> bool {
         false
@@ -164,53 +170,57 @@ pub trait Hosted: StateMachine {
     #[doc(hidden)]
     const HAS_QUICK_QUERIES: bool = false;
 
-    /// The same for `command`, in any state. Then any thread may apply it.
+    /// Whether applying `command` takes only microseconds, in any state. If so, any thread may
+    /// apply it.
     #[doc(hidden)]
     fn is_quick(_command: &Self::Command) -> bool {
         false
     }
 
-    /// Whether a member may ask its leader to perform `command`, and also propose it itself.
+    /// Whether a member may delegate `command` to its leader, and also propose it itself. The
+    /// command may then be applied twice.
     #[doc(hidden)]
     fn is_delegable(_command: &Self::Command) -> bool {
         false
     }
 
-    /// Counts an applied `command` for the metrics. Its session may have dropped its `reply`.
+    /// Counts an applied `command` for the metrics. `reply` is `None` if the session no longer
+    /// holds it.
     #[doc(hidden)]
     fn count_operations(_command: &Self::Command, _reply: Option<&Self::Reply>, _counts: &OperationCounts) {}
 
-    /// It is asked for often, so it must be cheap.
+    /// Returns the limits that `state` puts on requests. This is called often, so it must be cheap.
     #[doc(hidden)]
     fn request_constraints(_state: &Executor<Self>) -> RequestConstraints {
         RequestConstraints::default()
     }
 
-    /// What background tasks get in place of this machine, beside the sessions and settings.
+    /// Returns the copy of this machine that is published to background tasks, together with the
+    /// sessions and settings.
     #[doc(hidden)]
     fn clone_for_background_tasks(&self) -> Self {
         self.clone()
     }
 
-    /// How much data this state has. It may look at all of it.
+    /// Returns the revision and the number of keys. This may scan the whole state.
     #[doc(hidden)]
     fn extent(&self) -> Option<DataSummary> {
         None
     }
 
-    /// The name that the operator has given to member `node`.
+    /// Returns the name that the operator has given to member `node`.
     #[doc(hidden)]
     fn member_name(&self, _node: u64) -> Option<&str> {
         None
     }
 
-    /// Whether `learner` can hold the state as a voter.
+    /// Whether `learner` has the capacity to hold the state, and so may be promoted to a voter.
     #[doc(hidden)]
     fn is_fit_to_vote(_state: &Executor<Self>, _learner: Id) -> bool {
         true
     }
 
-    /// Lets an `item` of an arriving snapshot share its memory with an equal one of this state.
+    /// Makes `item`, from an incoming snapshot, share its memory with an equal item of this state.
     #[doc(hidden)]
     fn share_memory(&self, _item: &mut Self::Item) {}
 
@@ -219,37 +229,40 @@ pub trait Hosted: StateMachine {
         Self::size(command) <= COMMAND_MAX
     }
 
-    /// Whether the snapshot of another node may have this item, or go on after this place.
+    /// Whether a snapshot from another node may contain `item` at `place`. With `None`, whether a
+    /// snapshot transfer may resume after `place`.
     fn is_allowed_at(place: &Self::Place, item: Option<&Self::Item>) -> bool {
         item.is_none_or(|item| Self::item_size(place, item) <= ITEM_MAX)
     }
 
-    /// About how many bytes of memory `command` takes. Queues are bounded by it.
+    /// Estimates the memory that `command` takes, in bytes. Queues use this to limit their size.
     fn memory(command: &Self::Command) -> usize {
         Self::size(command)
     }
 
-    /// The record that says who may do what, with a version that rises when it changes. A node
-    /// publishes it before any answer leaves, so that a read can be authorized against the state
-    /// that answers it. It is asked for often, so it must be cheap.
+    /// Returns the record of users and permissions, with a version that rises when the record
+    /// changes. A node publishes it before sending any answer, so that a read can be authorized
+    /// against the state that answers it. This is called often, so it must be cheap.
     #[cfg_attr(not(feature = "server"), doc(hidden))]
     fn permissions(&self) -> PermissionsRecord {
         PermissionsRecord::default()
     }
 
-    /// The token that a node shows when it asks a peer whether it is ready, if it needs one.
+    /// Returns the token with which a node authenticates when it asks a peer whether it is ready,
+    /// or `None` if no token is needed.
     #[doc(hidden)]
     fn peer_token(&self) -> Option<String> {
         None
     }
 
-    /// The size of the items that the node frees by itself, with a command, when space is short.
+    /// Returns the size of the history: the items that the node compacts by itself when space is
+    /// low.
     #[doc(hidden)]
     fn history_bytes(&self) -> u64 {
         0
     }
 
-    /// About the size of all items, if the machine knows it without visiting them.
+    /// Estimates the size of all items, if the machine can do so without visiting them.
     #[doc(hidden)]
     fn state_bytes(&self) -> Option<u64> {
         None
@@ -276,7 +289,7 @@ pub trait Hosted: StateMachine {
         0
     }
 
-    /// Takes over the number that [`Hosted::floor`] gave.
+    /// Restores the number that [`Hosted::floor`] returned.
     #[cfg_attr(not(feature = "server"), doc(hidden))]
     fn set_floor(&mut self, _floor: u64) {}
 
@@ -287,18 +300,19 @@ pub trait Hosted: StateMachine {
         Some(shortened(append_encoded(place, vec![0])).into())
     }
 
-    /// Appends the record of an item to `to`.
+    /// Appends the on-disk record of an item to `to`.
     fn write_item(place: &Self::Place, item: &Self::Item, to: Vec<u8>) -> Vec<u8> {
         append_encoded(&(place, item), to)
     }
 
-    /// Reads the record that lies under `key`. An error says what is wrong with it.
+    /// Decodes the record that is stored under `key`. An error describes what is wrong with the
+    /// record.
     fn read_item(_key: &[u8], record: &[u8]) -> Result<(Self::Place, Self::Item), String> {
         decode_exact(record)
     }
 }
 
-/// Replaces the end of a key that is too long for a table by a hash.
+/// Shortens a key that is longer than `KEY_BYTES_MAX` by replacing its end with a hash.
 fn shortened(mut key: Vec<u8>) -> Vec<u8> {
     if key.len() > KEY_BYTES_MAX {
         let hash = Sha256::digest(&key);
@@ -308,16 +322,16 @@ fn shortened(mut key: Vec<u8>) -> Vec<u8> {
     key
 }
 
-/// Appends the form of `value` in bytes to `to`.
+/// Encodes `value`, and appends the bytes to `to`.
 pub(crate) fn append_encoded<T: Serialize + ?Sized>(value: &T, to: Vec<u8>) -> Vec<u8> {
-    postcard::to_io(value, to).expect("every saved value has a form in bytes")
+    postcard::to_io(value, to).expect("every saved value can be encoded")
 }
 
-/// Reads a value that takes all of `bytes`. An error says what is wrong with them.
+/// Decodes a value that must span all of `bytes`. An error describes what is wrong with them.
 pub(crate) fn decode_exact<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Ok(value),
-        Ok((_, rest)) => Err(format!("{} bytes too many", rest.len())),
+        Ok((_, rest)) => Err(format!("{} unexpected trailing bytes", rest.len())),
         Err(error) => Err(format!("cannot be decoded: {error}")),
     }
 }
@@ -329,7 +343,7 @@ mod tests {
     use paxos_model::machine::StateMachine;
     use std::collections::BTreeMap;
 
-    /// A machine of somebody else, which has the defaults.
+    /// A user-defined machine that relies on the default methods of `Hosted`.
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
     pub(crate) struct Words(BTreeMap<String, u64>);
 
@@ -385,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn places_of_any_length_have_keys_of_their_own() {
+    fn places_of_any_length_get_distinct_keys() {
         let long = "x".repeat(4096);
         let places = [String::new(), "a".into(), long.clone(), long + "y"];
         let keys: Vec<_> = places.iter().map(|place| Words::key(place).unwrap().into_owned()).collect();
@@ -397,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn the_records_of_the_key_value_store_are_those_of_the_first_release() {
+    fn the_key_value_store_keeps_the_record_format_of_the_first_release() {
         let mut store = Kv::default();
         let put = |key: &str, val: &str| Put { key: key.into(), val: val.into(), ver: None };
         store.apply(&Command::Write { puts: vec![put("k", "v"), put("", "users")], atomic: false });

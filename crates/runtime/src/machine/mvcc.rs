@@ -1,7 +1,7 @@
 //! Implements `Hosted` for the store of feature level 2.
 //!
-//! All that the releases know is left to the implementation for [`Kv`], so the store of a node has
-//! the released keys and records until the level is raised.
+//! Everything that exists below level 2 is delegated to the implementation for [`Kv`]. So a node
+//! keeps the legacy keys and records on disk until the level is raised.
 
 use super::users::peer_token;
 use super::{Hosted, PermissionsRecord, RequestConstraints, append_encoded, decode_exact, shortened};
@@ -16,21 +16,22 @@ use paxos_model::replica::executor::Executor;
 use stateright::actor::Id;
 use std::borrow::Cow;
 
-/// What a command has beside the keys and values of its request: the framing and the caller.
+/// The size of a command beyond the keys and values of its request: the framing and the caller.
 const AROUND_BYTES: usize = FRAMING_BYTES_MAX + (16 << 10);
-/// The largest command.
+/// The size of the largest command, in bytes.
 pub(crate) const COMMAND_BYTES_MAX: usize = RequestLimits::CEILING.bytes + AROUND_BYTES;
-/// More than any item takes: a record, or all users.
+/// An upper bound on the size of any snapshot item, whether it is a record or the whole user table.
 const ITEM_BYTES_MAX: usize = COMMAND_BYTES_MAX;
-/// About the memory of a deleted key whose `ver` is remembered.
+/// The approximate memory of a tombstone: a deleted key whose `ver` is remembered.
 const TOMBSTONE_BYTES: u64 = 128;
-/// The first byte of the keys of feature level 2. No released key has it, since no text does.
+/// The first byte of the disk keys that feature level 2 adds. No legacy key contains it, because it
+/// never occurs in UTF-8.
 const TABLES: u8 = 0xfe;
 
 impl Hosted for Mvcc {
     const NAME: &'static str = Kv::NAME;
     const IS_BUILT_IN: bool = true;
-    /// A nested transaction takes three levels.
+    /// Each nested transaction adds three levels.
     const NESTING_MAX: usize = 32 + 3 * DEPTH_MAX;
 
     fn probe() -> Query {
@@ -69,14 +70,15 @@ impl Hosted for Mvcc {
             Request,
         };
         let Command::Call(call) = command else { return false };
-        let has_one_key = |it: &_| {
-            matches!(it, Put(_))
-                || matches!(it, Range(it) if it.keys.is_one())
-                || matches!(it, Delete(it) if it.keys.is_one())
+        let has_one_key = |operation: &_| {
+            matches!(operation, Put(_))
+                || matches!(operation, Range(range) if range.keys.is_one())
+                || matches!(operation, Delete(delete) if delete.keys.is_one())
         };
         let has_few_keys = match &call.request {
-            Request::Txn(it) => {
-                it.compares.iter().all(|it| it.keys.is_one()) && it.success.iter().chain(&it.failure).all(has_one_key)
+            Request::Txn(txn) => {
+                txn.compares.iter().all(|compare| compare.keys.is_one())
+                    && txn.success.iter().chain(&txn.failure).all(has_one_key)
             }
             other => matches!(other, Request::Write(_) | Request::Renew(_)),
         };
@@ -97,7 +99,7 @@ impl Hosted for Mvcc {
             lacks_memory: Mvcc::lacks_memory(state),
             lacks_headroom: state.machine.is_upgraded()
                 && Mvcc::memory_quota(state)
-                    .is_none_or(|it| state.machine.footprint().fills(it.saturating_add(it / 16))),
+                    .is_none_or(|quota| state.machine.footprint().fills(quota.saturating_add(quota / 16))),
             alarms: [AlarmKind::NoSpace, AlarmKind::Corrupt]
                 .map(|kind| state.machine.alarms().iter().any(|it| it.kind == kind)),
             limits: state.machine.request_limits(),
@@ -160,10 +162,10 @@ impl Hosted for Mvcc {
         Mvcc::history_bytes(self)
     }
 
-    /// It lacks the keys from before feature level 2.
+    /// Returns `None` below feature level 2, because the legacy keys are not counted.
     fn state_bytes(&self) -> Option<u64> {
-        let of_tombstones = TOMBSTONE_BYTES * Mvcc::tombstones(self) as u64;
-        self.released().is_none().then(|| self.present_bytes() + Mvcc::history_bytes(self) + of_tombstones)
+        let tombstone_bytes = TOMBSTONE_BYTES * Mvcc::tombstones(self) as u64;
+        self.released().is_none().then(|| self.present_bytes() + Mvcc::history_bytes(self) + tombstone_bytes)
     }
 
     fn tombstones(&self) -> usize {
@@ -182,7 +184,8 @@ impl Hosted for Mvcc {
         self.put(ItemKey::Floor, Item::Released(Versioned { val: "".into(), ver: floor }));
     }
 
-    /// Records and remembered requests sort by their age, so a snapshot writes adjacent pages.
+    /// The keys of records and of remembered requests sort by age, so that a snapshot writes
+    /// adjacent pages.
     fn key(place: &ItemKey) -> Option<Cow<'_, [u8]>> {
         let key = match place {
             ItemKey::Floor => return None,

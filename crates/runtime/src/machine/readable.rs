@@ -1,29 +1,30 @@
-//! Applies [`check_round_trip`] with the limits and the disk format of a machine.
+//! Checks that a machine's commands, replies and items can be read back after they are sent or
+//! stored. This applies [`check_round_trip`] with the machine's limits and disk format.
 
 use super::mvcc::COMMAND_BYTES_MAX;
 use super::{COMMAND_MAX, Hosted, ITEM_MAX};
 use paxos_model::encoding::{check_round_trip, encoded_bytes};
 use std::fmt::Debug;
 
-/// LMDB takes no longer keys.
+/// The maximum key length in LMDB, in bytes.
 pub(super) const KEY_MAX: usize = 511;
 
-/// Fails unless every node can take `command`.
+/// Fails unless every node can decode and accept `command`.
 pub fn check_command<M: Hosted>(command: &M::Command) -> Result<(), String> {
     if !M::is_allowed(command) {
         return Err(format!("the command is larger than {COMMAND_MAX} bytes, or not allowed"));
     }
-    // A machine may allow larger commands, as far as a promise carries them.
-    let read = if M::IS_BUILT_IN { Ok(()) } else { check_round_trip(command, COMMAND_BYTES_MAX, M::NESTING_MAX) };
-    read.map_err(|why| format!("the command {why}"))
+    // A machine may allow commands above `COMMAND_MAX`, as long as they fit in a promise message.
+    let round_trip = if M::IS_BUILT_IN { Ok(()) } else { check_round_trip(command, COMMAND_BYTES_MAX, M::NESTING_MAX) };
+    round_trip.map_err(|why| format!("the command {why}"))
 }
 
-/// The same for a reply that a session keeps.
+/// Fails unless every node can decode `reply`, which a session keeps.
 pub fn check_reply<M: Hosted>(reply: &M::Reply) -> Result<(), String> {
     check_round_trip(reply, ITEM_MAX, M::NESTING_MAX).map_err(|why| format!("the reply {} {why}", beginning(reply)))
 }
 
-/// The same for an item, both in a message and on disk.
+/// Fails unless the item can be decoded again, both from a message and from disk.
 pub fn check_item<M: Hosted>(place: &M::Place, item: &M::Item) -> Result<(), String> {
     check_round_trip(place, ITEM_MAX, M::NESTING_MAX).map_err(|why| format!("the key {} {why}", beginning(place)))?;
     let fault = |why: &str| format!("the item at {} {why}", beginning(place));
@@ -37,10 +38,11 @@ pub fn check_item<M: Hosted>(place: &M::Place, item: &M::Item) -> Result<(), Str
             Err(fault(&format!("needs a `Hosted::key` of 1 to {KEY_MAX} bytes")))
         }
         Ok(read) if (&read.0, &read.1) == (place, item) => Ok(()),
-        _ => Err(fault("is not read by `Hosted::read_item` as `Hosted::write_item` writes it")),
+        _ => Err(fault("differs after `Hosted::write_item` writes it and `Hosted::read_item` reads it back")),
     }
 }
 
+/// Returns the first 100 characters of the `Debug` output of `value`.
 fn beginning(value: &impl Debug) -> String {
     format!("{:.100}", format!("{value:?}"))
 }

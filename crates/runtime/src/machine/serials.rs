@@ -1,35 +1,36 @@
-//! Serial numbers, which tell a user from earlier users of the same name.
+//! Serial numbers, which distinguish a user from earlier users with the same name.
 //!
 //! Sessions and idempotency keys belong to an *owner*: a name with its serial number. The first
-//! user of a name has no number, so nodes that know none derive the same owner. A removal reserves
-//! a number that was never used for the next user of that name.
+//! user of a name has no number, so nodes that do not know about serial numbers derive the same
+//! owner. Removing a user reserves a fresh number for the next user with that name.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The most names of removed users that are remembered.
+/// The maximum number of removed user names to remember.
 const REMOVED_MAX: usize = 1000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Serials {
-    /// The highest number that was given out.
+    /// The highest serial number assigned so far.
     last: u64,
-    /// The number of the present or the next user of a name.
+    /// For each name, the serial number of its current or next user.
     by_name: BTreeMap<String, u64>,
-    /// Whether removed names were forgotten, so that any name may have had a user.
+    /// Whether some removed names were forgotten. Any name may then have had an earlier user.
     forgotten: bool,
-    /// While there are no users: the owners and token hashes of the last ones.
+    /// After all users were removed: the owners and token hashes of those users.
     pub(super) former: Vec<(String, Option<String>)>,
 }
 
 impl Serials {
-    /// The owner that the user `name` is. No name has a slash.
+    /// Returns the owner string of the user `name`. It is unambiguous because names contain no
+    /// slash.
     pub(super) fn owner(&self, name: &str) -> String {
         self.by_name.get(name).map_or_else(|| name.to_owned(), |serial| format!("{name}/{serial}"))
     }
 
-    /// Notes that the user `name` is made.
+    /// Records that the user `name` was created.
     pub(super) fn add(&mut self, name: &str) {
         self.former.clear();
         if self.forgotten {
@@ -37,7 +38,7 @@ impl Serials {
         }
     }
 
-    /// Notes that the user `name` was removed. `is_user` tells which users are left.
+    /// Records that the user `name` was removed. `is_user` says whether a name still has a user.
     pub(super) fn remove(&mut self, name: &str, is_user: impl Fn(&str) -> bool) {
         self.renew(name);
         if self.by_name.keys().filter(|name| !is_user(name)).count() > REMOVED_MAX {
@@ -58,7 +59,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn no_owner_comes_twice_although_few_names_are_remembered() {
+    fn owners_are_never_reused_although_removed_names_are_forgotten() {
         let mut serials = Serials::default();
         let mut owners = BTreeSet::new();
         serials.remove("stays", |_| false);

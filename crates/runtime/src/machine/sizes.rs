@@ -13,12 +13,13 @@ use paxos_model::replica::registration::Registration;
 use paxos_model::replica::settings::Change;
 use stateright::actor::Id;
 
-/// What a request, operation or message takes beside its keys and values.
+/// The memory that a request, operation or message takes in addition to its keys and values.
 pub(crate) const OVERHEAD_BYTES: usize = 128;
-/// A decoder counts an element once for each this many bytes that it takes in memory.
+/// Toward the decoder's limit on elements, an element counts once for each `ELEMENT_BYTES` bytes
+/// that it takes in memory.
 pub(crate) const ELEMENT_BYTES: usize = 80;
 
-/// About how many bytes of memory `request` takes.
+/// Estimates the memory that `request` takes, in bytes.
 pub(crate) fn of_request<M: Hosted>(request: &RequestOf<M>) -> usize {
     match request {
         Request::Write { act, .. } => of_act::<M>(act),
@@ -26,7 +27,7 @@ pub(crate) fn of_request<M: Hosted>(request: &RequestOf<M>) -> usize {
     }
 }
 
-/// About how many bytes of memory `message` takes.
+/// Estimates the memory that `message` takes, in bytes.
 pub(crate) fn of_message<M: Hosted>(message: &MessageOf<M>) -> usize {
     match message.properties().payload {
         Payload::Request(request) => of_request::<M>(request),

@@ -1,7 +1,8 @@
 //! The users of the key-value store, with their permissions and tokens.
 //!
-//! Below feature level 2 they are replicated as the value of a key that clients cannot name. This
-//! file has the format of that value. [`paxos_model::mvcc`] says what a permission allows.
+//! Below feature level 2, the users are replicated as the value of a key that clients cannot
+//! access. This file defines the format of that value. [`paxos_model::mvcc`] defines what each
+//! permission allows.
 
 use super::PermissionsRecord;
 use super::serials::Serials;
@@ -12,28 +13,31 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 
-/// The key of the users in the store. Clients cannot name it, since theirs are not empty.
+/// The key under which the users are stored. Clients cannot access it, because their keys must not
+/// be empty.
 pub const USERS_KEY: &str = "";
-/// The most users of a cluster, and the most permissions of one.
+/// The maximum number of users in a cluster.
 const USERS_MAX: usize = 1000;
+/// The maximum number of permissions of one user.
 const PERMISSIONS_MAX: usize = 64;
-/// The key of `first_tokens` that holds the serial numbers; no node has this number. Version 0.2.0
-/// refuses a record with another field, and keeps this map when it changes the users.
+/// The key in `first_tokens` under which the serial numbers are stored. No node has this number.
+/// They cannot have a field of their own, because version 0.2.0 rejects unknown fields. That
+/// version does preserve `first_tokens` when it changes the users.
 const SERIALS: u64 = u64::MAX;
 /// The longest name of a user, in bytes.
 const NAME_MAX: usize = 64;
-/// The size of the mark in the name of a session.
+/// The size of the ownership tag in a session's name, in bytes. See [`Users::mark`].
 const MARK_BYTES: usize = 16;
-/// The name of all nodes together, which no user can have.
+/// The owner name that stands for all nodes. No user can have it, because it contains a slash.
 pub const NODES: &str = "nodes/";
-/// The first characters of each token, by which programs that look for secrets recognise it.
-const TOKEN: &str = "pxs_";
+/// The prefix of every token, by which secret scanners can recognize it.
+const TOKEN_PREFIX: &str = "pxs_";
 
-/// A user as the log has it.
+/// A user, as stored in the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct User {
-    /// The user's permissions, under the name that the stored format has.
+    /// The user's permissions. The field's name is fixed by the stored format.
     pub rights: Vec<Permission>,
     /// The hash of the user's token. Without one, the user needs a certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -46,9 +50,10 @@ pub struct User {
 pub struct Users {
     /// Each user by name.
     pub users: BTreeMap<String, User>,
-    /// Random bytes, by which nodes recognise whose session is whose.
+    /// The random key with which session names are signed. See [`Users::mark`].
     secret: String,
-    /// For each node, the last first token that it has brought: it counts once.
+    /// For each node, the latest first token that it has submitted. It is remembered so that it
+    /// takes effect only once.
     #[serde(default)]
     pub first_tokens: BTreeMap<u64, String>,
     #[serde(skip)]
@@ -56,7 +61,7 @@ pub struct Users {
 }
 
 impl Users {
-    /// The users in the value that the log has, which is empty if there never were any.
+    /// Parses the value of [`USERS_KEY`], which is empty if there have never been any users.
     pub fn parse(value: &str) -> Result<Users, String> {
         if value.is_empty() {
             return Ok(Users::default());
@@ -68,14 +73,14 @@ impl Users {
         Ok(users)
     }
 
-    /// The text that the log holds.
+    /// Serializes the users as the value of [`USERS_KEY`].
     pub fn value(&self) -> String {
         let mut stored = self.clone();
         if self.serials != Serials::default() {
-            let serials = serde_json::to_string(&self.serials).expect("serial numbers have a form in JSON");
+            let serials = serde_json::to_string(&self.serials).expect("serial numbers can be serialized as JSON");
             stored.first_tokens.insert(SERIALS, serials);
         }
-        serde_json::to_string(&stored).expect("users have a form in JSON")
+        serde_json::to_string(&stored).expect("users can be serialized as JSON")
     }
 
     /// Whether permissions are enforced, which they are once there is a user.
@@ -83,13 +88,14 @@ impl Users {
         !self.users.is_empty()
     }
 
-    /// The owner of the sessions and idempotency keys of the user `name`: the name with its serial
-    /// number. No other user has had it, or will.
+    /// Returns the owner of the sessions and idempotency keys of the user `name`: the name with its
+    /// serial number. No past or future user has the same owner.
     pub fn owner(&self, name: &str) -> String {
         self.serials.owner(name)
     }
 
-    /// The mark in the names of sessions that `owner` has opened. Nobody can guess that of another.
+    /// Returns the tag in a session's name that proves that `owner` opened the session. The tag is
+    /// an HMAC, so nobody can guess the tag of another owner.
     pub fn mark(&self, owner: &str, session: &str) -> String {
         mark(&self.secret, owner, session)
     }
@@ -100,20 +106,21 @@ impl Users {
         self.are_enforced().then(|| peer_token(&self.secret))
     }
 
-    /// Adds or changes a user. An error says what is wrong.
+    /// Adds a user, or replaces the user with that name. Fails if the name is invalid or a limit is
+    /// exceeded.
     pub fn set(&mut self, name: &str, user: User) -> Result<(), String> {
         check_name(name)?;
         if self.secret.is_empty() {
             self.secret = random_text();
         }
         if user.rights.len() > PERMISSIONS_MAX {
-            return Err(format!("a user has up to {PERMISSIONS_MAX} permissions"));
+            return Err(format!("a user can have at most {PERMISSIONS_MAX} permissions"));
         }
         if self.users.insert(name.to_owned(), user).is_none() {
             self.serials.add(name);
         }
         if self.users.len() > USERS_MAX {
-            return Err(format!("a cluster has up to {USERS_MAX} users"));
+            return Err(format!("a cluster can have at most {USERS_MAX} users"));
         }
         Ok(())
     }
@@ -127,7 +134,7 @@ impl Users {
         was_user
     }
 
-    /// Removes all users. First tokens stay known, so that none of them counts again.
+    /// Removes all users. `first_tokens` is kept, so that no first token takes effect again.
     pub fn remove_all(&mut self) {
         self.serials.former = self.users.iter().map(|(name, user)| (self.owner(name), user.token.clone())).collect();
         for name in std::mem::take(&mut self.users).keys() {
@@ -135,13 +142,15 @@ impl Users {
         }
     }
 
-    /// Refuses users of whom no administrator can authenticate. One without a token can do so only
-    /// if the node `takes_certificates`.
+    /// Fails unless some administrator can authenticate. An administrator without a token can do so
+    /// only if the node accepts client certificates (`takes_certificates`).
     pub fn check_has_admin(&self, takes_certificates: bool) -> Result<(), String> {
         let mut admins = self.users.values().filter(|user| user.rights.contains(&Permission::Admin)).peekable();
         let remedy = match admins.peek() {
             None => "`kv user remove-all` lets everybody do everything again",
-            Some(_) => "No administrator would have a token, and this node takes no certificates (`tls.client_ca`)",
+            Some(_) => {
+                "No administrator would have a token, and this node accepts no client certificates (`tls.client_ca`)"
+            }
         };
         if admins.any(|user| takes_certificates || user.token.is_some()) {
             return Ok(());
@@ -149,7 +158,7 @@ impl Users {
         Err(format!("then nobody could administer the cluster. {remedy}"))
     }
 
-    /// Whether a token or a permission that counts `before` is missing here.
+    /// Whether any token or permission that was valid in `before` is missing from `self`.
     pub fn revokes_access_of(&self, before: &Users) -> bool {
         before.users.iter().any(|(name, old)| {
             self.users.get(name).is_none_or(|new| {
@@ -160,55 +169,60 @@ impl Users {
     }
 }
 
-/// The record of permissions in the entry of [`USERS_KEY`].
+/// Converts the entry of [`USERS_KEY`] into a record of permissions.
 pub fn record_of(entry: Entry) -> PermissionsRecord {
-    // The version of an absent key follows the floor, which has no bearing on permissions.
+    // The version of an absent key changes with the version floor, although the permissions do not.
     (if entry.val.is_empty() { 0 } else { entry.ver }, entry.val)
 }
 
-/// [`Users::mark`] in a cluster with this secret.
+/// Like [`Users::mark`], for a cluster with the given `secret`.
 pub fn mark(secret: &str, owner: &str, session: &str) -> String {
     let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
     let tag = hmac::sign(&key, format!("{session} {owner}").as_bytes());
     hex(&tag.as_ref()[..MARK_BYTES])
 }
 
-/// [`Users::peer_token`] in a cluster with this secret.
+/// Like [`Users::peer_token`], for a cluster with the given `secret`.
 pub fn peer_token(secret: &str) -> String {
-    format!("{TOKEN}node_{}", mark(secret, NODES, ""))
+    format!("{TOKEN_PREFIX}node_{}", mark(secret, NODES, ""))
 }
 
-/// Whether `text` has the form of a mark.
+/// Whether `text` has the format of a session tag. See [`Users::mark`].
 pub fn is_mark(text: &str) -> bool {
     text.len() == 2 * MARK_BYTES && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// Whether the log may have this value under the key of the users.
+/// Whether `value` is a valid value of [`USERS_KEY`].
 pub(crate) fn is_users_record(value: &str) -> bool {
     Users::parse(value).is_ok()
 }
 
-/// Checks the name of a user, which also stands in certificates and in logs.
+/// Validates a user name. User names also appear in certificates and in log messages.
 pub fn check_name(name: &str) -> Result<(), String> {
     let is_plain = (1..=NAME_MAX).contains(&name.len()) && !name.chars().any(|c| c.is_control() || c == '/');
-    if is_plain { Ok(()) } else { Err(format!("a name has 1 to {NAME_MAX} bytes, without / and control characters")) }
+    if is_plain {
+        Ok(())
+    } else {
+        Err(format!("a name must have 1 to {NAME_MAX} bytes, and contain no / or control characters"))
+    }
 }
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// 32 random bytes, as text.
+/// Returns 32 random bytes in hexadecimal.
 pub fn random_text() -> String {
     hex(&rand::random::<[u8; 32]>())
 }
 
-/// A new token.
+/// Generates a new token.
 pub fn new_token() -> String {
-    TOKEN.to_owned() + &random_text()
+    TOKEN_PREFIX.to_owned() + &random_text()
 }
 
-/// What the log has of a token. Tokens are random, so nobody finds one that has a given hash.
+/// Returns the hash under which `token` is stored. Tokens are random, so a token cannot be found
+/// from its hash.
 pub fn hash(token: &str) -> String {
     hex(&Sha256::digest(token))
 }
@@ -218,12 +232,12 @@ mod tests {
     use super::*;
     use crate::KEY_MAX;
 
-    fn rights(of: &[&str]) -> Vec<Permission> {
-        of.iter().map(|right| right.parse().expect("a permission")).collect()
+    fn rights(texts: &[&str]) -> Vec<Permission> {
+        texts.iter().map(|right| right.parse().expect("a permission")).collect()
     }
 
     #[test]
-    fn a_permission_is_written_as_it_is_read() {
+    fn a_permission_round_trips_through_its_text() {
         for text in ["admin", "health", "read:", "write:a:b/"] {
             assert_eq!(String::from(text.parse::<Permission>().expect("a permission")), text);
         }
@@ -233,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn one_user_can_always_administer() {
+    fn an_administrator_must_remain_and_the_users_round_trip_through_their_record() {
         let mut users = Users::default();
         let user = |right: &str, token: &str| User { rights: rights(&[right]), token: Some(hash(token)) };
         users.set("a", user("read:", "x")).expect("a reader");
@@ -257,6 +271,6 @@ mod tests {
         others.set("root", user("admin", "y")).expect("an administrator");
         assert_ne!(users.mark("a", "1.0"), others.mark("a", "1.0"));
         assert_eq!(Users::parse("").map(|users| users.are_enforced()), Ok(false));
-        assert!(Users::parse("{}").is_err(), "what cannot be read lets nobody in");
+        assert!(Users::parse("{}").is_err(), "an unreadable record must not grant access");
     }
 }

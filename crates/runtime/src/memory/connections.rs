@@ -1,48 +1,57 @@
-//! A limit of connections that changes with the memory quota.
+//! Limits the number of client connections in proportion to the memory quota.
 //!
-//! A connection may last for days, so it cannot take a fraction of a fixed number of permits, as
-//! [`shares::permits_for`] gives it. Each takes one permit, and the number of permits changes.
+//! Requests take a fraction of a fixed number of permits ([`shares::permits_for`]). That does not
+//! work for connections, which may stay open for days while the quota changes. So each connection
+//! takes one permit, and the total number of permits follows the quota.
 
 use super::{Gauge, shares};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Semaphore;
 
-/// About what an idle connection takes of memory, in bytes.
+/// The approximate memory use of an idle connection, in bytes.
 const CONNECTION_BYTES: usize = 32 << 10;
-/// This many connections are accepted whatever the memory.
+/// The memory quota never lowers the limit below this number of connections.
 pub const CONNECTIONS_MIN: usize = 1024;
 
-/// How many connections of clients a node accepts.
+/// The maximum number of client connections that a node accepts.
 #[derive(Clone, Copy)]
 pub struct ConnectionLimit {
-    most: usize,
-    /// The memory, and the number of nodes that divide it.
-    shared_memory: Option<(Gauge, usize)>,
+    connections_max: usize,
+    /// The memory quota that also bounds the limit. `None` for a fixed limit.
+    shared_memory: Option<SharedMemory>,
+}
+
+/// A memory quota, and the number of nodes in this process that share it.
+#[derive(Clone, Copy)]
+struct SharedMemory {
+    memory: Gauge,
+    nodes: usize,
 }
 
 impl ConnectionLimit {
-    /// A limit that does not follow the memory.
-    pub fn fixed(most: usize) -> ConnectionLimit {
-        ConnectionLimit { most, shared_memory: None }
+    /// Returns a limit that does not depend on the memory quota.
+    pub fn fixed(connections_max: usize) -> ConnectionLimit {
+        ConnectionLimit { connections_max, shared_memory: None }
     }
 
-    /// A limit that also yields to the share of `memory` that each of these `nodes` has.
-    pub(crate) fn within(most: usize, memory: Gauge, nodes: usize) -> ConnectionLimit {
-        ConnectionLimit { most, shared_memory: Some((memory, nodes)) }
+    /// Returns a limit of `connections_max` that is lowered if the memory quota is small. The
+    /// quota's share for connections is divided among `nodes` nodes.
+    pub(crate) fn within(connections_max: usize, memory: Gauge, nodes: usize) -> ConnectionLimit {
+        ConnectionLimit { connections_max, shared_memory: Some(SharedMemory { memory, nodes }) }
     }
 
-    /// The limit under the present quota.
+    /// Returns the limit under the current quota.
     pub fn current(self) -> usize {
-        let Some((memory, nodes)) = self.shared_memory else { return self.most };
+        let Some(SharedMemory { memory, nodes }) = self.shared_memory else { return self.connections_max };
         let by_memory = memory.share(shares::CONNECTIONS, usize::MAX) / CONNECTION_BYTES / nodes;
-        self.most.min(by_memory.max(CONNECTIONS_MIN))
+        self.connections_max.min(by_memory.max(CONNECTIONS_MIN))
     }
 }
 
-/// One permit for each connection.
+/// A resizable semaphore with one permit for each connection.
 pub struct ConnectionPermits {
     free: Arc<Semaphore>,
-    /// The permits that are free or in use.
+    /// The total number of permits, whether free or in use.
     total: Mutex<usize>,
 }
 
@@ -53,15 +62,15 @@ impl Default for ConnectionPermits {
 }
 
 impl ConnectionPermits {
-    /// The permits that are free under a limit of `most`. Connections above it stay open, and later
-    /// calls withdraw their permits.
-    pub fn free_under(&self, most: usize) -> Arc<Semaphore> {
+    /// Resizes the semaphore to `connections_max` permits, and returns it. Connections above a
+    /// lowered limit stay open; later calls remove their permits once they are released.
+    pub fn free_under(&self, connections_max: usize) -> Arc<Semaphore> {
         let mut total = self.total.lock().unwrap_or_else(PoisonError::into_inner);
-        if *total < most {
-            self.free.add_permits(most - *total);
-            *total = most;
+        if *total < connections_max {
+            self.free.add_permits(connections_max - *total);
+            *total = connections_max;
         } else {
-            *total -= self.free.forget_permits(*total - most);
+            *total -= self.free.forget_permits(*total - connections_max);
         }
         self.free.clone()
     }
@@ -69,7 +78,10 @@ impl ConnectionPermits {
     /// Resolves when the last connection has ended.
     pub async fn until_all_free(self) {
         let total = self.total.into_inner().unwrap_or_else(PoisonError::into_inner);
-        let _ = self.free.acquire_many(u32::try_from(total).expect("the configuration bounds it")).await;
+        let _ = self
+            .free
+            .acquire_many(u32::try_from(total).expect("the configuration limits the number of connections"))
+            .await;
     }
 }
 
@@ -81,7 +93,7 @@ mod tests {
     #[test]
     fn a_lower_limit_closes_no_connection_and_admits_none_until_enough_have_ended() {
         let permits = ConnectionPermits::default();
-        let connect = |most| permits.free_under(most).try_acquire_owned().ok();
+        let connect = |limit| permits.free_under(limit).try_acquire_owned().ok();
         let mut open = Vec::from_iter(std::iter::from_fn(|| connect(4)));
         assert_eq!(open.len(), 4);
         open.truncate(2);

@@ -1,7 +1,7 @@
-//! Derives the quota from the limits of the system, and follows a limit that changes while the
-//! process runs, as after `docker update` or the resize of a pod.
+//! Derives the memory quota from the system's limits, and tracks a limit that changes while the
+//! process runs, for example after `docker update` or the resize of a pod.
 //!
-//! Nothing is notified of a change. Whatever depends on the quota asks the [`Gauge`] each time.
+//! Changes are not broadcast. Code that depends on the quota must query the [`Gauge`] each time.
 
 use super::{Gauge, used};
 use crate::platform;
@@ -13,30 +13,31 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-/// The default quota leaves at least this much of a machine to other programs.
+/// The default quota leaves at least this many bytes of the machine's memory to other programs.
 const SYSTEM_BYTES: u64 = 384 << 20;
-/// How often the limit of the cgroup is read. The kernel announces no change of it.
+/// How often the cgroup's limit is polled. The kernel sends no notification when it changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The limits that are in force, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Limits {
     pub(super) quota: u64,
-    /// Where the system ends the process, if the quota was not set.
+    /// The usage at which the system kills the process. Equals `quota` if the operator set one.
     pub(super) ceiling: u64,
-    /// The limit of the cgroup, or else the memory of the machine.
+    /// The cgroup's limit, or else the machine's total memory.
     pub(super) resident_max: u64,
 }
 
-/// What the limits are derived from, in bytes.
+/// The inputs from which [`Limits`] are computed, in bytes.
 #[derive(Debug, Default)]
 pub(super) struct Sources {
     /// The quota that the operator has set.
     explicit_quota: Option<u64>,
+    /// The machine's total memory.
     machine: u64,
-    /// What `ulimit -d` allows.
+    /// The usable part of the data segment limit (`ulimit -d`).
     data_max: Option<u64>,
-    /// The last limit that was read from each file of the cgroups.
+    /// The last limit that was read from each cgroup file, keyed by path.
     cgroups: BTreeMap<PathBuf, u64>,
 }
 
@@ -45,7 +46,7 @@ impl Sources {
         let mut sources = Sources {
             explicit_quota,
             machine: platform::machine_memory().unwrap_or(16 << 30),
-            // This limit also counts pages that are mapped and unused.
+            // Use only two thirds, because this limit also counts pages that are mapped but unused.
             data_max: Resource::DATA.get().ok().map(|(soft, _)| soft / 3 * 2),
             cgroups: BTreeMap::new(),
         };
@@ -62,8 +63,9 @@ impl Sources {
         }
     }
 
-    /// A file that cannot be read keeps its last limit. Otherwise a process that is out of file
-    /// descriptors would take the whole machine for its own.
+    /// Stores the limits that were read from the cgroup files. A file that could not be read keeps
+    /// its last limit. Otherwise, a process that has run out of file descriptors would assume that
+    /// it may use the whole machine.
     fn update_cgroups(&mut self, files: Vec<(PathBuf, Option<u64>)>) {
         if files.iter().all(|(_, limit)| limit.is_none()) {
             return;
@@ -82,11 +84,13 @@ impl Sources {
     pub(super) fn limits(&self) -> Limits {
         let machine = self.machine;
         let resident_max = self.cgroup_limit().unwrap_or(machine).min(machine);
-        let least = resident_max.min(self.data_max.unwrap_or(u64::MAX));
+        let lowest_limit = resident_max.min(self.data_max.unwrap_or(u64::MAX));
         match self.explicit_quota {
             Some(quota) => Limits { quota, ceiling: quota, resident_max },
-            // The rest is for the program's code, sockets, and pages on their way to the disk.
-            None if least < machine => Limits { quota: least / 4 * 3, ceiling: least, resident_max },
+            // The last quarter is left for the binary's code, socket buffers and dirty pages.
+            None if lowest_limit < machine => {
+                Limits { quota: lowest_limit / 4 * 3, ceiling: lowest_limit, resident_max }
+            }
             None => {
                 let quota = machine.saturating_sub(SYSTEM_BYTES).clamp(machine / 4, machine / 5 * 4);
                 Limits { quota, ceiling: machine, resident_max }
@@ -96,12 +100,13 @@ impl Sources {
 }
 
 impl Gauge {
-    /// Follows the limit of the cgroup until the task is aborted. Each node runs this, and one of
-    /// them at a time does the work.
+    /// Polls the cgroup's limit until the task is aborted. Every node in the process runs this
+    /// task, but only one of them polls at a time.
     pub async fn follow_limit(self) {
-        let _only_follower = self.0.follower.lock().await;
+        let _poller_guard = self.0.follower.lock().await;
         loop {
-            // The kernel sums up all groups below the one whose statistics are read.
+            // This may block: reading a cgroup's statistics makes the kernel sum up all its
+            // descendants.
             let _ = spawn_blocking(move || self.update_limits()).await;
             sleep(POLL_INTERVAL).await;
         }
@@ -134,13 +139,13 @@ impl Gauge {
         }
     }
 
-    /// The limit of the cgroup, or else the memory of the machine, in bytes.
+    /// Returns the cgroup's limit, or else the machine's total memory, in bytes.
     pub fn system_limit(self) -> u64 {
         self.0.limits.load().resident_max
     }
 
-    /// Waits until the [system's limit](Gauge::system_limit) exceeds `bytes`, at which a store did
-    /// not fit. Then stores may be loaded again.
+    /// Waits until the [system's limit](Gauge::system_limit) exceeds `bytes`, the limit under which
+    /// loading a node's data failed. Then allows loading again.
     pub async fn allow_load_above(self, bytes: u64) {
         while self.system_limit() <= bytes {
             sleep(POLL_INTERVAL).await;
@@ -180,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quota_that_was_set_stays_and_the_limit_of_the_system_still_counts() {
+    fn an_explicit_quota_is_kept_and_the_system_limit_is_still_tracked() {
         let mut sources = Sources { explicit_quota: Some(2 * GIB), machine: 20 * GIB, ..Sources::default() };
         for resident_max in [8 * GIB, GIB] {
             let limits = read(&mut sources, &[("own", Some(resident_max))]);

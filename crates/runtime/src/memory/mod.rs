@@ -1,12 +1,13 @@
 //! The memory quota of a process, and how close the process is to it and to the system's limit.
 //!
-//! What counts is what the kernel counts: the anonymous pages of the process. A program that wants
-//! the quota kept calls [`Gauge::measure`] often. Queues and buffers are sized by the quota in any
-//! case: see [`shares`]. The quota changes with the limit of the cgroup, so keep no copy of it.
+//! Memory use is measured as the kernel measures it: as the anonymous pages of the process. To
+//! enforce the quota, a program must call [`Gauge::measure`] frequently. Queues and buffers are
+//! sized by the quota even without that: see [`shares`]. The quota changes with the cgroup's limit,
+//! so do not cache it.
 //!
-//! The data can outgrow the quota of a node that has less memory than a quorum. Such a node goes on
-//! while it has headroom, and then stays out of its cluster. To its peers that is a lost message or
-//! a node that is down, so only progress depends on this module.
+//! The data can outgrow the quota of a node that has less memory than the nodes of a quorum. Such a
+//! node keeps running while it has headroom, and then stops taking part in its cluster. Its peers
+//! see only lost messages or a node that is down, so this module affects liveness but not safety.
 
 pub mod connections;
 mod limits;
@@ -21,47 +22,64 @@ use std::any::Any;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use tokio::sync::watch;
 
-/// Why a node stays out, with the remedy.
+/// The message, with a remedy, for a node that has stopped taking part for lack of memory.
 pub const INSUFFICIENT_MEMORY: &str = "it has too little memory for the data, so it neither votes nor serves. Its store is \
                              intact: start it again with more memory, and a higher --memory-max-mib if that is set";
 
-/// What a node needs beside the loaded data, in bytes.
+/// The memory that a running node needs in addition to its loaded data, in bytes.
 const RUNNING_BYTES: u64 = 24 << 20;
-/// The memory is measured whenever so many bytes of records are loaded.
+/// While a node loads its data, memory use is measured each time this many bytes have been loaded.
 const LOAD_STEP_BYTES: usize = 256 << 10;
-/// How often the largest request is in memory beyond what the pressure has seen: as a body, a
-/// message, a record and a page, and for a few requests at once.
+/// The number of copies of the largest request that may appear in memory between two measurements.
+/// A request exists as a body, a message, a record and a page, and several may be in flight.
 pub(crate) const REQUEST_COPIES: u64 = 12;
-/// The memory that the deletion of a short key takes until the history is trimmed, in bytes.
+/// The memory that the deletion of a short key occupies until the history is trimmed, in bytes.
 pub const DELETION_BYTES: u64 = 512;
 
-/// The same for any `key`.
+/// Returns the memory that the deletion of `key` occupies until the history is trimmed, in bytes.
 pub fn deletion_bytes(key: &[u8]) -> u64 {
     DELETION_BYTES + paxos_model::mvcc::long_key_bytes(key)
 }
 
-/// What a node does to stay within its quota. Each step includes those before it.
+/// How close memory use is to the quota. At each level, a node also takes the measures of the lower
+/// levels.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Pressure {
-    /// Nothing.
+    /// The node takes no measures.
     #[default]
     Low,
-    /// From 5/8 on, it takes snapshots early, which frees its log.
+    /// At least 5/8 of the quota is used. The node takes snapshots early, to free its log.
     Tight,
-    /// From 7/8 on, it trims its history, and drops clients that don't read their answers.
+    /// At least 7/8 is used. The node trims its history, and disconnects clients that do not read
+    /// their responses.
     Short,
-    /// From 15/16 on, it takes no values.
+    /// At least 15/16 is used. The node refuses writes that add values.
     Exhausted,
 }
 
-/// What is left below the system's limit.
+/// How much memory is left below the system's limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Headroom {
     Enough,
-    /// Less than twice the margin, which is a fifth of a small limit and a 16th of a large one.
+    /// Less than twice the safety margin is left.
     Low,
-    /// Less than the margin.
+    /// Less than the safety margin is left.
     Spent,
+}
+
+/// The result of one measurement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Reading {
+    pressure: Pressure,
+    headroom: Headroom,
+}
+
+/// A memory limit of the system, and the bytes that are free below it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct SystemLimit {
+    /// Comes first, so that the smallest value is the limit that will be reached first.
+    free: u64,
+    limit: u64,
 }
 
 fn pressure_of(bytes: u64, limit: u64) -> Pressure {
@@ -73,16 +91,19 @@ fn pressure_of(bytes: u64, limit: u64) -> Pressure {
     }
 }
 
+/// Returns the safety margin below `limit`, in bytes: a fifth of a small limit, or a 16th of a
+/// large one.
 fn margin(limit: u64) -> u64 {
     (limit / 16).max((limit / 5).min(48 << 20)).max(1)
 }
 
-/// The bytes that the process uses, if the system tells.
+/// Returns the bytes of anonymous memory that the process uses, if the system reports them.
 pub fn used() -> Option<u64> {
     platform::process_memory().map(|memory| memory.anonymous)
 }
 
-/// The memory of a process. All its nodes get copies of one gauge, which lives as long as it does.
+/// Tracks the memory use and the quota of a process. All nodes in the process hold copies of one
+/// gauge, which is never freed.
 #[derive(Clone, Copy, Debug)]
 pub struct Gauge(&'static Shared);
 
@@ -90,14 +111,17 @@ pub struct Gauge(&'static Shared);
 struct Shared {
     limits: AtomicCell<Limits>,
     sources: Mutex<Sources>,
-    /// Held by the task that reads the limit of the cgroup.
+    /// Held by the task that polls the cgroup's limit.
     follower: tokio::sync::Mutex<()>,
+    /// Whether the default quota is enforced: see [`Gauge::enforce`].
     is_enforced: AtomicBool,
+    /// Bytes that count as used although they are not allocated yet.
     reserved: AtomicU64,
-    /// The size of the largest request or message lately. It fades with each measurement.
+    /// The size of the largest recent request or message, in bytes. It decays with each
+    /// measurement.
     largest: AtomicU64,
-    /// The last measurement. Without any, no limit of the system is kept.
-    reading: watch::Sender<Option<(Pressure, Headroom)>>,
+    /// The last measurement. Until there is one, the system's limit is not enforced.
+    reading: watch::Sender<Option<Reading>>,
     has_refused_load: AtomicBool,
     pools: Mutex<Vec<&'static (dyn Any + Send + Sync)>>,
 }
@@ -112,19 +136,21 @@ impl Eq for Gauge {}
 impl std::panic::RefUnwindSafe for Shared {}
 
 impl Gauge {
-    /// The default `quota` is 3/4 of the limit of the process, or else 4/5 of the machine.
+    /// Creates a gauge. If `quota` is `None`, the quota is 3/4 of the process's memory limit or, if
+    /// it has no limit, at most 4/5 of the machine's memory.
     pub fn new(quota: Option<u64>) -> Gauge {
         let sources = Sources::read(quota);
         let limits = AtomicCell::new(sources.limits());
         Gauge(Box::leak(Box::new(Shared { limits, sources: Mutex::new(sources), ..Shared::default() })))
     }
 
-    /// The quota in bytes.
+    /// Returns the quota in bytes.
     pub fn quota(self) -> u64 {
         self.0.limits.load().quota
     }
 
-    /// The one pool of type `T` that all nodes with this gauge share.
+    /// Returns the pool of type `T` that all nodes with this gauge share. The first call creates
+    /// it.
     pub fn pool<T: Any + Send + Sync>(self, create: impl FnOnce() -> T) -> &'static T {
         let mut pools = self.0.pools.lock();
         pools.iter().find_map(|pool| pool.downcast_ref()).unwrap_or_else(|| {
@@ -134,58 +160,65 @@ impl Gauge {
         })
     }
 
-    /// Says whether the store has had a quota from its beginning. Until then, and for one that has
-    /// not, only a quota that was set holds. Returns the quota if it holds.
+    /// Enforces the default quota if `is_new_store` is set, that is, if the store has had a quota
+    /// since its creation. Before this call, and for older stores, only an explicit quota is
+    /// enforced. Returns the quota if it is the effective limit.
     pub(crate) fn enforce(self, is_new_store: bool) -> Option<u64> {
         self.0.is_enforced.store(is_new_store, Relaxed);
         let limits = self.0.limits.load();
         Some(limits.quota).filter(|quota| *quota == self.limit_under(limits))
     }
 
-    /// The bytes that the process may use.
+    /// Returns the number of bytes that the process may use.
     pub fn limit(self) -> u64 {
         self.limit_under(self.0.limits.load())
     }
 
     fn limit_under(self, Limits { quota, ceiling, .. }: Limits) -> u64 {
-        // The system counts more than `used` does, and ends the process without a word.
-        let most = ceiling.saturating_sub((ceiling / 16).max(48 << 20));
-        if self.0.is_enforced.load(Relaxed) { quota } else { quota.max(most) }
+        // Keep a margin: the system counts more memory than `used` does, and kills the process
+        // without warning.
+        let safe_max = ceiling.saturating_sub((ceiling / 16).max(48 << 20));
+        if self.0.is_enforced.load(Relaxed) { quota } else { quota.max(safe_max) }
     }
 
-    /// The bytes that the process can take before the system may end it.
+    /// Returns the number of bytes that the process can still allocate before the system may kill
+    /// it.
     pub fn left(self) -> u64 {
         let ceiling = self.0.limits.load().ceiling;
         ceiling.saturating_sub(used().unwrap_or(0) + (ceiling / 10).min(24 << 20))
     }
 
-    /// The bytes that are left below the nearest limit of the system, and that limit.
-    fn below_system(self) -> (u64, u64) {
+    /// Returns the system limit that is closest to being reached: the limit on resident memory, or
+    /// the limit on the data segment.
+    fn below_system(self) -> SystemLimit {
         let (used, mapped) = platform::process_memory().map_or((0, 0), |memory| (memory.anonymous, memory.data));
         let used_max = self.system_limit();
         let mapped_max = Resource::DATA.get().map_or(u64::MAX, |(soft, _)| soft);
-        (used_max.saturating_sub(used), used_max).min((mapped_max.saturating_sub(mapped), mapped_max))
+        let resident = SystemLimit { free: used_max.saturating_sub(used), limit: used_max };
+        let data_segment = SystemLimit { free: mapped_max.saturating_sub(mapped), limit: mapped_max };
+        resident.min(data_segment)
     }
 
-    /// Counts `bytes` as used from now on, for something that cannot be refused when it comes.
+    /// Counts `bytes` as used from now on, for a future allocation that cannot be refused. Replaces
+    /// the previous reservation.
     pub(crate) fn reserve(self, bytes: u64) {
         self.0.reserved.store(bytes, Relaxed);
     }
 
-    /// Notes a request or a message of `bytes`. Those that are in flight with it cannot be refused
-    /// any more, so memory is kept free for them.
+    /// Records the arrival of a request or a message of `bytes` bytes. Others that are already in
+    /// flight can no longer be refused, so memory is kept free for more of this size.
     pub(crate) fn note_arrival(self, bytes: usize) {
         if bytes as u64 > self.0.largest.load(Relaxed) {
             self.0.largest.fetch_max(bytes as u64, Relaxed);
         }
     }
 
-    /// Measures the process, and calls `purge` first if memory is not plentiful. Returns about how
-    /// many bytes the process can take before anything changes.
+    /// Measures memory use and updates the pressure. Calls `purge` first if memory is scarce.
+    /// Returns roughly how many bytes the process can allocate before the result may change.
     pub fn measure(self, purge: impl FnOnce()) -> u64 {
         let limit = self.limit();
         let largest = self.0.largest.load(Relaxed);
-        // The last 16th is free in any case.
+        // The last 16th of the limit is always kept free, so it already covers some of the copies.
         let expected =
             (REQUEST_COPIES * largest).saturating_sub(limit / 16).min(limit / 3) + self.0.reserved.load(Relaxed);
         self.0.largest.fetch_sub(largest / 128, Relaxed);
@@ -193,56 +226,69 @@ impl Gauge {
             purge();
         }
         let used = used().unwrap_or(0);
-        let (left, of_system) = self.below_system();
-        // A quota that was set may be above the system's limit.
-        let (least, headroom) = match left / margin(of_system) {
+        let SystemLimit { free, limit: system_limit } = self.below_system();
+        // An explicit quota may exceed the system's limit, so low headroom also raises the
+        // pressure.
+        let (pressure_min, headroom) = match free / margin(system_limit) {
             0 => (Pressure::Exhausted, Headroom::Spent),
             1 => (Pressure::Tight, Headroom::Low),
             _ => (Pressure::Low, Headroom::Enough),
         };
-        let reading = Some((pressure_of(used + expected, limit).max(least), headroom));
+        let reading = Some(Reading { pressure: pressure_of(used + expected, limit).max(pressure_min), headroom });
         self.0.reading.send_if_modified(|before| std::mem::replace(before, reading) != reading);
-        (limit / 2).saturating_sub(used).min(left.saturating_sub(2 * margin(of_system)))
+        (limit / 2).saturating_sub(used).min(free.saturating_sub(2 * margin(system_limit)))
     }
 
-    /// The pressure at the last measurement.
+    /// Returns the pressure at the last measurement.
     pub fn pressure(self) -> Pressure {
-        self.0.reading.borrow().map_or(Pressure::Low, |(pressure, _)| pressure)
+        self.0.reading.borrow().map_or(Pressure::Low, |reading| reading.pressure)
     }
 
     pub(crate) fn headroom(self) -> Headroom {
-        self.0.reading.borrow().map_or(Headroom::Enough, |(_, headroom)| headroom)
+        self.0.reading.borrow().map_or(Headroom::Enough, |reading| reading.headroom)
     }
 
-    /// Resolves once the pressure is as `wanted`.
+    /// Waits until `wanted` returns true for the current pressure.
     pub async fn until(self, wanted: impl Fn(Pressure) -> bool) {
-        let _ = self.0.reading.subscribe().wait_for(|it| wanted(it.unzip().0.unwrap_or_default())).await;
+        let _ = self
+            .0
+            .reading
+            .subscribe()
+            .wait_for(|last| wanted(last.map_or(Pressure::Low, |reading| reading.pressure)))
+            .await;
     }
 
-    /// Whether the system is about to end the process, or it is at a quota that was set.
+    /// Returns whether the system is about to kill the process, or the process has reached an
+    /// explicit quota.
     pub(crate) fn is_at_hard_limit(self) -> bool {
         self.pressure() == Pressure::Exhausted
             && used().is_some_and(|used| used / 15 >= self.0.limits.load().ceiling / 16)
     }
 
-    /// Whether the process can take `bytes`, and keep so many `halves` of the margin.
-    pub(crate) fn can_allocate(self, bytes: u64, halves: u64) -> bool {
-        let (left, limit) = self.below_system();
-        self.0.reading.borrow().is_none() || left >= bytes + margin(limit) / 2 * halves
+    /// Returns whether the process can allocate `bytes`, and still keep `half_margins` halves of
+    /// the safety margin free.
+    pub(crate) fn can_allocate(self, bytes: u64, half_margins: u64) -> bool {
+        let SystemLimit { free, limit } = self.below_system();
+        self.0.reading.borrow().is_none() || free >= bytes + margin(limit) / 2 * half_margins
     }
 
-    /// The size of a journal that fits into the margin. It is in memory whole when it grows.
+    /// Returns the maximum size of the journal, in bytes. The journal must fit into the safety
+    /// margin, because all of it is held in memory when it grows.
     pub(crate) fn journal_bytes_max(self) -> usize {
-        self.0.reading.borrow().map_or(usize::MAX, |_| ((self.below_system().1 >> 20) as usize / 32).max(1) << 20)
+        self.0.reading.borrow().map_or(usize::MAX, |_| {
+            let limit_mib = (self.below_system().limit >> 20) as usize;
+            (limit_mib / 32).max(1) << 20
+        })
     }
 
-    /// Fails unless the process can take `bytes` for the store that it loads.
+    /// Fails unless the process can allocate `bytes` for the data that it is loading.
     pub(crate) fn check_load(self, bytes: u64) -> Result<(), String> {
         self.0.has_refused_load.fetch_or(!self.can_allocate(bytes, 0), Relaxed);
         if self.has_refused_load() { Err(INSUFFICIENT_MEMORY.into()) } else { Ok(()) }
     }
 
-    /// The same check for the size of each record that is loaded.
+    /// Returns a callback to call with the size of each loaded record. It runs
+    /// [`Gauge::check_load`] after every `LOAD_STEP_BYTES`.
     pub(crate) fn check_records(self) -> impl FnMut(usize) -> Result<(), String> {
         let mut unmeasured = 0;
         move |bytes| {
@@ -251,7 +297,8 @@ impl Gauge {
         }
     }
 
-    /// Whether a store did not fit. No other one is loaded then: see [`Gauge::allow_load_above`].
+    /// Returns whether a node's data did not fit into memory. If so, all further loads are refused
+    /// until [`Gauge::allow_load_above`] returns.
     pub(crate) fn has_refused_load(self) -> bool {
         self.0.has_refused_load.load(Relaxed)
     }

@@ -1,4 +1,4 @@
-//! What passes between the node loop and other threads, and the loop's ends of the channels.
+//! The channels between the node loop and other threads, and the values that they carry.
 
 use super::driver::{disk::Completion, output_router::Envelope};
 use super::notifier::Notifier;
@@ -41,28 +41,28 @@ pub struct Status {
     pub sessions: usize,
     /// The number of deleted keys whose version is remembered.
     pub tombstones: usize,
-    /// The number of clients' requests that the replica has not answered yet.
+    /// The number of client requests that the replica has not answered yet.
     pub requests: usize,
     /// The slot at which this node's state was found to differ from that of a majority. If this is
     /// set, the node stops with an error.
     pub differs: Option<Slot>,
-    /// Whether this node was removed from the cluster, and the others need it no more.
+    /// Whether this node was removed from the cluster, and the other nodes no longer need it.
     pub removed: bool,
     /// Whether the store is full or nearly full. The node then refuses client writes that add data.
     pub full: bool,
 }
 
-/// What all nodes have in common, as this node has applied it.
+/// The cluster-wide settings, as far as this node has applied the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Common {
     /// The settings in the log; `None` at feature level 0.
     pub settings: Option<Arc<Settings>>,
-    /// Whether the latest change of the members is complete.
+    /// Whether the latest membership change is complete.
     pub is_complete: bool,
 }
 
 impl Common {
-    /// As `executor` has it.
+    /// Extracts the settings from the applied state `executor`.
     #[doc(hidden)]
     pub fn of<M: Hosted>(executor: &Executor<M>) -> Common {
         let settings = executor.settings.clone();
@@ -71,47 +71,51 @@ impl Common {
     }
 }
 
-/// How far the rules of identity let a node take part.
+/// Whether this node may take part in the cluster, according to [`paxos_model::identity`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Admission {
     pub(crate) participation: Participation,
-    /// Why it neither votes nor serves, with the remedy.
+    /// If the node is fenced: the reason and the remedy.
     pub(crate) fenced: Option<Arc<str>>,
-    /// Whether the reason is that it was removed from the cluster.
+    /// Whether the node is fenced because it was removed from the cluster.
     pub(crate) is_removed: bool,
-    /// Or that its data did not fit into its memory.
+    /// Whether the node is fenced because its data does not fit in its memory.
     pub(crate) is_too_small: bool,
 }
 
 impl Admission {
-    /// That of a node which could not load its data.
+    /// Returns the admission of a node that lacks the memory to load its data.
     pub(crate) fn too_small() -> Admission {
         let fenced = Some(INSUFFICIENT_MEMORY.into());
         Admission { participation: Participation::Excluded, fenced, is_removed: false, is_too_small: true }
     }
 }
 
-/// A message from a peer, and an estimate of its size in bytes.
+/// A message from a peer: the sender, the message, and an estimate of its size in bytes.
 pub(super) type Delivered<M = Kv> = (Id, Envelope<M>, usize);
 /// A client's request, and the number under which the client waits for the answer.
 pub type NumberedRequest<M = Kv> = (u64, RequestOf<M>);
 
+/// One input for the node loop.
 pub(super) enum Input<M: Hosted> {
     Message(Delivered<M>),
     Request(NumberedRequest<M>),
     Committed(Completion<M>),
 }
 
+/// The node loop's receiving ends of the channels.
 pub(super) struct Inbox<M: Hosted> {
     pub(super) peers: Receiver<Delivered<M>>,
     pub(super) requests: Receiver<NumberedRequest<M>>,
-    /// Reads and what keeps the cluster alive. They are taken even when no write is admitted.
+    /// Reads, lease renewals and administrative requests. The loop takes them even while it admits
+    /// no ordinary writes.
     pub(super) urgent: Receiver<NumberedRequest<M>>,
     pub(super) hand_overs: Receiver<Option<Id>>,
     pub(super) stop: Receiver<()>,
     pub(super) admission: watch::Receiver<Admission>,
 }
 
+/// The node loop's sending ends of the channels on which it publishes its state.
 pub(super) struct Publishers<M: Hosted> {
     pub(super) status: watch::Sender<Status>,
     pub(super) state: StatePublisher<M>,
@@ -120,13 +124,16 @@ pub(super) struct Publishers<M: Hosted> {
     pub(super) view: watch::Sender<View>,
 }
 
+/// The wake-up signals and flags that the node's threads share.
 #[derive(Default)]
 pub(super) struct Signals {
     pub(super) actor: Notifier,
     pub(super) disk: Notifier,
-    /// Whether outputs wait for the commit in flight. If not, its end need not wake the loop.
+    /// Whether any outputs wait for the running commit. If none do, the disk thread need not wake
+    /// the loop when the commit completes.
     pub(super) awaits_completion: AtomicBool,
+    /// The total size of the queued peer messages, in bytes.
     pub(super) inbox_bytes: AtomicUsize,
-    /// See `memory_guard.rs`.
+    /// Whether the node has been ignoring its peers for lack of memory. See `memory_guard.rs`.
     pub(super) stays_out: AtomicBool,
 }

@@ -1,5 +1,5 @@
-//! How long to wait for the cluster. Each wait has a floor that suits fast links and disks, and
-//! grows with the [`Timeouts`] in force.
+//! Computes how long to wait for the cluster. Each timeout has a minimum that suits fast links and
+//! disks, and grows with the measured [`Timeouts`].
 
 use crate::TIMEOUT_MS_MAX;
 use crate::node::vitals::Vitals;
@@ -10,37 +10,41 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// A node may be without a leader for at least this long before that counts as a lost quorum.
+/// The minimum time that a node must be without a leader before it reports a lost quorum.
 const LEADERLESS_MIN: Duration = Duration::from_secs(3);
-/// A change of members, users or settings takes up to so many reads and writes, one after another.
+/// The maximum number of consecutive reads and writes in a change of members, users or settings.
 const ADMIN_STEPS: u32 = 4;
-/// How long after a deadline the loop may report it.
+/// How late the node loop may be in reporting an expired deadline.
 const LOOP_DELAY: Duration = Duration::from_millis(250);
 
 impl Timeouts {
-    /// The time for one small request, for which `floor` is enough on fast links and disks.
+    /// Returns the timeout for one small request. `floor` is the time that suffices on fast links
+    /// and disks.
     pub fn extend(&self, floor: Duration) -> Duration {
         floor + self.request(0)
     }
 
-    /// [`Timeouts::extend`] in milliseconds.
+    /// Like [`Timeouts::extend`], in milliseconds.
     pub fn extend_ms(&self, floor_ms: u32) -> u32 {
         floor_ms.saturating_add(u32::try_from(self.request(0).as_millis()).unwrap_or(u32::MAX))
     }
 
-    /// How long a failover may leave a node without a leader. Its peers can follow the old one for
-    /// two of the longest election timeouts. That is four of etcd's, which waits for three.
+    /// Returns how long a failover may leave a node without a leader. Its peers can keep following
+    /// the old leader for two of the longest election timeouts. That equals four of etcd's election
+    /// timeouts; etcd waits for three.
     pub fn leaderless(&self) -> Duration {
         self.extend(LEADERLESS_MIN.max(2 * self.election))
     }
 
-    /// The time for a request that must outlast a failover, from the leader's last message on.
+    /// Returns the timeout for a request that must survive a failover, counted from the old
+    /// leader's last message.
     pub fn across_failover(&self, floor: Duration) -> Duration {
         self.extend(floor.max(3 * self.election))
     }
 }
 
-/// The timeouts for code that starts before the node loop. Until then they are the defaults.
+/// Provides the current timeouts to code that starts before the node loop. Until the loop starts,
+/// it returns the defaults.
 #[derive(Default)]
 pub(crate) struct TimeoutSource(OnceLock<Arc<Vitals>>);
 
@@ -60,38 +64,40 @@ impl fmt::Debug for TimeoutSource {
     }
 }
 
-/// The time for a request whose caller sets none.
+/// The timeout for a request whose caller does not set one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DefaultTimeout {
-    /// The operator has chosen it.
+    /// The operator has configured this timeout, so it never grows.
     Fixed(Duration),
+    /// The timeout grows from this minimum on slow links and disks.
     AtLeast(Duration),
 }
 
 impl DefaultTimeout {
     pub fn of(config: &Options) -> DefaultTimeout {
-        let time = Duration::from_millis(config.request_timeout_ms.into());
-        // etcd has no flag for it.
-        let is_chosen = config.request_timeout_ms != REQUEST_TIMEOUT_MS && !config.serving.is_like_etcd;
-        if is_chosen { DefaultTimeout::Fixed(time) } else { DefaultTimeout::AtLeast(time) }
+        let configured = Duration::from_millis(config.request_timeout_ms.into());
+        // etcd has no flag for this timeout, so the operator of `paxos-etcd` cannot have set it.
+        let is_set_by_operator = config.request_timeout_ms != REQUEST_TIMEOUT_MS && !config.serving.is_like_etcd;
+        if is_set_by_operator { DefaultTimeout::Fixed(configured) } else { DefaultTimeout::AtLeast(configured) }
     }
 
-    /// How a caller with this time waits.
+    /// Returns the kind of deadline that a request with this timeout has.
     pub fn waiter(self) -> Waiter {
         if matches!(self, DefaultTimeout::Fixed(_)) { Waiter::FixedDeadline } else { Waiter::ExtendableDeadline }
     }
 
-    /// For a read or a write of `bytes` bytes.
+    /// Returns the timeout for a read or a write of `bytes` bytes.
     pub fn for_request(self, timeouts: Timeouts, bytes: usize) -> Duration {
-        self.with(timeouts.election, timeouts.request(bytes))
+        self.scaled(timeouts.election, timeouts.request(bytes))
     }
 
-    /// For a change of members, users or settings.
+    /// Returns the timeout for a change of members, users or settings.
     pub fn for_admin(self, timeouts: Timeouts) -> Duration {
-        self.with(timeouts.election, ADMIN_STEPS * timeouts.request(0))
+        self.scaled(timeouts.election, ADMIN_STEPS * timeouts.request(0))
     }
 
-    fn with(self, election: Duration, work: Duration) -> Duration {
+    /// Returns the timeout, given the current `election` timeout and the expected time for the `work`.
+    fn scaled(self, election: Duration, work: Duration) -> Duration {
         let ms = |ms: u32| Duration::from_millis(ms.into());
         match self {
             DefaultTimeout::Fixed(time) => time,
@@ -104,8 +110,8 @@ impl DefaultTimeout {
 }
 
 impl Waiter {
-    /// Waits for the loop's `answer` until `end`, and beyond if the loop may have extended the
-    /// deadline. `None` if the loop is late.
+    /// Waits for the loop's `answer` until `end`, or longer if the loop may have extended the
+    /// deadline. Returns `None` if no answer arrives in time.
     pub async fn wait<F: Future + Unpin>(
         self,
         mut answer: F,

@@ -32,16 +32,19 @@ use std::time::{Duration, Instant};
 /// The most rounds of inputs between two checks of the timers. A round takes at most one input from
 /// each queue.
 const DRAIN_MAX: usize = 1024;
-/// How often a thread other than the actor takes the messages that the node has sent to itself.
+/// The most rounds in which a thread other than the actor thread handles the node's messages to
+/// itself.
 const OWN_ROUNDS_MAX: usize = 4;
-/// The loop looks at least this often at what does not wake it: its memory, its admission, and
-/// whether its handles or its disk thread are gone.
+/// How often the loop checks conditions that do not wake it: memory pressure, the node's admission,
+/// and whether its handles or its disk thread are gone.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// The time between two early snapshots while memory is only tight, as it may be for good.
+/// The interval between early snapshots while memory is tight but not exhausted, which may last
+/// indefinitely.
 const TIGHT_INTERVAL: Duration = Duration::from_millis(150);
-/// How long a node that stops waits for its last commits, at least.
+/// The minimum time that a stopping node waits for its last commits.
 const STOP_TIME: Duration = Duration::from_secs(5);
 
+/// The state of the node loop: the driver, its channels, and the monitors that observe it.
 pub(super) struct EventLoop<M: Hosted> {
     driver: ReplicaDriver<M>,
     router: Arc<OutputRouter<M>>,
@@ -51,9 +54,10 @@ pub(super) struct EventLoop<M: Hosted> {
     jobs: Sender<Job<M>>,
     completions: Receiver<Completion<M>>,
     iterations: u64,
-    /// When the actor thread wakes by itself.
+    /// When the actor thread wakes if no input arrives.
     wakes_at: Instant,
-    /// Copies of what is in channels, which the loop reads without a lock.
+    /// Local copies of the latest values in the watch channels, which the loop reads without a
+    /// lock.
     admitted: Admission,
     status: Status,
     leadership: Leadership,
@@ -66,20 +70,29 @@ pub(super) struct EventLoop<M: Hosted> {
     kept_log: KeptLog,
     disagreement: differing_state::Disagreement<M>,
     options: Options,
-    /// The options before the memory quota has limited them. `None` if it does not.
+    /// The options as configured, before the memory quota limits them. `None` if no quota applies.
     configured: Option<Options>,
+}
+
+/// The node loop's ends of its channels to the other threads.
+pub(super) struct LoopChannels<M: Hosted> {
+    pub(super) inbox: Inbox<M>,
+    pub(super) publish: Publishers<M>,
+    pub(super) signals: Arc<Signals>,
+    pub(super) jobs: Sender<Job<M>>,
+    pub(super) completions: Receiver<Completion<M>>,
 }
 
 impl<M: Hosted> EventLoop<M> {
     pub(super) fn new(
-        (driver, router): (ReplicaDriver<M>, Arc<OutputRouter<M>>),
+        driver: ReplicaDriver<M>,
+        router: Arc<OutputRouter<M>>,
         Settings { id, configuration, options, .. }: &Settings,
         configured: Option<Options>,
-        (inbox, publish, signals): (Inbox<M>, Publishers<M>, Arc<Signals>),
-        (jobs, completions): (Sender<Job<M>>, Receiver<Completion<M>>),
+        LoopChannels { inbox, publish, signals, jobs, completions }: LoopChannels<M>,
     ) -> Self {
         let begin = now();
-        let mut new = EventLoop {
+        let mut event_loop = EventLoop {
             memory_guard: MemoryGuard::new(router.memory),
             driver,
             router,
@@ -103,13 +116,14 @@ impl<M: Hosted> EventLoop<M> {
             options: options.clone(),
             configured,
         };
-        new.follow_admission();
-        new
+        event_loop.follow_admission();
+        event_loop
     }
 
     /// Runs until nothing is left to do. Returns when to run again, or `None` if the node stopped.
     pub(super) fn run(&mut self) -> Result<Option<Instant>, Failure> {
-        // If the node ends, no other thread runs the loop any more.
+        // `is_quiet` requires a future `wakes_at`. So if this run ends the node, no other thread
+        // can run the loop afterwards.
         self.wakes_at = now();
         loop {
             self.iterations += 1;
@@ -137,23 +151,24 @@ impl<M: Hosted> EventLoop<M> {
             }
             self.log_changes();
             if self.may_sleep() {
-                let check = now() + CHECK_INTERVAL;
-                self.wakes_at = self.driver.next_wake().map_or(check, |at| at.min(check));
+                let next_check = now() + CHECK_INTERVAL;
+                self.wakes_at = self.driver.next_wake().map_or(next_check, |at| at.min(next_check));
                 return Ok(Some(self.wakes_at));
             }
         }
     }
 
-    /// Whether any thread may handle a quick input now: nothing waits before it, and it can start
-    /// no long work.
+    /// Whether any thread may handle a quick input now: no other input is queued, and the input
+    /// cannot trigger slow work.
     pub(super) fn is_quiet(&self, now: Instant) -> bool {
         let Inbox { peers, requests, urgent, admission, .. } = &self.inbox;
         let is_idle = peers.is_empty() && requests.is_empty() && urgent.is_empty() && self.completions.is_empty();
-        let is_usual = self.router.memory.pressure() == Pressure::Low && !admission.has_changed().unwrap_or(false);
-        is_idle && is_usual && now < self.wakes_at && self.driver.has_only_quick_work()
+        let is_undisturbed =
+            self.router.memory.pressure() == Pressure::Low && !admission.has_changed().unwrap_or(false);
+        is_idle && is_undisturbed && now < self.wakes_at && self.driver.has_only_quick_work()
     }
 
-    /// Handles `input` in place of the actor thread. Returns whether that must be woken.
+    /// Handles `input` on the calling thread. Returns whether the actor thread must be woken.
     pub(super) fn run_one(&mut self, input: Input<M>, now: Instant) -> bool {
         self.iterations += 1;
         self.router.keepalive.begin_iteration(self.iterations);
@@ -172,8 +187,8 @@ impl<M: Hosted> EventLoop<M> {
             }
         }
         let leader = self.status.leader;
-        let is_news = self.publish_status().is_some() || self.status.leader != leader;
-        !self.may_sleep() || is_news || self.driver.next_wake().is_some_and(|at| at < self.wakes_at)
+        let has_status_to_handle = self.publish_status().is_some() || self.status.leader != leader;
+        !self.may_sleep() || has_status_to_handle || self.driver.next_wake().is_some_and(|at| at < self.wakes_at)
     }
 
     pub(super) fn awaits_disk(&self) -> bool {
@@ -185,6 +200,7 @@ impl<M: Hosted> EventLoop<M> {
         self.driver.set_participation(self.admitted.participation);
     }
 
+    /// Passes the memory pressure to the driver, and requests an early snapshot if one is needed.
     fn follow_memory(&mut self) {
         let now = now();
         let pressure = self.router.memory.pressure();
@@ -202,6 +218,7 @@ impl<M: Hosted> EventLoop<M> {
         }
     }
 
+    /// Adapts the replica's byte limits to the current memory quota.
     fn follow_quota(&mut self) {
         let Some(configured) = &self.configured else { return };
         let options = self.router.memory.within_shares(configured);
@@ -211,10 +228,11 @@ impl<M: Hosted> EventLoop<M> {
         }
     }
 
-    /// Whether there is an input that no signal will announce again.
+    /// Whether an input is waiting that the driver can take. No further signal would wake the loop
+    /// for it.
     fn has_more(&self) -> bool {
-        let asked = || !self.inbox.urgent.is_empty() || self.driver.admits() && !self.inbox.requests.is_empty();
-        !self.driver.is_stalled() && (self.driver.has_own() || !self.inbox.peers.is_empty() || asked())
+        let has_request = || !self.inbox.urgent.is_empty() || self.driver.admits() && !self.inbox.requests.is_empty();
+        !self.driver.is_stalled() && (self.driver.has_own() || !self.inbox.peers.is_empty() || has_request())
     }
 
     /// Hands the waiting inputs to the driver.
@@ -245,7 +263,8 @@ impl<M: Hosted> EventLoop<M> {
         if !self.memory_guard.admits::<M>(&envelope.0, bytes, now) {
             return;
         }
-        // The old state stays until the whole snapshot is here.
+        // The old state stays in memory until the whole snapshot has arrived, so equal items share
+        // memory.
         if let Message::Part { pieces, .. } = &mut envelope.0 {
             for (_, piece) in pieces {
                 if let SnapshotItem::Item(item) = piece {
@@ -265,7 +284,8 @@ impl<M: Hosted> EventLoop<M> {
 
     /// Gives the disk thread its next job, if it is idle and there is one.
     fn order_disk(&mut self) {
-        // The state comes first: whoever sees an answer or a status may ask for it at once.
+        // Publish the state first: whoever sees an answer or a status may ask for the state at
+        // once.
         self.publish.state.update(self.driver.applied());
         if self.driver.take_progress() {
             self.publish_progress();
@@ -276,14 +296,14 @@ impl<M: Hosted> EventLoop<M> {
         }
     }
 
-    /// Publishes what other threads must know before the outputs of the latest steps leave.
+    /// Publishes what other threads must know before the outputs of the latest steps are sent.
     fn publish_progress(&mut self) {
-        // Answers depend on these: see `NodeHandle::permissions`.
+        // Answers are authorized against these permissions: see `NodeHandle::permissions`.
         let permissions = self.driver.applied().machine.permissions();
         if self.publish.permissions.borrow().as_ref().is_none_or(|(version, _)| *version != permissions.0) {
             self.publish.permissions.send_replace(Some(permissions));
         }
-        // The rules of identity must know of votes and new ballots before a peer does.
+        // The identity checks must learn of votes and new ballots before any peer does.
         let view = self.driver.view();
         self.publish.view.send_if_modified(|known| {
             *known = view;
@@ -292,18 +312,20 @@ impl<M: Hosted> EventLoop<M> {
         self.publish_common();
     }
 
-    /// Whether every further input will wake the loop.
+    /// Prepares the loop to sleep. Returns true if no input is waiting, and every later input will
+    /// wake the loop.
     fn may_sleep(&self) -> bool {
         self.router.keepalive.begin_iteration(0);
-        // The disk thread sends its completion before it swaps the flag, so one sees the other.
+        // The disk thread sends its completion before it swaps the flag. So either this thread sees
+        // the completion, or the disk thread sees the flag.
         self.signals.awaits_completion.swap(self.driver.has_outputs(), Ordering::SeqCst);
         self.completions.is_empty() && !self.has_more()
     }
 
-    /// Commits and releases the outputs of all steps so far, and ends.
+    /// Commits all steps so far and releases their outputs, before the node stops.
     fn finish(&mut self) -> Result<(), Failure> {
-        let time = STOP_TIME.max(self.driver.hang_time());
-        let end = now() + time;
+        let stop_timeout = STOP_TIME.max(self.driver.hang_time());
+        let end = now() + stop_timeout;
         self.router.keepalive.begin_iteration(0);
         self.driver.save_learned(now());
         loop {
@@ -313,18 +335,21 @@ impl<M: Hosted> EventLoop<M> {
                 self.router.release(&mut Default::default(), end);
                 return Ok(());
             }
-            // Requests that arrive meanwhile do not wake this thread, but have deadlines, too.
+            // Requests that arrive meanwhile do not wake this thread, but their deadlines must
+            // still be enforced.
             let next = end.min(now() + CHECK_INTERVAL);
             match self.completions.recv_deadline(next) {
-                // The store had no room for the last batch, so its messages are never sent. A
+                // The last batch did not fit in the store, so its messages are never sent. A
                 // running node would now restart its replica, but this node is stopping anyway.
                 Ok(Completion { outcome: Outcome::Full { .. }, .. }) => return Ok(()),
                 Ok(completion) => self.driver.complete(completion, now())?,
                 Err(RecvTimeoutError::Disconnected) => return Err(Failure::Other("the disk thread ended".into())),
                 Err(RecvTimeoutError::Timeout) if now() >= end => {
                     return Err(format!(
-                        "the disk did not answer for {time:.0?}, and the node ended without it; no answered write is lost"
-).into());
+                        "the disk did not respond for {stop_timeout:.0?}, so the node stopped without its last commit; \
+                        no acknowledged write is lost"
+                    )
+                    .into());
                 }
                 Err(RecvTimeoutError::Timeout) => self.router.clients().end_overdue(now()),
             }
@@ -335,7 +360,8 @@ impl<M: Hosted> EventLoop<M> {
     fn log_changes(&mut self) {
         let now = now();
         self.publish_vitals(now);
-        // A fenced node hears nobody, which says nothing about the leader or the peers.
+        // A fenced node ignores all peers, so their silence says nothing about them or about the
+        // leader.
         if self.admitted.participation == Participation::Excluded {
             self.leadership.pause(now);
             self.contact.look(false, now);
@@ -365,7 +391,7 @@ impl<M: Hosted> EventLoop<M> {
         }
     }
 
-    /// Publishes what all nodes have in common, if it has changed.
+    /// Publishes the cluster-wide settings, if they have changed.
     fn publish_common(&mut self) {
         let common = Common::of(self.driver.applied());
         if *self.publish.common.borrow() == common {
@@ -390,25 +416,25 @@ impl<M: Hosted> EventLoop<M> {
     /// Publishes the node's status, if it has changed. If this node's state was found to differ
     /// from that of a majority, returns the slot at which the states were compared.
     fn publish_status(&mut self) -> Option<Slot> {
-        let mut node = self.driver.status();
-        node.removed |= self.admitted.is_removed;
-        let differs = node.differs;
-        if node.removed && !self.status.removed {
+        let mut status = self.driver.status();
+        status.removed |= self.admitted.is_removed;
+        let differs = status.differs;
+        if status.removed && !self.status.removed {
             tracing::warn!("this node was removed from the cluster, and can be switched off");
             self.router.clients().interrupt_admitted();
         }
-        if node != self.status {
-            self.publish.status.send_replace(node.clone());
-            if (node.leader, node.ballot) != (self.status.leader, self.status.ballot) {
+        if status != self.status {
+            self.publish.status.send_replace(status.clone());
+            if (status.leader, status.ballot) != (self.status.leader, self.status.ballot) {
                 self.router.vitals.leader_changed.notify_one();
             }
-            self.status = node;
+            self.status = status;
         }
         differs
     }
 }
 
-/// A node that has ended leads nobody, even if it has panicked.
+/// Publishes that the node is no longer a leader once its loop ends, even after a panic.
 impl<M: Hosted> Drop for EventLoop<M> {
     fn drop(&mut self) {
         self.publish.status.send_modify(|status| (status.role, status.leader) = ("follower", None));

@@ -18,7 +18,7 @@ impl<M: crate::machine::Hosted> Peers<M> for NoPeers {
     fn send(&self, _: stateright::actor::Id, _: crate::MessageOf<M>) {}
 }
 
-/// A handle whose queues end in a test: the test plays the loop.
+/// A node handle without a node loop. The test reads the queues and answers in the loop's place.
 pub struct FakeLoop {
     pub handle: NodeHandle,
     pub inbox: Receiver<Delivered>,

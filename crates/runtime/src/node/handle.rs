@@ -1,7 +1,8 @@
-//! The ways into a running node: messages from peers, requests of clients, and the order to stop.
+//! The handle through which other threads pass peer messages, client requests and the stop signal
+//! to a running node.
 //!
-//! Each way is a bounded queue, and no call here blocks. If a queue is full, a message is dropped
-//! and a request is refused.
+//! Each kind of input has a bounded queue, and no call here blocks. If a queue is full, a message
+//! is dropped and a request is refused.
 
 use super::channels::{Admission, Common, Delivered, Inbox, Input, NumberedRequest, Publishers, Status};
 use super::driver::output_router::OutputRouter;
@@ -37,7 +38,7 @@ pub struct NodeHandle<M: Hosted = Kv> {
     peers: Sender<Delivered<M>>,
     pub(super) requests: Sender<NumberedRequest<M>>,
     pub(super) urgent: Sender<NumberedRequest<M>>,
-    /// Holds a single request to hand over: a further one that comes meanwhile is the same.
+    /// Holds at most one handover request. A second one that arrives meanwhile is dropped.
     hand_overs: Sender<Option<Id>>,
     stop: Sender<()>,
     pub(super) shared: Arc<SharedLoop<M>>,
@@ -46,10 +47,10 @@ pub struct NodeHandle<M: Hosted = Kv> {
     pub(super) status: watch::Receiver<Status>,
     common: watch::Receiver<Common>,
     permissions: watch::Receiver<Option<PermissionsRecord>>,
-    /// The memory of the node's process.
+    /// The memory gauge of the node's process.
     #[doc(hidden)]
     pub memory: Gauge,
-    /// What the rules of identity read of the replica.
+    /// The part of the replica's state that the identity checks need.
     pub(crate) view: watch::Receiver<View>,
     pub(super) admission: watch::Receiver<Admission>,
     pub(super) vitals: Arc<Vitals>,
@@ -58,27 +59,27 @@ pub struct NodeHandle<M: Hosted = Kv> {
 }
 
 impl<M: Hosted> NodeHandle<M> {
-    /// Also returns the loop's ends of the channels. Each queue holds `capacity` inputs.
+    /// Creates the handle, and the loop's ends of its channels. Each queue holds `capacity` inputs.
     pub(super) fn new(
         router: &OutputRouter<M>,
         capacity: usize,
         admission: watch::Receiver<Admission>,
     ) -> (Self, Inbox<M>, Publishers<M>) {
-        let peers = bounded(capacity);
-        let requests = bounded(capacity);
-        let urgent = bounded(capacity);
-        let hand_overs = bounded(1);
-        let stop = bounded(1);
+        let (peer_sender, peers) = bounded(capacity);
+        let (request_sender, requests) = bounded(capacity);
+        let (urgent_sender, urgent) = bounded(capacity);
+        let (hand_over_sender, hand_overs) = bounded(1);
+        let (stop_sender, stop) = bounded(1);
         let shared = Arc::<SharedLoop<M>>::default();
         let (status, common, permissions, view) = Default::default();
         let publish =
             Publishers { status, common, permissions, view, state: StatePublisher::new(shared.signals.actor.clone()) };
         let handle = NodeHandle {
-            peers: peers.0,
-            requests: requests.0,
-            urgent: urgent.0,
-            hand_overs: hand_overs.0,
-            stop: stop.0,
+            peers: peer_sender,
+            requests: request_sender,
+            urgent: urgent_sender,
+            hand_overs: hand_over_sender,
+            stop: stop_sender,
             shared,
             states: publish.state.channel.clone(),
             clients: router.clients().clone(),
@@ -92,10 +93,7 @@ impl<M: Hosted> NodeHandle<M> {
             links: router.peers.links().unwrap_or_default(),
             delegator: Arc::new(Delegator::new(Arc::downgrade(&router.peers))),
         };
-        let peers = peers.1;
-        let requests = requests.1;
-        let urgent = urgent.1;
-        (handle, Inbox { peers, requests, urgent, hand_overs: hand_overs.1, stop: stop.1, admission }, publish)
+        (handle, Inbox { peers, requests, urgent, hand_overs, stop, admission }, publish)
     }
 
     /// Queues a message from node `src`. Returns true if it was queued, and false if it was
@@ -104,12 +102,12 @@ impl<M: Hosted> NodeHandle<M> {
         self.deliver_envelope(src, (message, None), false)
     }
 
-    /// The same for a message that may have come with its sender's report. If the caller
-    /// `may_step`, it may handle the message itself: see `shared_loop.rs`.
+    /// Like [`NodeHandle::deliver`], for a message that may carry its sender's free-space report.
+    /// With `may_step`, the calling thread may handle the message itself: see `shared_loop.rs`.
     pub(crate) fn deliver_envelope(&self, src: Id, envelope: super::Envelope<M>, may_step: bool) -> bool {
         let bytes = sizes::of_message::<M>(&envelope.0);
         self.memory.note_arrival(bytes);
-        let before = self.shared.signals.inbox_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let queued_bytes = self.shared.signals.inbox_bytes.fetch_add(bytes, Ordering::Relaxed);
         if may_step
             && is_quick_message::<M>(&envelope.0)
             && let Some(quiet) = self.shared.if_quiet()
@@ -117,13 +115,13 @@ impl<M: Hosted> NodeHandle<M> {
             quiet.run(Input::Message((src, envelope, bytes)));
             return true;
         }
-        let fits = before == 0 || before + bytes <= self.memory.share(shares::INBOX, INBOX_BYTES);
-        let taken = fits && self.peers.try_send((src, envelope, bytes)).is_ok();
-        if !taken {
+        let fits = queued_bytes == 0 || queued_bytes + bytes <= self.memory.share(shares::INBOX, INBOX_BYTES);
+        let is_queued = fits && self.peers.try_send((src, envelope, bytes)).is_ok();
+        if !is_queued {
             self.shared.signals.inbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
         self.ring();
-        taken
+        is_queued
     }
 
     /// Queues a request and wakes the loop. The answer comes within `timeout_ms`, or a moment
@@ -148,8 +146,9 @@ impl<M: Hosted> NodeHandle<M> {
         self.queue_for((Waiter::Detached, false), request, timeout_ms)
     }
 
-    /// The same for any kind of `waiter`. A request that `is_alone` has no other with which to
-    /// share a wake-up: the caller handles it itself if that is quick, or else wakes the loop.
+    /// Like [`NodeHandle::queue`], for any kind of `waiter`. `is_alone` says that the caller has no
+    /// further requests to queue. The calling thread then handles a quick request itself, or else
+    /// wakes the loop.
     #[doc(hidden)]
     pub fn queue_for(
         &self,
@@ -199,18 +198,18 @@ impl<M: Hosted> NodeHandle<M> {
         [("peers", self.peers.len()), ("clients", self.requests.len() + self.urgent.len())]
     }
 
-    /// What the node reports about itself. The receiver is told of each change.
+    /// Subscribes to the node's status.
     pub fn status(&self) -> watch::Receiver<Status> {
         self.status.clone()
     }
 
-    /// What the node measures about itself.
+    /// Returns the node's health measurements.
     #[doc(hidden)]
     pub fn vitals(&self) -> Arc<Vitals> {
         self.vitals.clone()
     }
 
-    /// The timeouts in force.
+    /// Returns the current timeouts.
     #[doc(hidden)]
     pub fn timeouts(&self) -> super::Timeouts {
         self.vitals.timeouts()
@@ -229,33 +228,35 @@ impl<M: Hosted> NodeHandle<M> {
         is_fenced || self.status.borrow().removed
     }
 
-    /// Why this node neither votes nor serves, with the remedy: see [`paxos_model::identity`].
+    /// If this node is fenced, returns the reason and the remedy. See [`paxos_model::identity`].
     pub fn fenced(&self) -> Option<Arc<str>> {
         let fenced = self.admission.borrow().fenced.clone();
         fenced.or_else(|| self.stays_out().then(|| INSUFFICIENT_MEMORY.into()))
     }
 
-    /// Whether it is fenced for lack of memory.
+    /// Whether this node is fenced for lack of memory.
     #[doc(hidden)]
     pub fn stays_out(&self) -> bool {
         self.shared.signals.stays_out.load(Ordering::Relaxed) || self.admission.borrow().is_too_small
     }
 
-    /// Tells the clients whose requests the replica has that their outcome is unknown.
+    /// Tells the clients whose requests have reached the replica that their outcome is unknown.
     #[doc(hidden)]
     pub fn interrupt(&self) {
         self.clients.interrupt_admitted();
     }
 
-    /// What all nodes have in common. The receiver is told of each change.
+    /// Subscribes to the cluster-wide settings.
     pub fn common(&self) -> watch::Receiver<Common> {
         self.common.clone()
     }
 
-    /// The [`Hosted::permissions`] of the applied state; `None` until the replica has started.
+    /// Subscribes to the [`Hosted::permissions`] of the applied state. The value is `None` until
+    /// the replica has started.
     ///
-    /// A change is published before any later answer leaves. So if the receiver sees no change from
-    /// before a request until its answer, the answer comes from a state with these permissions.
+    /// A change is published before any later answer is sent. So if the receiver sees no change
+    /// between the start of a request and its answer, the answer comes from a state with these
+    /// permissions.
     pub fn permissions(&self) -> watch::Receiver<Option<PermissionsRecord>> {
         self.permissions.clone()
     }
@@ -270,7 +271,7 @@ impl<M: Hosted> NodeHandle<M> {
     /// Tells the node to stop. Clients that still wait are told that the outcome of their request
     /// is unknown.
     pub fn stop(&self) {
-        // If the queue is full, the node has been told already.
+        // If the queue is full, a stop signal is already pending.
         let _ = self.stop.try_send(());
         self.ring();
     }
@@ -289,14 +290,14 @@ mod tests {
     fn the_loop_is_woken_once_for_many_requests() {
         let FakeLoop { handle, asked, .. } = FakeLoop::default();
         let read = || Request::Read(Query::Get("k".into()));
-        let quiet = handle.queue(read(), 1000).expect("there is room");
+        let queued = handle.queue(read(), 1000).expect("there is room");
         assert!(!handle.shared.signals.actor.take());
         let others = [handle.request(read(), 1000), handle.request(read(), 1000)];
         assert_eq!(
             (asked.len(), handle.shared.signals.actor.take(), handle.shared.signals.actor.take()),
             (3, true, false)
         );
-        drop((quiet, others));
+        drop((queued, others));
     }
 
     #[test]

@@ -1,9 +1,9 @@
-//! Bounds the log of a machine that leaves out snapshots.
+//! Limits the log of an embedded machine that skips snapshots because its state is large.
 //!
-//! The replica counts slots, so large commands could fill the memory before the next snapshot of a
-//! large state, and that snapshot would hold up a slow disk for long. The node then asks for an
-//! early one. While the state cannot be stored at all, the node says why, and refuses writes once
-//! the log has reached its bound.
+//! The replica counts slots, not bytes. So large commands could fill the memory before the next
+//! snapshot of a large state, and that snapshot would stall a slow disk for a long time. The node
+//! then requests an early snapshot. If the state cannot be stored at all, the node reports why, and
+//! refuses writes once the log has reached its limit.
 
 use crate::machine::Hosted;
 use crate::storage::GRADUAL_BYTES_MIN;
@@ -12,34 +12,36 @@ use paxos_model::replica::operation::entry_bytes;
 use paxos_model::replica::{Options, State};
 use std::time::{Duration, Instant};
 
-/// So many bytes of commands count as one more slot.
+/// This many bytes of commands count as one slot toward the snapshot interval.
 pub const SLOT_BYTES: u64 = 16 << 10;
 /// From this size on, the bytes of a log count `LONG_LOG_WEIGHT` times. Otherwise a log of inserts
-/// would never outweigh its state. A store writes a snapshot of this size in parts.
+/// would never outweigh the state that it creates. A store writes a snapshot of this size in parts.
 const LONG_LOG_BYTES: u64 = GRADUAL_BYTES_MIN * 3 / 2;
 const LONG_LOG_WEIGHT: u64 = 8;
-/// What an entry takes in memory beside its commands, in bytes.
+/// The memory that an entry takes in addition to its commands, in bytes.
 const ENTRY_BYTES: u64 = 256;
-/// The pause before a state that could not be stored is tried again, if it has changed.
+/// The pause before retrying a snapshot that could not be stored. The state must also have changed.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
-/// Why the node takes no snapshot.
+/// Why the node cannot take a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NoSnapshot {
     pub why: String,
-    /// Whether the log has reached its bound.
+    /// Whether the log has reached its size limit.
     pub is_log_full: bool,
 }
 
 #[derive(Default)]
 pub(super) struct KeptLog {
-    /// The log from the snapshot up to `counted` has `bytes`.
+    /// The slot of the latest snapshot.
     snapshot: Slot,
+    /// The slot up to which the log's size has been counted.
     counted: Slot,
+    /// The size of the log from `snapshot` to `counted`.
     bytes: u64,
-    /// The longest interval, in slots, that the state was found not to afford.
+    /// The longest interval, in slots, that was found too short to justify a snapshot of the state.
     too_short: u64,
-    /// The state that was tried last, and when.
+    /// The slot and the time of the last snapshot attempt.
     tried: Option<(Slot, Instant)>,
     pub(super) fault: Option<NoSnapshot>,
 }
@@ -49,7 +51,7 @@ impl KeptLog {
     pub(super) fn is_due<M: Hosted>(&mut self, state: &State<M>, options: &Options, now: Instant) -> bool {
         let snapshot = &state.durable.snapshot;
         let applied = &state.executor;
-        // The applied state goes back after a commit that found no space.
+        // The applied state moves back when the replica restarts from a full store.
         if self.snapshot != snapshot.applied || self.counted > applied.applied {
             *self = KeptLog { snapshot: snapshot.applied, counted: snapshot.applied, ..KeptLog::default() };
         }
@@ -79,7 +81,8 @@ impl KeptLog {
         self.fault.is_none()
     }
 
-    /// The number of slots that the log since the snapshot counts as.
+    /// Returns the length of the log since the snapshot in slots, where large entries count as
+    /// several.
     fn interval(&self) -> u64 {
         let weight = if self.bytes >= LONG_LOG_BYTES { LONG_LOG_WEIGHT } else { 1 };
         (self.counted - self.snapshot).max(weight * self.bytes / SLOT_BYTES)
@@ -91,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_log_pays_for_the_snapshot_of_a_state_of_eight_times_its_size() {
+    fn a_long_log_justifies_the_snapshot_of_a_state_eight_times_its_size() {
         let interval =
             |mib: u64| KeptLog { snapshot: 10, counted: 20, bytes: mib << 20, ..KeptLog::default() }.interval();
         assert_eq!(interval(0), 10);

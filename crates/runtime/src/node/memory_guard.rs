@@ -1,7 +1,7 @@
-//! Drops the messages of peers for which the node has no memory.
+//! Drops peer messages when the node has no memory for them.
 //!
 //! A node that has dropped an entry cannot apply later ones. So it ignores its peers until it has
-//! memory again: they then keep neither a log nor a snapshot for it.
+//! memory again. The peers then keep neither a log nor a snapshot for it.
 
 use crate::MessageOf;
 use crate::machine::Hosted;
@@ -13,13 +13,21 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-/// A shortage that lasts so long is no peak, and the node sends its clients elsewhere.
+/// If a memory shortage lasts this long, the node fences itself, so that clients use other nodes.
 const PEAK_TIME: Duration = Duration::from_secs(2);
 
 pub(super) struct MemoryGuard {
     memory: Gauge,
-    /// Since when the node ignores its peers, and whether that began with a chunk of a snapshot.
-    ignoring: Option<(Instant, bool)>,
+    /// Set while the node ignores its peers.
+    ignoring: Option<Shortage>,
+}
+
+/// A lack of memory, during which the node ignores its peers.
+#[derive(Clone, Copy)]
+struct Shortage {
+    since: Instant,
+    /// Whether the shortage began with a chunk of a snapshot.
+    is_for_chunk: bool,
 }
 
 fn bring_values<M: Hosted>(operations: &[Operation<M::Command>]) -> bool {
@@ -31,33 +39,39 @@ impl MemoryGuard {
         MemoryGuard { memory, ignoring: None }
     }
 
-    /// A snapshot must also fit a quota that was set, beside the old state.
+    /// Whether memory is exhausted. A chunk of a snapshot must also fit within the configured
+    /// quota, together with the old state.
     fn lacks_memory(&self, is_for_chunk: bool) -> bool {
         self.memory.headroom() == Headroom::Spent || is_for_chunk && self.memory.is_at_hard_limit()
     }
 
-    /// Whether the replica gets `message`, which takes so many `bytes`.
+    /// Whether to pass `message`, which takes `bytes` bytes, to the replica.
     pub(super) fn admits<M: Hosted>(&mut self, message: &MessageOf<M>, bytes: usize, now: Instant) -> bool {
         match message.properties().payload {
             _ if self.ignoring.is_some() => {}
-            // Their node forwards them again, to this leader or the next.
+            // Forwarded writes can be dropped: their origin sends them again, to this leader or the
+            // next.
             Payload::Operations(operations) if self.lacks_memory(false) => return !bring_values::<M>(operations),
             // A node that has just managed to load its data must not drop out at the first put.
             Payload::Entries(entries)
                 if self.lacks_memory(false) && !self.memory.can_allocate(REQUEST_COPIES * bytes as u64, 1) =>
             {
-                self.ignoring = entries.iter().any(|it| bring_values::<M>(it.operations())).then_some((now, false));
+                let has_values = entries.iter().any(|entry| bring_values::<M>(entry.operations()));
+                self.ignoring = has_values.then_some(Shortage { since: now, is_for_chunk: false });
             }
-            Payload::Chunk(..) if self.lacks_memory(true) => self.ignoring = Some((now, true)),
+            Payload::Chunk(..) if self.lacks_memory(true) => {
+                self.ignoring = Some(Shortage { since: now, is_for_chunk: true })
+            }
             _ => {}
         }
         self.ignoring.is_none()
     }
 
-    /// Call this often. It sets `published` once the peers have been ignored for [`PEAK_TIME`].
+    /// Ends a shortage once memory is available again. Sets `published` while the peers have been
+    /// ignored for at least [`PEAK_TIME`]. Call this regularly.
     pub(super) fn follow(&mut self, published: &AtomicBool, now: Instant) {
-        self.ignoring = self.ignoring.filter(|(_, is_for_chunk)| self.lacks_memory(*is_for_chunk));
-        let stays_out = self.ignoring.is_some_and(|(since, _)| now >= since + PEAK_TIME);
+        self.ignoring = self.ignoring.filter(|shortage| self.lacks_memory(shortage.is_for_chunk));
+        let stays_out = self.ignoring.is_some_and(|shortage| now >= shortage.since + PEAK_TIME);
         if !published.swap(stays_out, Relaxed) && stays_out {
             log_throttle::warn("this node stays out of its cluster", "too_small", INSUFFICIENT_MEMORY);
         }

@@ -1,18 +1,18 @@
 //! The node loop: it runs the replica of `paxos-model` with a clock, a disk and a network.
 //!
 //! The replica handles one input in each *step*, and may ask for a *save* of its durable state. The
-//! loop holds no rule of Paxos. It keeps one rule of its own: **no output of a step leaves before
-//! the save of that step, and of every earlier step, is synced to disk.** The loop bounds every
-//! queue, and never waits for a client or a peer. Storing is left to [`crate::storage`], and
+//! loop contains no Paxos rules. It enforces one rule of its own: **no output of a step is sent
+//! before the save of that step, and of every earlier step, is synced to disk.** The loop bounds
+//! every queue, and never waits for a client or a peer. Storing is left to [`crate::storage`], and
 //! sending to [`crate::transport`].
 //!
-//! # The way of a request
+//! # The path of a request
 //!
 //! 1. `requests/pending_requests.rs` numbers the request and keeps its client waiting; `handle.rs`
 //!    queues it for the actor thread, unless the caller runs the loop itself (`shared_loop.rs`).
 //! 2. `event_loop.rs` takes the request.
 //! 3. `driver/mod.rs` hands it to the replica, as it does with messages and timers, and puts the
-//!    outputs of each step into the present batch. `flow/outbound.rs` decides what peers get.
+//!    outputs of each step into the current batch. `flow/outbound.rs` decides what peers get.
 //! 4. `driver/batch.rs` holds each message back until the saves before it are synced.
 //! 5. `driver/disk.rs`: the disk thread commits the batch's save, and then releases the messages
 //!    after it.
@@ -29,8 +29,8 @@
 //! leaves its node only after it is synced there. So the write survives any crash.
 //! `driver/batch.rs` holds the answer back until then.
 //!
-//! Neither the driver nor the code that carries out its orders to the disk depends on threads or a
-//! clock. So tests run the same loop with a simulated time, network and disk.
+//! Neither the driver nor the code that runs its disk jobs depends on threads or a clock. So tests
+//! run the same loop with a simulated time, network and disk.
 
 mod channels;
 #[doc(hidden)]
@@ -84,7 +84,7 @@ pub use requests::pending_requests::{ClientAnswer, Overloaded, PendingRequests};
 pub use requests::waiter::{QueuedWrite, SlidingDeadline, Waiter, WriteQueues};
 pub(crate) use run::{launch, no_thread};
 
-// The names that these types have in the first release.
+// Aliases for the names that these types had in the first release.
 pub use {
     ClientAnswer as Answered, NumberedRequest as Ask, OutputRouter as Outlet, PendingRequests as Clients,
     ReplicaDriver as Core,

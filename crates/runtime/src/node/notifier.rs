@@ -1,7 +1,8 @@
 //! Wakes a thread that takes its inputs from several queues.
 //!
-//! A blocking channel wakes its receiver while it holds a lock that the receiver needs next, and
-//! spins before it sleeps. On few cores both cost more than the work that the thread is woken for.
+//! A blocking channel wakes its receiver while holding a lock that the receiver needs next, and the
+//! receiver spins before it sleeps. On few cores, both cost more than the work for which the thread
+//! is woken.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
@@ -9,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
-/// Ring it after filling a queue. Only one thread may wait for it.
+/// A wake-up signal. Call `ring` after adding to a queue. Only one thread may wait on it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Notifier(Arc<Shared>);
 
@@ -26,17 +27,17 @@ impl Notifier {
         }
     }
 
-    /// Whether it has rung since the last call.
+    /// Clears the signal, and returns whether it was set.
     pub(super) fn take(&self) -> bool {
         self.0.is_rung.swap(false, SeqCst)
     }
 
-    /// Sleeps until it has rung since the last call, for `most` at most. It may return earlier.
-    /// Look at all queues afterwards.
-    pub(super) fn wait(&self, most: Duration) {
+    /// Sleeps until the signal is set, for at most `timeout`, and clears the signal. This may
+    /// return early, so check all queues afterwards.
+    pub(super) fn wait(&self, timeout: Duration) {
         self.0.sleeper.get_or_init(thread::current);
         if !self.take() {
-            thread::park_timeout(most);
+            thread::park_timeout(timeout);
             self.take();
         }
     }
@@ -48,19 +49,20 @@ mod tests {
     use std::sync::mpsc::channel;
 
     #[test]
-    fn no_ring_is_missed_whenever_it_comes() {
-        let bell = Notifier::default();
-        let (ask, asked) = channel();
+    fn no_signal_is_missed_whenever_it_comes() {
+        let notifier = Notifier::default();
+        let (request_sender, requests) = channel();
         let (answer, answers) = channel();
-        let heard = bell.clone();
+        let waiting_end = notifier.clone();
         thread::spawn(move || {
-            while asked.try_iter().try_for_each(|number| answer.send(number).ok().filter(|()| number > 0)).is_some() {
-                heard.wait(Duration::from_secs(600));
+            while requests.try_iter().try_for_each(|number| answer.send(number).ok().filter(|()| number > 0)).is_some()
+            {
+                waiting_end.wait(Duration::from_secs(600));
             }
         });
         for number in (0..20_000).rev() {
-            ask.send(number).unwrap();
-            bell.ring();
+            request_sender.send(number).unwrap();
+            notifier.ring();
             assert_eq!(answers.recv_timeout(Duration::from_secs(60)), Ok(number));
         }
     }

@@ -1,14 +1,14 @@
 //! The threads of the node loop.
 //!
 //! The *actor* thread runs the [`EventLoop`] for queued inputs and for timers. The *disk* thread
-//! commits one batch while the loop fills the next. A third thread speaks for them while either is
-//! busy: see `keepalive.rs`.
+//! commits one batch while the loop fills the next. The *keepalive* thread repeats heartbeats while
+//! either of them is busy: see `keepalive.rs`.
 
 use super::channels::{Admission, Input};
 use super::driver::disk::{Completion, Job, Outcome};
 use super::driver::output_router::{OutputRouter, Peers};
 use super::driver::{ReplicaDriver, Settings, timers::now};
-use super::event_loop::EventLoop;
+use super::event_loop::{EventLoop, LoopChannels};
 use super::handle::NodeHandle;
 use super::shared_loop::SharedLoop;
 use crate::StoredOf;
@@ -32,9 +32,10 @@ const IDLE: Duration = Duration::from_millis(500);
 
 type Launched<M, E> = (NodeHandle<M>, JoinHandle<Result<(), E>>);
 
-/// Starts a node on a `store` that holds `stored`. `admission` says how far the node takes part.
+/// Starts a node on a `store` that holds `stored`. `admission` says whether the node may take part
+/// in the cluster.
 ///
-/// With `configured`, the replica runs with as much of these options as the memory quota allows.
+/// If `configured` is given, the replica runs with these options, reduced to fit the memory quota.
 pub(crate) fn launch<M: Hosted, E: From<Failure> + Send + 'static>(
     settings: Settings,
     configured: Option<replica::Options>,
@@ -50,42 +51,38 @@ pub(crate) fn launch<M: Hosted, E: From<Failure> + Send + 'static>(
     let router = Arc::new(OutputRouter::with_memory(settings.id, peers, trace, memory));
     router.start_granting(&mut *store, stored.as_ref());
     let (handle, inbox, publish) = NodeHandle::new(&router, settings.inputs_max, admission);
-    let [of_store, of_disk, of_keepalive] = [(); 3].map(|()| router.clone());
-    store.on_long_commit(Box::new(move || of_store.keepalive.set_writes_snapshot(true)));
-    let (jobs, for_disk) = bounded(1);
-    let (done, completions) = bounded(1);
+    let [store_router, disk_router, keepalive_router] = [(); 3].map(|()| router.clone());
+    store.on_long_commit(Box::new(move || store_router.keepalive.set_writes_snapshot(true)));
+    let (jobs, job_receiver) = bounded(1);
+    let (completion_sender, completions) = bounded(1);
     let shared = handle.shared.clone();
-    let disk = spawn("disk", move || run_disk(&mut *store, &of_disk, &shared, (&for_disk, &done)))?;
-    let (keeps_alive, ended) = bounded::<()>(0);
+    let disk = spawn("disk", move || run_disk(&mut *store, &disk_router, &shared, &job_receiver, &completion_sender))?;
+    // The keepalive thread ends when the actor thread drops `keepalive_guard`.
+    let (keepalive_guard, actor_ended) = bounded::<()>(0);
     let pause = settings.options.resend;
     let shared = handle.shared.clone();
     let keepalive = spawn("keepalive", move || {
-        while ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
-            of_keepalive.keep_alive(pause, now());
+        while actor_ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
+            keepalive_router.keep_alive(pause, now());
         }
     })?;
     let actor = spawn("actor", move || {
-        let closing = (CloseOnDrop(&shared, router.clone()), keeps_alive);
+        let closing = (CloseOnDrop { shared: &shared, router: router.clone() }, keepalive_guard);
         let mut driver = ReplicaDriver::new(&settings, stored, usage, router.clone(), rand::random(), now());
         pipeline.into_iter().for_each(|_| driver.fix_pipeline());
         let lock = || shared.event_loop.lock().expect("no step has panicked");
-        *lock() = Some(EventLoop::new(
-            (driver, router),
-            &settings,
-            configured,
-            (inbox, publish, shared.signals.clone()),
-            (jobs, completions),
-        ));
+        let channels = LoopChannels { inbox, publish, signals: shared.signals.clone(), jobs, completions };
+        *lock() = Some(EventLoop::new(driver, router, &settings, configured, channels));
         let ended = loop {
             let next = lock().as_mut().map_or(Ok(None), EventLoop::run);
             let Ok(Some(at)) = next else { break next.map(drop) };
             shared.signals.actor.wait(at.saturating_duration_since(now()));
         };
-        let hangs = ended.is_err() && lock().as_ref().is_some_and(EventLoop::awaits_disk);
+        let may_disk_hang = ended.is_err() && lock().as_ref().is_some_and(EventLoop::awaits_disk);
         drop(closing);
-        // It keeps the sockets open.
+        // Wait for the keepalive thread, because its router keeps the sockets open.
         let _ = keepalive.join();
-        if !hangs {
+        if !may_disk_hang {
             let _ = disk.join();
         }
         Ok(ended?)
@@ -98,9 +95,10 @@ fn run_disk<M: Hosted>(
     store: &mut dyn Store<M>,
     router: &OutputRouter<M>,
     shared: &SharedLoop<M>,
-    (jobs, done): (&Receiver<Job<M>>, &Sender<Completion<M>>),
+    jobs: &Receiver<Job<M>>,
+    completions: &Sender<Completion<M>>,
 ) {
-    let mut last = Weak::new();
+    let mut last_saved = Weak::new();
     let mut idle_at = now() + IDLE;
     loop {
         let job = match jobs.try_recv() {
@@ -115,8 +113,12 @@ fn run_disk<M: Hosted>(
                 continue;
             }
         };
-        // A store does not sync the value that it was given last.
-        let syncs = job.saves().is_some_and(|it| !std::mem::replace(&mut last, Arc::downgrade(it)).ptr_eq(&last));
+        // A store does not sync the same value twice in a row, so such a commit is not timed as a
+        // sync.
+        let syncs = job.saves().is_some_and(|value| {
+            let previous = std::mem::replace(&mut last_saved, Arc::downgrade(value));
+            !previous.ptr_eq(&last_saved)
+        });
         let run = || job.run(store, router, &now);
         let mut completion = if syncs { router.vitals.time_commit(run) } else { run() };
         idle_at = now() + IDLE;
@@ -128,7 +130,9 @@ fn run_disk<M: Hosted>(
             && let Some(quiet) = shared.if_quiet()
         {
             quiet.run(Input::Committed(completion));
-        } else if done.send(completion).is_ok() && (has_work || shared.signals.awaits_completion.swap(false, SeqCst)) {
+        } else if completions.send(completion).is_ok()
+            && (has_work || shared.signals.awaits_completion.swap(false, SeqCst))
+        {
             shared.signals.actor.ring();
         }
     }
@@ -138,20 +142,24 @@ fn spawn<T: Send + 'static>(name: &str, work: impl FnOnce() -> T + Send + 'stati
     group::spawn(name, work).map_err(|error| no_thread(&error))
 }
 
+/// Returns the error message for a failure to start a thread.
 pub(crate) fn no_thread(error: &std::io::Error) -> String {
     format!(
-        "cannot start a thread: {error}. Allow this user more processes (`ulimit -u`, or `TasksMax` of systemd), or this \
-         process more address space (`ulimit -v`)"
+        "cannot start a thread: {error}. Raise the limit on processes (`ulimit -u`, or `TasksMax` in systemd) or on \
+        address space (`ulimit -v`)"
     )
 }
 
 /// Ends the loop and answers all waiting clients when the actor thread ends, even if it panics.
-struct CloseOnDrop<'a, M: Hosted>(&'a SharedLoop<M>, Arc<OutputRouter<M>>);
+struct CloseOnDrop<'a, M: Hosted> {
+    shared: &'a SharedLoop<M>,
+    router: Arc<OutputRouter<M>>,
+}
 
 impl<M: Hosted> Drop for CloseOnDrop<'_, M> {
     fn drop(&mut self) {
-        *self.0.event_loop.lock().unwrap_or_else(PoisonError::into_inner) = None;
-        self.0.signals.disk.ring();
-        self.1.clients().close();
+        *self.shared.event_loop.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        self.shared.signals.disk.ring();
+        self.router.clients().close();
     }
 }

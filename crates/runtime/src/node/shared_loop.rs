@@ -1,8 +1,8 @@
-//! Lets the thread that has an input run the node loop itself.
+//! Lets the thread that receives an input run the node loop itself.
 //!
-//! Waking the actor thread costs more than a small step. So while the loop is quiet, the thread of
-//! a lone client, of the peers or of the disk takes a [quick](super::driver::quick) step in its
-//! place. It never waits for the loop: if another thread runs it, the input is queued.
+//! Waking the actor thread costs more than a small step. So while the loop is idle, a client's
+//! thread, the peer thread or the disk thread runs a [quick](super::driver::quick) step itself. It
+//! never waits for the loop: if another thread is running the loop, the input is queued.
 
 use super::channels::{Input, Signals};
 use super::driver::timers::now;
@@ -13,26 +13,32 @@ use std::time::Instant;
 
 #[derive(Default)]
 pub(super) struct SharedLoop<M: Hosted> {
-    /// `None` before the start and after the end. A panic in any thread poisons it, and so ends
-    /// the node.
+    /// `None` before the loop starts and after it ends. A panic in any thread that holds the lock
+    /// poisons it, and so ends the node.
     pub(super) event_loop: Mutex<Option<EventLoop<M>>>,
     pub(super) signals: Arc<Signals>,
 }
 
-/// The right to handle one quick input.
-pub(super) struct Quiet<'a, M: Hosted>(MutexGuard<'a, Option<EventLoop<M>>>, &'a Signals, Instant);
+/// Exclusive access to the idle loop, for handling one quick input.
+pub(super) struct Quiet<'a, M: Hosted> {
+    guard: MutexGuard<'a, Option<EventLoop<M>>>,
+    signals: &'a Signals,
+    now: Instant,
+}
 
 impl<M: Hosted> SharedLoop<M> {
+    /// Locks the loop if it is idle and no other thread holds it. Never blocks.
     pub(super) fn if_quiet(&self) -> Option<Quiet<'_, M>> {
         let guard = self.event_loop.try_lock().ok()?;
         let now = now();
-        guard.as_ref()?.is_quiet(now).then(|| Quiet(guard, &self.signals, now))
+        guard.as_ref()?.is_quiet(now).then(|| Quiet { guard, signals: &self.signals, now })
     }
 }
 
 impl<M: Hosted> Quiet<'_, M> {
+    /// Handles `input`, and wakes the actor thread if work remains.
     pub(super) fn run(self, input: Input<M>) {
-        let Quiet(mut guard, signals, now) = self;
+        let Quiet { mut guard, signals, now } = self;
         if guard.as_mut().is_some_and(|event_loop| event_loop.run_one(input, now)) {
             drop(guard);
             signals.actor.ring();

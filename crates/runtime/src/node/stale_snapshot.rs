@@ -1,7 +1,8 @@
-//! Finds out when the snapshot and the log keep much memory that the applied state has let go.
+//! Detects when the snapshot and the log hold much memory that the applied state no longer needs.
 //!
-//! A compaction frees nothing while they still refer to the old values. A busy node soon takes its
-//! next snapshot. An idle one would never reach that slot, so it takes one early.
+//! A compaction frees nothing while the snapshot or the log still refers to the old values. A busy
+//! node soon takes its next snapshot. An idle node would never reach that slot, so it takes one
+//! early.
 
 use crate::machine::Hosted;
 use paxos_model::replica::State;
@@ -9,35 +10,47 @@ use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::operation::entry_bytes;
 use std::time::{Duration, Instant};
 
-/// The time for which a snapshot is left to be replaced by a regular one.
+/// The minimum age of a snapshot before it is replaced early. A busy node replaces it sooner
+/// anyway.
 const AGE_MIN: Duration = Duration::from_secs(2);
-/// An early snapshot must free so many bytes, and a 16th of the state.
+/// An early snapshot must free at least this many bytes, and at least a 16th of the state's size.
 const FREED_BYTES_MIN: u64 = 2 << 20;
 
 pub(super) struct StaleSnapshot {
-    /// The slot of the snapshot, and when it was first seen.
-    seen: (Slot, Instant),
-    /// A later slot, and the bytes of the log from the snapshot up to there.
-    counted: (Slot, u64),
+    /// The slot of the snapshot.
+    snapshot_slot: Slot,
+    /// When that snapshot was first seen.
+    seen_at: Instant,
+    /// The slot up to which the log's size has been counted.
+    counted_slot: Slot,
+    /// The size of the log from `snapshot_slot` to `counted_slot`.
+    log_bytes: u64,
 }
 
 impl StaleSnapshot {
     pub(super) fn new(now: Instant) -> StaleSnapshot {
-        StaleSnapshot { seen: (0, now), counted: (0, 0) }
+        StaleSnapshot { snapshot_slot: 0, seen_at: now, counted_slot: 0, log_bytes: 0 }
     }
 
     /// Whether the replica should take a snapshot now.
     pub(super) fn is_due<M: Hosted>(&mut self, state: &State<M>, now: Instant) -> bool {
         let snapshot = &state.durable.snapshot;
         let applied = &state.executor;
-        // The applied state goes back after a commit that found no space.
-        if self.seen.0 != snapshot.applied || self.counted.0 > applied.applied {
-            (self.seen, self.counted) = ((snapshot.applied, now), (snapshot.applied, 0));
+        // The applied state moves back when the replica restarts from a full store.
+        if self.snapshot_slot != snapshot.applied || self.counted_slot > applied.applied {
+            *self = StaleSnapshot {
+                snapshot_slot: snapshot.applied,
+                seen_at: now,
+                counted_slot: snapshot.applied,
+                log_bytes: 0,
+            };
         }
-        let Some(needed) = applied.machine.state_bytes().filter(|_| now >= self.seen.1 + AGE_MIN) else { return false };
-        let entries = state.durable.log.range(self.counted.0..applied.applied);
-        let logged = self.counted.1 + entries.map(|(_, entry)| entry_bytes::<M>(entry) as u64).sum::<u64>();
-        self.counted = (applied.applied, logged);
-        snapshot.machine.state_bytes().unwrap_or(0) + logged >= needed + FREED_BYTES_MIN.max(needed / 16)
+        let is_old_enough = now >= self.seen_at + AGE_MIN;
+        let Some(needed_bytes) = applied.machine.state_bytes().filter(|_| is_old_enough) else { return false };
+        let entries = state.durable.log.range(self.counted_slot..applied.applied);
+        self.log_bytes += entries.map(|(_, entry)| entry_bytes::<M>(entry) as u64).sum::<u64>();
+        self.counted_slot = applied.applied;
+        let held_bytes = snapshot.machine.state_bytes().unwrap_or(0) + self.log_bytes;
+        held_bytes >= needed_bytes + FREED_BYTES_MIN.max(needed_bytes / 16)
     }
 }

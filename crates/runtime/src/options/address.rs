@@ -3,7 +3,7 @@
 
 use std::net::Ipv6Addr;
 
-/// Characters of URLs and lists, which no address has.
+/// Characters that occur in URLs and lists, but in no address.
 const FOREIGN: &str = "/?#@,;";
 
 /// Splits `host:port`.
@@ -12,7 +12,7 @@ pub fn split(address: &str) -> Option<(&str, u16)> {
     Some((host, port.parse().ok()?))
 }
 
-/// Whether `text` is a host without a port. An IPv6 address may stand in brackets.
+/// Whether `text` is a host without a port. An IPv6 address may be in brackets.
 pub(super) fn is_host(text: &str) -> bool {
     is_ipv6(text) || (!text.is_empty() && !text.contains([':', '[', ']']))
 }
@@ -32,7 +32,7 @@ pub(super) fn check_text(text: &str) -> Result<(), String> {
         return Err(format!("{text:?} is a URL, and an address is needed: write {address}"));
     }
     match text.chars().find(|char| char.is_whitespace() || char.is_control() || FOREIGN.contains(*char)) {
-        Some(wrong) => Err(format!("{text:?} is no address: it contains {wrong:?}")),
+        Some(wrong) => Err(format!("{text:?} is not an address: it contains {wrong:?}")),
         None => Ok(()),
     }
 }
@@ -43,7 +43,7 @@ pub fn check(address: &str) -> Result<u16, String> {
     let (host, port) = split(address).ok_or_else(|| format!("{address:?} is not host:port"))?;
     if host.contains([':', '[', ']']) && !is_ipv6(host) {
         return Err(format!(
-            "{address:?} is not host:port. An IPv6 address stands in brackets, and the port after them: [2001:db8::1]:3000"
+            "{address:?} is not host:port. Write an IPv6 address in brackets, followed by the port: [2001:db8::1]:3000"
         ));
     }
     Ok(port)
@@ -76,7 +76,7 @@ mod tests {
             ("db", "is not host:port"),
             ("db:http", "is not host:port"),
             ("db:65536", "is not host:port"),
-            ("2001:db8::1", "stands in brackets"),
+            ("2001:db8::1", "IPv6 address in brackets"),
             ("[2001:db8::1]", "is not host:port"),
             ("db:3000:4000", "is not host:port"),
         ] {

@@ -8,18 +8,18 @@ use serde::{Deserialize, Deserializer};
 
 /// Parses JSON. An error begins with the path of the value that is wrong, after `root`.
 pub(super) fn parse<T: DeserializeOwned>(root: &str, text: &str) -> Result<T, ConfigError> {
-    let told = |why: serde_json::Error| match hint(text, &why) {
+    let describe = |why: serde_json::Error| match hint(text, &why) {
         Some(hint) => format!("{why}: {hint}"),
         None => why.to_string(),
     };
-    let at = |path: &str, why| match format!("{root}{}", if matches!(path, "." | "?") { "" } else { path }) {
-        path if path.is_empty() => ConfigError(told(why)),
-        path => ConfigError(format!("{path}: {}", told(why))),
+    let error_at = |path: &str, why| match format!("{root}{}", if matches!(path, "." | "?") { "" } else { path }) {
+        path if path.is_empty() => ConfigError(describe(why)),
+        path => ConfigError(format!("{path}: {}", describe(why))),
     };
     let mut json = serde_json::Deserializer::from_str(text);
-    let parsed =
-        serde_path_to_error::deserialize(&mut json).map_err(|why| at(&why.path().to_string(), why.into_inner()))?;
-    json.end().map_err(|why| at("", why))?;
+    let parsed = serde_path_to_error::deserialize(&mut json)
+        .map_err(|why| error_at(&why.path().to_string(), why.into_inner()))?;
+    json.end().map_err(|why| error_at("", why))?;
     Ok(parsed)
 }
 
@@ -33,7 +33,7 @@ pub(super) fn range_of_milliseconds<'de, D: Deserializer<'de>>(json: D) -> Resul
     <[End; 2]>::deserialize(json).map(|ends| ends.map(|End(ms)| ms))
 }
 
-/// What somebody probably meant by a character that JSON does not have at this place.
+/// Returns a hint for common mistakes, based on the character at which a syntax error occurred.
 fn hint(text: &str, why: &serde_json::Error) -> Option<String> {
     if !why.is_syntax() {
         return None;

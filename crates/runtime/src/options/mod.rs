@@ -45,15 +45,15 @@ pub const WINDOW_MAX: u64 = settings::WINDOW_MAX;
 /// Limits `snapshot_every` to this many slots per MiB of store size. The log between two snapshots
 /// must not fill the store, and even a slot without a value takes space.
 const SLOTS_PER_MIB: u64 = 1024;
-/// How often a quiet watch of etcd's API is told its progress by default.
+/// The default interval of progress notifications for an idle etcd watch.
 pub const WATCH_PROGRESS: Duration = Duration::from_secs(1);
 /// The default of `request_timeout_ms`.
 pub(crate) const REQUEST_TIMEOUT_MS: u32 = 5000;
-/// The longest cluster name, in bytes. A datagram has no room for a longer one.
+/// The longest cluster name, in bytes. A longer one would not fit in a datagram.
 #[doc(hidden)]
 pub const CLUSTER_NAME_MAX: usize = paxos_model::identity::lineage::CLUSTER_NAME_MAX;
 
-/// The limits that maintenance keeps.
+/// The limits that the leader's maintenance enforces.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// A client's session ends after this time without a write. `None` means never.
@@ -77,7 +77,7 @@ macro_rules! options {
         }
 
         impl Default for Options {
-            /// The default of each option. There are no nodes.
+            /// Returns the default of each option, and no nodes.
             fn default() -> Self {
                 Options { $($name: $default,)* }
             }
@@ -114,7 +114,7 @@ options! {
         };
 
     /// The feature level at which a new cluster starts: by default the newest. A node reads it only
-    /// when it creates its store, and goes no higher than its state machine does.
+    /// when it creates its store, and caps it at the highest level of its state machine.
     #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     initial_feature_level: Option<u32> = None,
         check |config| between(0..=NEWEST_LEVEL, config.initial_level());
@@ -129,7 +129,7 @@ options! {
         check |config| {
             let [shortest, longest] = config.election_timeout_ms;
             must(shortest < longest, "have a first number that is less than the second")?;
-            must(shortest / 2 >= config.resend_ms, "begin at twice resend_ms or later")
+            must(shortest / 2 >= config.resend_ms, "have a first number that is at least twice resend_ms")
         };
 
     /// The time between two heartbeats of a leader. Messages without an answer are sent again at
@@ -143,8 +143,8 @@ options! {
     window: u64 = replica().window,
         check |config| between(1..=WINDOW_MAX, config.window);
 
-    /// A batch that is not full is proposed only while fewer than this many slots are undecided.
-    /// Unless this is set, batches overlap as far as the round trip calls for.
+    /// A batch that is not full is proposed only while fewer than this many slots are undecided. If
+    /// this is not set, the node adapts the number to the round trip time.
     #[serde(deserialize_with = "present")]
     pipeline: Option<u64> = None,
         check |config| at_least(1, config.pipeline.unwrap_or(1));
@@ -193,7 +193,7 @@ options! {
     #[serde(deserialize_with = "json::milliseconds")]
     raise_level_after_ms: u64 = 0;
 
-    /// Encrypts connections. Without this, none are.
+    /// The options for TLS. Without them, no connection is encrypted.
     #[serde(deserialize_with = "tls::object")]
     tls: Option<TlsOptions> = None,
         check tls::check;
@@ -214,13 +214,13 @@ options! {
     /// The hosts that the certificates of peers may name, until a joining node has the log.
     #[serde(skip)] peer_hosts: BTreeMap<u64, String> = BTreeMap::new();
 
-    /// How often a watch of etcd's API is told its progress, if it asks for that and has no events.
+    /// The interval of progress notifications for idle etcd watches that ask for them.
     #[serde(skip)] watch_progress: Duration = WATCH_PROGRESS;
 
-    /// The limits of requests that this node has in place of the cluster's settings.
+    /// This node's request limits, which override the cluster's settings.
     #[serde(skip)] own_limits: OwnLimits = OwnLimits::default();
 
-    /// What only etcd's flags can set.
+    /// The options that only command-line flags, such as etcd's, can set.
     #[serde(skip)] serving: Serving = Serving::default();
 
     /// For fault injection: the journal wraps around and takes checkpoints within a few commits.
@@ -229,14 +229,14 @@ options! {
     /// The memory of the process, with its quota.
     #[serde(skip)] memory: Gauge = Gauge::default();
 
-    /// Whether the data did not fit into the memory, so that the node only tells its status.
+    /// Whether the data did not fit into memory, so that the node only reports its status.
     #[serde(skip)] stays_out: bool = false;
 
-    /// The whole name of an embedded cluster, if a ticket has it. A recovery changes the name.
+    /// The full name of an embedded cluster, if a ticket provides it. A recovery changes the name.
     #[serde(skip)] full_cluster_name: Option<String> = None;
 }
 
-/// The defaults of the replica.
+/// Returns the default options of the replica.
 fn replica() -> replica::Options {
     replica::Options::default()
 }
@@ -329,8 +329,8 @@ impl Options {
         self.initial_feature_level.unwrap_or(NEWEST_LEVEL)
     }
 
-    /// The cluster's name in handshakes and stores. A custom state machine's name is appended, so
-    /// that its nodes are never mistaken for those of the key-value store.
+    /// Returns the cluster's name in handshakes and stores. A custom state machine's name is
+    /// appended, so that its nodes are never mistaken for those of the key-value store.
     pub fn cluster_of<M: Hosted>(&self) -> String {
         let usual = || if M::NAME == Kv::NAME { self.cluster.clone() } else { format!("{}/{}", self.cluster, M::NAME) };
         self.full_cluster_name.clone().unwrap_or_else(usual)
@@ -344,14 +344,17 @@ impl Options {
             return Ok(());
         };
         self.store_max_mib = mib;
-        let too_little =
-            |why| format!("{limit} of this process is limited: allow it more. With the store that fits, {why}");
+        let too_little = |why| {
+            format!(
+                "{limit} of this process is limited: allow it more. With the largest store that fits this limit, {why}"
+            )
+        };
         self.check_options().map_err(too_little)?;
         tracing::warn!(store_max_mib = mib, "store_max_mib is lowered: {limit} of this process is limited");
         Ok(())
     }
 
-    /// Whether the first release could read the file, as far as its options go.
+    /// Whether the first release knows all options that this configuration uses.
     pub fn is_of_first_release(&self) -> bool {
         let Options { tls, raise_level_after_ms, details, initial_feature_level, .. } = self;
         tls.is_none()
@@ -360,14 +363,14 @@ impl Options {
             && details.iter().all(NodeOptions::are_of_first_release)
     }
 
-    /// A configuration with these nodes. All other options have their defaults.
+    /// Returns a configuration with these nodes. All other options have their defaults.
     pub fn of_nodes(nodes: Vec<NodeConfig>) -> Options {
         Options { nodes, ..Options::default() }
     }
 
     /// Derives the configuration of a joining node. It keeps the options and lists only that node,
-    /// since the other members come from the log. Of the listed nodes it keeps the hosts, which
-    /// their certificates may name.
+    /// since the other members come from the log. The hosts of the listed nodes are kept, because
+    /// their certificates may name them.
     pub fn of_joining(self, cluster: String, node: NodeConfig, listen: Listen) -> Result<Options, ConfigError> {
         let hosts = (0..).zip(&self.nodes).filter_map(|(number, node)| Some((number, split(&node.rpc)?.0.to_owned())));
         let peer_hosts = hosts.collect();
@@ -378,7 +381,7 @@ impl Options {
         Ok(config)
     }
 
-    /// The same for a node that finds these peers at other addresses than the log has.
+    /// Overrides the addresses that the log has for these peers.
     pub fn with_peers(mut self, peers: impl IntoIterator<Item = (u64, String)>) -> Result<Options, ConfigError> {
         for (node, address) in peers {
             address::check(&address).or_else(|why| error(format!("the address of node {node}: {why}")))?;
@@ -387,19 +390,18 @@ impl Options {
         Ok(self)
     }
 
-    /// The same for a node that accepts certificates for these hosts from these peers, until it has
-    /// the log.
+    /// Accepts certificates for these hosts from these peers, until the node has the log.
     pub fn with_peer_hosts(mut self, hosts: impl IntoIterator<Item = (u64, String)>) -> Result<Options, ConfigError> {
         for (node, host) in hosts {
             if address::check_text(&host).is_err() || !address::is_host(&host) {
-                return error(format!("the host of node {node}: {host:?} is no host without a port"));
+                return error(format!("the host of node {node}: {host:?} is not a host without a port"));
             }
             self.peer_hosts.insert(node, host);
         }
         Ok(self)
     }
 
-    /// The options of node `index`.
+    /// Returns the options of node `index`.
     pub fn node(&self, index: usize) -> Result<&NodeConfig, ConfigError> {
         let count = self.nodes.len();
         self.nodes.get(index).map_or_else(
@@ -412,11 +414,11 @@ impl Options {
     pub fn validate(&self) -> Result<(), ConfigError> {
         self.check_options()?;
         node::check_nodes(self)?;
-        // The replica checks what is derived from the options for it.
+        // The replica validates the options that are derived for it.
         self.of_replica().validate().or_else(error)
     }
 
-    /// The options of the replica.
+    /// Returns the options of the replica.
     pub fn of_replica(&self) -> replica::Options {
         let [start, end] = self.election_timeout_ms.map(Duration::from_millis);
         let defaults = replica::Options::default();
@@ -444,18 +446,18 @@ impl Options {
         }
     }
 
-    /// The thresholds of the journal, and the memory for loading the store.
+    /// Returns the thresholds of the journal, and the memory gauge for loading the store.
     pub(crate) fn of_storage(&self) -> (storage::Limits, Gauge) {
         let limits = if self.has_small_journal { storage::Limits::SMALL } else { storage::Limits::SHIPPED };
         (limits, self.memory)
     }
 
-    /// The most slots from one snapshot to the next for which the store has room.
+    /// Returns the largest snapshot interval, in slots, for which the store has space.
     pub(crate) fn snapshot_every_max(&self) -> u64 {
         SLOTS_PER_MIB.saturating_mul(self.store_max_mib.max(1) as u64)
     }
 
-    /// The limits that the leader keeps by maintenance.
+    /// Returns the limits that the leader's maintenance enforces.
     pub fn limits(&self) -> Limits {
         let time = (self.session_timeout_ms > 0).then(|| Duration::from_millis(self.session_timeout_ms));
         Limits { session_timeout: time, tombstones_max: self.tombstones_max, snapshot_every: self.snapshot_every }

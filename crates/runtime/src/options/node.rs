@@ -23,7 +23,7 @@ pub struct NodeConfig {
     pub rpc: String,
     /// The address at which clients reach it: `host:port`. It may also be written `http`.
     pub store: String,
-    /// How this node sends messages to the others, if not as the option `transport` says.
+    /// How this node sends messages to the others. Overrides the cluster-wide option `transport`.
     pub transport: Option<Kind>,
 }
 
@@ -33,18 +33,18 @@ pub struct NodeConfig {
 pub struct NodeOptions {
     /// Where the node listens.
     pub listen: Listen,
-    /// Where peers are reached if the log has old addresses: `host:port` by the number of the node.
+    /// Peer addresses that override outdated ones in the log: `host:port`, by node number.
     pub peers: BTreeMap<u64, String>,
     pub(crate) spelling: Spelling,
 }
 
 impl NodeOptions {
-    /// Whether the first release had a name for everything that the file says of the node.
+    /// Whether the first release knows all option names that the file uses for this node.
     pub(super) fn are_of_first_release(&self) -> bool {
         self.listen == Listen::default() && !self.spelling.http
     }
 
-    /// The details of a node that listens there.
+    /// Returns default options with the given listen addresses.
     pub(super) fn listening(listen: Listen) -> NodeOptions {
         NodeOptions { listen, spelling: Spelling { badger: false, http: true }, ..NodeOptions::default() }
     }
@@ -67,7 +67,7 @@ pub(crate) struct Spelling {
     http: bool,
 }
 
-/// Two configurations are equal if they mean the same.
+/// All spellings are equal, so that configurations with the same meaning compare as equal.
 impl PartialEq for Spelling {
     fn eq(&self, _: &Self) -> bool {
         true
@@ -113,18 +113,18 @@ impl From<NodeInFile> for NodeOptions {
     }
 }
 
-/// The value of an option that has two names. The second one is the older name.
-fn either<T>(first: (&str, Option<T>), second: (&str, Option<T>)) -> Result<T, String> {
-    match (first.1, second.1) {
+/// Returns the value of an option that has two names. Exactly one of them must be given.
+fn either<T>((name, value): (&str, Option<T>), (old_name, old_value): (&str, Option<T>)) -> Result<T, String> {
+    match (value, old_value) {
         (Some(value), None) | (None, Some(value)) => Ok(value),
-        (None, None) => Err(format!("missing field `{}`, which may also be written `{}`", first.0, second.0)),
+        (None, None) => Err(format!("missing field `{name}`, which may also be written `{old_name}`")),
         (Some(_), Some(_)) => {
-            Err(format!("`{}` and `{}` are two names of the same option, and both are given", first.0, second.0))
+            Err(format!("`{name}` and `{old_name}` are two names of the same option, and both are given"))
         }
     }
 }
 
-/// A host for both, or an object.
+/// Accepts one host for both addresses, or an object with `rpc` and `http`.
 impl<'de> Deserialize<'de> for Listen {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
@@ -149,7 +149,8 @@ impl<'de> Deserialize<'de> for Listen {
                 address::check_text(host).map_err(E::custom)?;
                 if !is_host(host) {
                     return Err(E::custom(format!(
-                        "{host:?} is no host alone; with ports, write {{\"rpc\": \"HOST:PORT\", \"http\": \"HOST:PORT\"}}"
+                        "{host:?} is not a host without a port; to set ports, write {{\"rpc\": \"HOST:PORT\", \
+                         \"http\": \"HOST:PORT\"}}"
                     )));
                 }
                 Ok(Listen { rpc: Some(host.to_owned()), http: Some(host.to_owned()) })
@@ -166,13 +167,13 @@ impl<'de> Deserialize<'de> for Listen {
 }
 
 impl Options {
-    /// What the file says of node `index` beyond [`NodeConfig`].
+    /// Returns the options of node `index` that [`NodeConfig`] has no field for.
     pub fn details(&self, index: usize) -> NodeOptions {
         self.details.get(index).cloned().unwrap_or_default()
     }
 
-    /// The path of a node's option as spelled in the file, such as `nodes[0].http`. `name` is the
-    /// field's name in [`NodeConfig`].
+    /// Returns the path of a node's option as spelled in the file, such as `nodes[0].http`. `name`
+    /// is the field's name in [`NodeConfig`].
     pub fn field(&self, index: usize, name: &str) -> String {
         let Spelling { badger, http, .. } = self.details(index).spelling;
         let name = match name {
@@ -190,11 +191,12 @@ impl Options {
     pub(crate) fn listen(&self, index: usize, name: &str) -> Option<(String, String)> {
         let Listen { rpc, http } = self.details(index).listen;
         let node = self.nodes.get(index)?;
-        let (name, listen, told) = if name == "rpc" { ("rpc", rpc, &node.rpc) } else { ("http", http, &node.store) };
+        let (name, listen, advertised) =
+            if name == "rpc" { ("rpc", rpc, &node.rpc) } else { ("http", http, &node.store) };
         let listen = listen?;
         let address = if is_host(&listen) {
             let host = if listen.parse::<Ipv6Addr>().is_ok() { format!("[{listen}]") } else { listen };
-            format!("{host}:{}", split(told)?.1)
+            format!("{host}:{}", split(advertised)?.1)
         } else {
             listen
         };
@@ -207,45 +209,48 @@ pub(super) fn check_nodes(config: &Options) -> Result<(), ConfigError> {
     // Port 0 means any free port. It is allowed in `store`, the client address, because the node
     // prints that address at startup. A node with peers may not use port 0 in `rpc` or `listen`,
     // because others cannot learn the chosen port.
-    let any_port = |here: &str| {
-        error(format!("{here}: port 0 stands for any free port, but others must know the port. Write one from 1 on"))
+    let any_port = |path: &str| {
+        error(format!(
+            "{path}: port 0 stands for any free port, but others must know the port. Choose a port other than 0"
+        ))
     };
     let has_peers = config.nodes.len() > 1;
     let mut addresses: BTreeMap<&str, String> = BTreeMap::new();
     let mut directories: BTreeMap<(&str, &Path), String> = BTreeMap::new();
     for (index, node) in config.nodes.iter().enumerate() {
         for (name, address) in [("rpc", &node.rpc), ("store", &node.store)] {
-            let here = config.field(index, name);
-            let port = address::check(address).or_else(|why| error(format!("{here}: {why}")))?;
+            let path = config.field(index, name);
+            let port = address::check(address).or_else(|why| error(format!("{path}: {why}")))?;
             if port == 0 && has_peers && name == "rpc" {
-                return any_port(&here);
+                return any_port(&path);
             }
             if port != 0
-                && let Some(other) = addresses.insert(address, here.clone())
+                && let Some(other) = addresses.insert(address, path.clone())
             {
-                return error(format!("{here}: {address:?} is also {other}"));
+                return error(format!("{path}: {address:?} is also used as {other}"));
             }
         }
         let Listen { rpc, http } = &config.details(index).listen;
         for (name, address) in [("rpc", rpc), ("http", http)] {
             let Some(address) = address else { continue };
-            let here = format!("nodes[{index}].listen.{name}");
-            address::check_text(address).or_else(|why| error(format!("{here}: {why}")))?;
+            let path = format!("nodes[{index}].listen.{name}");
+            address::check_text(address).or_else(|why| error(format!("{path}: {why}")))?;
             match split(address) {
                 _ if is_host(address) => {}
-                Some((_, 0)) if has_peers => return any_port(&here),
+                Some((_, 0)) if has_peers => return any_port(&path),
                 Some(_) => {}
-                None => return error(format!("{here}: {address:?} is neither a host nor host:port")),
+                None => return error(format!("{path}: {address:?} is neither a host nor host:port")),
             }
         }
-        let here = config.field(index, "data");
+        let path = config.field(index, "data");
         if node.data.as_os_str().is_empty() {
-            return error(format!("{here}: is empty"));
+            return error(format!("{path}: is empty"));
         }
-        // Hosts may use the same path. If two names mean the same host, the store's lock shows it.
+        // Different hosts may use the same path. If two names mean the same host, the lock of the
+        // data directory detects the conflict.
         let host = split(&node.rpc).map_or("", |(host, _)| host);
-        if let Some(other) = directories.insert((host, &node.data), here.clone()) {
-            return error(format!("{here}: {} is also {other}, on the same host", node.data.display()));
+        if let Some(other) = directories.insert((host, &node.data), path.clone()) {
+            return error(format!("{path}: {} is also {other}, on the same host", node.data.display()));
         }
     }
     Ok(())

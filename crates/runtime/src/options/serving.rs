@@ -1,4 +1,4 @@
-//! What flags can say of a node, and no configuration file.
+//! The options that only command-line flags can set, not the configuration file.
 
 use super::{Options, TlsMode, TlsOptions};
 use crate::memory::connections::ConnectionLimit;
@@ -6,15 +6,15 @@ use paxos_model::mvcc::{HistoryRetention, Label, LoginLifetime, PasswordHash, Re
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-/// How a node serves, beyond its configuration file.
+/// The options of a node that come from flags, not from its configuration file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Serving {
-    /// Whether the node is operated as etcd is. Then the log alone has its address for peers, a
-    /// member may move before it answers there, and its metrics need no user.
+    /// Whether the node is operated like etcd. Its peer address then comes only from the log, a
+    /// member's address may be changed before the member answers there, and metrics need no login.
     pub is_like_etcd: bool,
-    /// Whether anybody may make etcd's users and roles while permissions are not enforced.
+    /// Whether anybody may create etcd's users and roles while permissions are not enforced.
     pub is_auth_open: bool,
-    /// How long the token of a login counts.
+    /// How long the token of a login stays valid.
     pub logins: LoginLifetime,
     /// Whether users log in with passwords at this node.
     pub password_login: PasswordLogin,
@@ -22,13 +22,13 @@ pub struct Serving {
     pub root_password: Option<PasswordHash>,
     /// bcrypt's cost for new passwords, if not the default.
     pub bcrypt_cost: Option<u32>,
-    /// Whether the call `Snapshot` streams etcd's format, and not a backup.
+    /// Whether the `Snapshot` RPC streams etcd's format instead of a backup.
     pub has_etcd_snapshots: bool,
     /// How a restore at this node raises the revision.
     pub revision_jump: RevisionJump,
-    /// The snapshot from which its cluster was founded.
+    /// The snapshot from which the cluster was bootstrapped.
     pub seed: Option<Seed>,
-    /// Where it listens. If there are none, its own options say so.
+    /// The ports on which the node listens. If empty, the addresses in its [`Options`] are used.
     pub ports: Vec<Port>,
     /// The address of this host from which it connects to peers, if not the routing table's choice.
     pub peer_source: Option<IpAddr>,
@@ -38,20 +38,21 @@ pub struct Serving {
     pub tls: TlsRules,
     /// The certificates for peers, if they are not those of [`Options::tls`].
     pub peer_tls: Option<(TlsOptions, TlsRules)>,
-    /// What it says of itself and of the other founders.
+    /// The names and URLs of this node and of the other initial members.
     pub labels: Vec<Label>,
-    /// A digest of the founders, which all of them must have. 0 matches any.
+    /// A digest of the list of initial members, which must be the same at all of them. 0 matches
+    /// any.
     pub founders: u64,
-    /// The names of members, each with the address that the present flags have for it.
+    /// The name of each member, with the address that the current flags give it.
     pub named_peers: Vec<(String, String)>,
-    /// The founders whose configured addresses date from before this node has moved.
+    /// The initial members whose configured addresses date from before this node moved.
     pub outdated_peers: Vec<u64>,
-    /// How much of the history is kept, if not by the store's own rule.
+    /// How much history is kept. `None` leaves that to the store's default policy.
     pub kept: Option<HistoryRetention>,
-    /// The size from which it is to refuse values, if the operator has named one.
+    /// The store size from which the node refuses new values, if the operator has set one.
     pub quota_bytes: Option<u64>,
-    /// How many nodes divide the memory for connections. `None` if `connections_max` holds whatever
-    /// the memory quota is.
+    /// How many nodes share the memory for connections. `None` if `connections_max` applies
+    /// regardless of the memory quota.
     pub nodes_sharing_connections: Option<usize>,
 }
 
@@ -69,7 +70,7 @@ impl Serving {
     }
 }
 
-/// What a node does with passwords, and with the tokens that they are exchanged for.
+/// Whether a node accepts passwords, and the tokens that are issued for them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PasswordLogin {
     /// It issues tokens, and accepts them.
@@ -81,22 +82,22 @@ pub enum PasswordLogin {
     Off,
 }
 
-/// Whether the common name of a client's certificate stands for a user.
+/// Whether the common name of a client's certificate logs the client in as that user.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum CertificateLogin {
-    /// It does.
+    /// The certificate logs the client in.
     #[default]
     On,
-    /// It does for compatibility with 0.3.0, although it would not in etcd.
+    /// The certificate logs the client in for compatibility with 0.3.0, although etcd would not.
     Implicit,
     /// The certificate only opens the connection.
     Off,
 }
 
-/// A snapshot of etcd that founders restore before they serve.
+/// An etcd snapshot that the initial members restore before they serve.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seed {
-    /// Its file.
+    /// The snapshot file.
     pub file: PathBuf,
     /// The files and folders that are removed afterwards.
     pub leftovers: Vec<PathBuf>,
@@ -109,31 +110,31 @@ pub struct Port {
     pub address: String,
     /// Whether it is a Unix socket.
     pub is_unix: bool,
-    /// Whom it serves there.
+    /// The kind of traffic that the port serves.
     pub audience: Audience,
     /// Whether clients connect without TLS there, whatever [`Options::tls`] says.
     pub is_plain: bool,
-    /// Whom a port with TLS serves if a client does not use TLS. `None` refuses such clients.
+    /// What a TLS port serves to a client that does not use TLS. `None` refuses such clients.
     pub plain_audience: Option<Audience>,
     /// Whether other sockets may listen at the same address (`SO_REUSEPORT`).
     pub is_shared: bool,
 }
 
-/// Whom a port serves.
+/// The kind of traffic that a port serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Audience {
     /// Other nodes.
     Peers,
     /// Clients.
     Clients {
-        /// Whether gRPC is served. The operator's reads come with it.
+        /// Whether gRPC is served, and with it the operator's read-only routes.
         grpc: bool,
         /// Whether keys are served over HTTP, by the gateway and by our own routes.
         gateway: bool,
         /// Whether `/metrics` is served.
         metrics: bool,
     },
-    /// Only probes of health, and scrapes of metrics.
+    /// Only health probes and metrics scrapes.
     Probes,
 }
 
@@ -160,30 +161,32 @@ impl Port {
     }
 }
 
-/// What is demanded of connections with TLS, beside a signature of the CA.
+/// The requirements for TLS connections, besides a certificate that the CA has signed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsRules {
     /// Whether a client without a certificate is refused.
     pub requires_client_certificate: bool,
-    /// Whether a client's certificate stands for a user.
+    /// Whether a client's certificate logs the client in as a user.
     pub login: CertificateLogin,
-    /// Whether the last of several common names counts, and callers must pass etcd's checks, too.
+    /// Whether etcd's rules apply: the last of several common names counts, and incoming
+    /// connections must also pass etcd's checks.
     pub is_like_etcd: bool,
-    /// Whether the node starts with a certificate that peers would refuse. It may have no peers.
+    /// Whether the node may start with a certificate that peers would refuse, since it may have no
+    /// peers.
     pub starts_untrusted: bool,
-    /// Unless it is empty: the common names of which the certificate of a caller must have one.
+    /// If not empty, the certificate of an incoming connection must have one of these common names.
     pub allowed_names: Vec<String>,
-    /// The same for its hosts.
+    /// If not empty, the certificate of an incoming connection must name one of these hosts.
     pub allowed_hosts: Vec<String>,
-    /// Whether a peer that calls may have a certificate for any host.
+    /// Whether a peer that connects may have a certificate for any host.
     pub allows_any_peer_host: bool,
     /// Whether TLS only encrypts, and no certificate is checked.
     pub skips_verification: bool,
-    /// The cipher suites of TLS 1.2 that clients may use, by their standard names. `None` is all.
+    /// The TLS 1.2 cipher suites that clients may use, by their standard names. `None` allows all.
     pub tls12_suites: Option<Vec<String>>,
     /// Whether clients cannot use TLS 1.3.
     pub disables_tls13: bool,
-    /// Whether other nodes are asked without TLS at their addresses for clients.
+    /// Whether this node queries the client addresses of other nodes without TLS.
     pub queries_peers_without_tls: bool,
     /// The certificate that the node presents when it connects to others, if it has a separate one.
     pub outgoing: Option<CertificateFiles>,
@@ -196,7 +199,8 @@ pub struct TlsRules {
 }
 
 impl TlsRules {
-    /// Whether a caller must also pass etcd's checks. etcd makes none where it asks for no certificate.
+    /// Whether an incoming connection must also pass etcd's checks. etcd makes no checks where it
+    /// requests no certificate.
     pub(crate) fn checks_callers_like_etcd(&self) -> bool {
         self.is_like_etcd && !self.accepts_server_certificates
     }
@@ -211,17 +215,17 @@ pub struct CertificateFiles {
     pub key: PathBuf,
 }
 
-/// The limits that a node has in place of the cluster's settings.
+/// The request limits of one node, which override the cluster's settings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OwnLimits {
-    /// Stands for `max_txn_ops`.
+    /// Overrides `max_txn_ops`.
     pub operations: Option<usize>,
-    /// Stands for `max_request_bytes`.
+    /// Overrides `max_request_bytes`.
     pub bytes: Option<usize>,
 }
 
 impl OwnLimits {
-    /// The limits in force at a node of a cluster with these `settings`.
+    /// Returns the effective limits, given the cluster's `settings`.
     pub fn over(self, settings: RequestLimits) -> RequestLimits {
         let RequestLimits { operations, bytes } = RequestLimits::CEILING;
         RequestLimits {
@@ -232,7 +236,7 @@ impl OwnLimits {
 }
 
 impl Options {
-    /// How many connections of clients the node accepts.
+    /// Returns the limit on client connections.
     pub fn connection_limit(&self) -> ConnectionLimit {
         match self.serving.nodes_sharing_connections {
             Some(nodes) => ConnectionLimit::within(self.connections_max, self.memory, nodes),

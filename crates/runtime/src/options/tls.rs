@@ -6,7 +6,7 @@ use crate::util::strict_json::{Object, present};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::path::{Path, PathBuf};
 
-/// Stands for the node's number in the names of files, so that one configuration suits all nodes.
+/// The placeholder for the node's number in file names, so that one configuration suits all nodes.
 const NODE: &str = "{node}";
 
 /// Whether connections of one kind are encrypted.
@@ -27,17 +27,17 @@ pub enum TlsMode {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TlsOptions {
-    /// The certificate of the node, with those between it and the authority.
+    /// The node's certificate, followed by any intermediate certificates.
     pub certificate: PathBuf,
     /// The private key of that certificate.
     pub key: PathBuf,
-    /// The certificates of the authorities whose nodes are believed.
+    /// The certificates of the CAs that are trusted for nodes.
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub ca: Option<PathBuf>,
-    /// The same for clients that have certificates.
+    /// The certificates of the CAs that are trusted for clients.
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub client_ca: Option<PathBuf>,
-    /// Lists of certificates that were revoked.
+    /// The certificate revocation lists.
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub revoked: Option<PathBuf>,
     /// Whether connections between nodes are encrypted.
@@ -54,7 +54,7 @@ impl TlsOptions {
         self.peers == TlsMode::Required && self.clients == TlsMode::Required
     }
 
-    /// The options of node `number`.
+    /// Returns the options of node `number`, with [`NODE`] replaced in the file names.
     pub(crate) fn of_node(&self, number: u64) -> TlsOptions {
         let own = |path: &PathBuf| match path.to_str() {
             Some(text) => text.replace(NODE, &number.to_string()).into(),
@@ -70,7 +70,7 @@ impl TlsOptions {
         }
     }
 
-    /// All files, with the names of their options.
+    /// Returns all files, each with the name of its option.
     pub(crate) fn files(&self) -> impl Iterator<Item = (&'static str, &Path)> {
         let optional = [("ca", &self.ca), ("client_ca", &self.client_ca), ("revoked", &self.revoked)];
         let needed = [("certificate", &*self.certificate), ("key", &*self.key)];

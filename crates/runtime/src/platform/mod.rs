@@ -1,7 +1,7 @@
 //! Everything that differs between Linux and macOS. All other code uses only what both have.
 //!
-//! Both implementations have the items that are listed here. Those of Linux document the contract,
-//! and those of macOS only what differs.
+//! Both implementations provide the items that are re-exported here. The Linux versions document
+//! the contract, and the macOS versions document only what differs.
 //!
 //! `File::sync_all` and `File::sync_data` need no wrapper: on macOS the standard library issues
 //! `F_FULLFSYNC` for them, which flushes the drive's cache. A plain `fsync` would not.
@@ -32,7 +32,7 @@ pub use system::sockets::{limit_unsent_bytes, unanswered_time, unix_address};
 
 /// The memory of this process, in bytes.
 pub(crate) struct ProcessMemory {
-    /// Its pages that no file backs.
+    /// The resident pages that no file backs.
     pub(crate) anonymous: u64,
     /// What `ulimit -d` counts.
     pub(crate) data: u64,
@@ -42,7 +42,7 @@ pub(crate) struct ProcessMemory {
 
 /// The values of the standard process metrics.
 pub(crate) struct ProcessStatistics {
-    /// Since the Unix epoch.
+    /// The start time of the process, in seconds since the Unix epoch.
     pub(crate) start_seconds: u64,
     pub(crate) cpu_seconds: u64,
     pub(crate) resident_bytes: u64,

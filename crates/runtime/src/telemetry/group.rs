@@ -1,7 +1,8 @@
-//! Tells apart the metrics and log lines of embedded nodes that share a process.
+//! Distinguishes the metrics and log lines of embedded nodes that share a process.
 //!
-//! Like a span of `tracing`, the group belongs to the current thread. A node starts [`within`] its
-//! group, and its threads inherit that. The server has none, so its metrics have no such label.
+//! Like a `tracing` span, the group is a property of the current thread. A node is started
+//! [`within`] its group, and its threads inherit the group. The standalone server has no group, so
+//! its metrics have no `group` label.
 
 use metrics::Label;
 use std::cell::RefCell;
@@ -17,7 +18,7 @@ pub(crate) fn current() -> Option<Arc<str>> {
     GROUP.with_borrow(Clone::clone)
 }
 
-/// Runs `work`, whose metrics get the label `group`.
+/// Runs `work` with `group` as the current group, so that its metrics get that label.
 pub fn within<T>(group: Option<Arc<str>>, work: impl FnOnce() -> T) -> T {
     let before = GROUP.replace(group);
     let result = work();
@@ -35,7 +36,7 @@ pub(crate) fn spawn<T: Send + 'static>(
     Builder::new().name(name.into()).spawn(move || span.in_scope(|| within(group, work)))
 }
 
-/// The labels of a metric: its `own`, and the group.
+/// Returns the labels of a metric: the current group, if any, followed by `own`.
 pub(crate) fn labels(own: &[(&'static str, &dyn ToString)]) -> Vec<Label> {
     let own = own.iter().map(|(name, value)| Label::new(*name, value.to_string()));
     current().map(|group| Label::new("group", group)).into_iter().chain(own).collect()

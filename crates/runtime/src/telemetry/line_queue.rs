@@ -18,7 +18,7 @@ use std::time::Duration;
 const QUEUED_BYTES: usize = 1 << 20;
 
 thread_local! {
-    /// Whether this thread writes what others queue.
+    /// Whether the current thread is the writer thread.
     static WRITES: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -28,7 +28,7 @@ pub struct LineQueue(Arc<Shared>);
 
 struct Shared {
     state: Mutex<State>,
-    /// Notified when a line is queued, and when the writer thread has written what it took.
+    /// Notified when a line is queued, and when the writer thread has finished a batch of lines.
     changed: Condvar,
     /// Whether the log formatter uses colour. If so, the queue lets the escape sequences in log
     /// lines through. That is safe because the formatter has already escaped those that come from
@@ -40,24 +40,24 @@ struct Shared {
 struct State {
     /// Whole lines, each with its line feed.
     lines: Vec<u8>,
-    /// How many lines were dropped since the writer thread last took some.
+    /// The number of lines that were dropped since the writer thread took its last batch.
     dropped: u64,
-    /// Whether the writer thread is writing lines that it took.
+    /// Whether the writer thread is currently writing a batch.
     writing: bool,
 }
 
 impl LineQueue {
-    /// Starts the thread that writes to `output`. After lines were lost, the thread calls
-    /// `tell_missing` with their number as soon as `output` takes lines again. `coloured` says
-    /// whether the formatter of the log colours its lines.
+    /// Starts the thread that writes to `output`. If lines were lost, the thread calls
+    /// `report_dropped` with their number as soon as `output` accepts lines again. `coloured` says
+    /// whether the log formatter colours its lines.
     pub fn start(
         output: impl Write + Send + 'static,
         coloured: bool,
-        tell_missing: impl Fn(u64) + Send + 'static,
+        report_dropped: impl Fn(u64) + Send + 'static,
     ) -> io::Result<LineQueue> {
         let shared = Arc::new(Shared { state: Mutex::default(), changed: Condvar::new(), coloured });
         let queue = LineQueue(shared.clone());
-        thread::Builder::new().name("output".into()).spawn(move || shared.write_to(output, &tell_missing))?;
+        thread::Builder::new().name("output".into()).spawn(move || shared.write_to(output, &report_dropped))?;
         Ok(queue)
     }
 
@@ -67,7 +67,8 @@ impl LineQueue {
         self.0.push(line, None, QUEUED_BYTES);
     }
 
-    /// Queues the last line of a process, which says why it ends, even if the queue is full.
+    /// Queues a line even if the queue is full. This is meant for the message that says why the
+    /// process exits.
     pub fn push_last(&self, line: &str) {
         self.0.push(line, None, usize::MAX);
     }
@@ -79,7 +80,7 @@ impl LineQueue {
     }
 }
 
-/// Takes the lines of a log. Each call brings a whole one.
+/// Lets a log formatter write to the queue. Each call must pass one complete line.
 impl Write for LineQueue {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(line);
@@ -98,8 +99,8 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn push(&self, line: &str, kept: Option<char>, bytes_max: usize) {
-        // The writer thread only reports how many lines are missing. That line is never dropped.
+    fn push(&self, line: &str, unescaped: Option<char>, bytes_max: usize) {
+        // The writer thread only queues the report of dropped lines, which must never be dropped.
         let bytes_max = if WRITES.get() { usize::MAX } else { bytes_max };
         let mut state = self.lock();
         // After one drop, keep dropping until the thread drains the queue, so that the lost lines
@@ -109,16 +110,17 @@ impl Shared {
             state.dropped += 1;
             count_dropped();
         } else {
-            escape(line, kept, &mut state.lines);
+            escape(line, unescaped, &mut state.lines);
             state.lines.push(b'\n');
         }
-        // While the thread writes, it looks for more by itself.
+        // A busy writer thread needs no wakeup: it checks the queue again after each batch.
         if !state.writing {
             self.changed.notify_all();
         }
     }
 
-    /// Waits for lines, and takes them all. Also returns how many were dropped after them.
+    /// Waits for lines, and removes them all from the queue. Also returns how many lines were
+    /// dropped after them.
     fn take(&self) -> (Vec<u8>, u64) {
         let mut state = self.lock();
         state.writing = false;
@@ -130,24 +132,26 @@ impl Shared {
         (std::mem::take(&mut state.lines), std::mem::take(&mut state.dropped))
     }
 
-    /// Writes what is queued, until the process ends.
-    fn write_to(&self, mut output: impl Write, tell_missing: &dyn Fn(u64)) {
+    /// Runs the writer thread: writes queued lines to `output` until the process exits.
+    fn write_to(&self, mut output: impl Write, report_dropped: &dyn Fn(u64)) {
         WRITES.set(true);
         // Lines lost since the last successful write. A closed output may get a new reader later.
-        let mut refused = 0;
+        let mut failed_writes = 0;
         loop {
             let (lines, dropped) = self.take();
             if dropped > 0 {
-                // The queue is empty here, so this line stands where the missing ones would stand.
-                tell_missing(dropped);
+                // The queue is empty now, so the report appears exactly where the dropped lines
+                // would have been.
+                report_dropped(dropped);
             }
-            // A write for each line: other processes may write to the same output.
+            // Use one write per line, so that lines do not interleave with those of other
+            // processes.
             for line in lines.split_inclusive(|byte| *byte == b'\n') {
                 if output.write_all(line).is_err() {
-                    refused += 1;
+                    failed_writes += 1;
                     count_dropped();
-                } else if refused > 0 {
-                    tell_missing(std::mem::take(&mut refused));
+                } else if failed_writes > 0 {
+                    report_dropped(std::mem::take(&mut failed_writes));
                 }
             }
         }
@@ -158,15 +162,17 @@ fn count_dropped() {
     metrics::counter!("paxos_log_lines_dropped_total").increment(1);
 }
 
-/// Whether a character begins a line, steers a terminal, or changes the direction of text.
+/// Returns whether `character` can start a new line, control a terminal, or change the text
+/// direction.
 fn steers(character: char) -> bool {
     character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// Appends `line` with control characters as JSON escapes, so that a JSON line stays valid.
-fn escape(line: &str, kept: Option<char>, into: &mut Vec<u8>) {
+/// Appends `line` to `into`, and escapes all control characters except `unescaped`. Uses JSON
+/// escapes, so that a line of JSON stays valid.
+fn escape(line: &str, unescaped: Option<char>, into: &mut Vec<u8>) {
     let mut rest = line;
-    while let Some(at) = rest.find(|character: char| steers(character) && Some(character) != kept) {
+    while let Some(at) = rest.find(|character: char| steers(character) && Some(character) != unescaped) {
         let (before, after) = rest.split_at(at);
         into.extend_from_slice(before.as_bytes());
         let mut characters = after.chars();
@@ -190,19 +196,20 @@ mod tests {
 
     const SOON: Duration = Duration::from_secs(20);
 
-    /// A queue that ends in a pipe. As the log does it, the number of missing lines is queued, too.
+    /// Returns a queue that writes to a pipe. Like the real log, it reports dropped lines through
+    /// the queue itself.
     fn piped() -> (LineQueue, io::PipeReader) {
         let (reader, writer) = io::pipe().expect("a pipe");
-        let itself: Arc<OnceLock<LineQueue>> = Arc::default();
-        let known = itself.clone();
-        let tell = move |missing: u64| known.wait().push(&format!("{missing} missing"));
-        let queue = LineQueue::start(writer, false, tell).expect("a thread");
-        itself.get_or_init(|| queue.clone());
+        let queue_cell: Arc<OnceLock<LineQueue>> = Arc::default();
+        let reporter_cell = queue_cell.clone();
+        let report = move |missing: u64| reporter_cell.wait().push(&format!("{missing} missing"));
+        let queue = LineQueue::start(writer, false, report).expect("a thread");
+        queue_cell.get_or_init(|| queue.clone());
         (queue, reader)
     }
 
     #[test]
-    fn a_pipe_that_nobody_reads_holds_nobody_up_and_its_reader_learns_what_is_missing() {
+    fn an_unread_pipe_does_not_block_and_dropped_lines_are_reported() {
         let (queue, reader) = piped();
         let line = "x".repeat(1023);
         let pushed = 4 * QUEUED_BYTES / 1024;
@@ -224,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_line_finds_room_in_a_full_queue() {
+    fn the_last_line_is_queued_even_if_the_queue_is_full() {
         let (queue, reader) = piped();
         let line = "x".repeat(QUEUED_BYTES / 2 - 1);
         (0..6).for_each(|_| queue.push(&line));
@@ -233,15 +240,18 @@ mod tests {
         assert!(lines.any(|line| line == "why"));
     }
 
-    /// Refuses all lines until it is told to take them.
-    struct Closed(Arc<Mutex<bool>>, Sender<String>);
+    /// An output that fails every write while `is_closed` is set.
+    struct Closed {
+        is_closed: Arc<Mutex<bool>>,
+        written: Sender<String>,
+    }
 
     impl Write for Closed {
         fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-            if *self.0.lock().expect("no panic") {
+            if *self.is_closed.lock().expect("no panic") {
                 return Err(io::ErrorKind::BrokenPipe.into());
             }
-            self.1.send(String::from_utf8_lossy(line).into()).expect("the test listens");
+            self.written.send(String::from_utf8_lossy(line).into()).expect("the test listens");
             Ok(line.len())
         }
 
@@ -251,25 +261,25 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_output_ends_nothing_and_what_it_refused_is_told_when_it_is_open_again() {
+    fn lines_lost_to_a_closed_output_are_reported_when_it_reopens() {
         let closed = Arc::new(Mutex::new(true));
         let (written, lines) = channel();
-        let (tell, told) = channel();
-        let tell = move |missing: u64| tell.send(missing).expect("the test listens");
-        let queue = LineQueue::start(Closed(closed.clone(), written), false, tell).expect("a thread");
+        let (report, reports) = channel();
+        let report = move |missing: u64| report.send(missing).expect("the test listens");
+        let queue = LineQueue::start(Closed { is_closed: closed.clone(), written }, false, report).expect("a thread");
         (0..3).for_each(|_| queue.push("lost"));
         queue.finish(SOON);
         *closed.lock().expect("no panic") = false;
         queue.push("kept");
         assert_eq!(lines.recv_timeout(SOON).as_deref(), Ok("kept\n"));
-        assert_eq!(told.recv_timeout(SOON), Ok(3));
+        assert_eq!(reports.recv_timeout(SOON), Ok(3));
     }
 
     #[test]
-    fn the_text_of_a_user_stays_one_line_of_text() {
-        let escaped = |line: &str, kept| {
+    fn control_characters_in_user_input_are_escaped() {
+        let escaped = |line: &str, unescaped| {
             let mut into = Vec::new();
-            escape(line, kept, &mut into);
+            escape(line, unescaped, &mut into);
             String::from_utf8(into).expect("text")
         };
         assert_eq!(

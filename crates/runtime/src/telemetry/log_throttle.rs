@@ -10,12 +10,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
-/// The time between two log lines with the same reason.
+/// The minimum time between two log lines with the same reason.
 const QUIET: Duration = Duration::from_secs(10);
 
-/// For each reason: when it was logged last, and how many times it has been left out since.
+/// The throttling state of each reason.
 #[derive(Debug, Default)]
-struct Throttle(BTreeMap<&'static str, (Instant, u64)>);
+struct Throttle(BTreeMap<&'static str, LastWarning>);
+
+/// The last warning that was logged for a reason.
+#[derive(Debug)]
+struct LastWarning {
+    logged_at: Instant,
+    /// The number of warnings that were suppressed since then.
+    suppressed: u64,
+}
 
 impl Throttle {
     const fn new() -> Self {
@@ -26,16 +34,19 @@ impl Throttle {
     /// returns how many warnings for `reason` were suppressed since the last one that was logged.
     fn note(&mut self, reason: &'static str, now: Instant) -> Option<u64> {
         match self.0.get_mut(reason) {
-            Some((last, left_out)) if now < *last + QUIET => {
-                *left_out += 1;
+            Some(last) if now < last.logged_at + QUIET => {
+                last.suppressed += 1;
                 None
             }
-            _ => Some(self.0.insert(reason, (now, 0)).map_or(0, |(_, left_out)| left_out)),
+            _ => {
+                let previous = self.0.insert(reason, LastWarning { logged_at: now, suppressed: 0 });
+                Some(previous.map_or(0, |previous| previous.suppressed))
+            }
         }
     }
 }
 
-/// The changes of a state that are logged within a [`MINUTE`].
+/// The maximum number of changes of one state that are logged per [`MINUTE`].
 const CHANGES_MAX: u64 = 10;
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -43,26 +54,34 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// were suppressed, the caller logs the current state once more at the end of the minute.
 #[derive(Debug, Default)]
 pub(crate) struct ChangeLimit {
-    /// When the present minute began, and the changes since then.
-    minute: Option<(Instant, u64)>,
+    /// The current one-minute window. `None` until a change starts one.
+    window: Option<ChangeWindow>,
+}
+
+#[derive(Debug)]
+struct ChangeWindow {
+    began: Instant,
+    /// The number of changes since `began`, including the suppressed ones.
+    changes: u64,
 }
 
 impl ChangeLimit {
     /// Counts a change. Returns whether to log it.
     pub(crate) fn admits(&mut self, now: Instant) -> bool {
-        let (_, changes) = self.minute.get_or_insert((now, 0));
-        *changes += 1;
-        *changes <= CHANGES_MAX
+        let window = self.window.get_or_insert(ChangeWindow { began: now, changes: 0 });
+        window.changes += 1;
+        window.changes <= CHANGES_MAX
     }
 
-    /// Ends the minute if it is over. Returns how many changes were left out in it, if any was.
+    /// Closes the window if its minute has passed. Returns the number of changes that were
+    /// suppressed in that window, or `None` if there were none or the window is still open.
     pub(crate) fn left_out(&mut self, now: Instant) -> Option<u64> {
-        let (_, changes) = self.minute.take_if(|(began, _)| now >= *began + MINUTE)?;
-        changes.checked_sub(CHANGES_MAX).filter(|left_out| *left_out > 0)
+        let window = self.window.take_if(|window| now >= window.began + MINUTE)?;
+        window.changes.checked_sub(CHANGES_MAX).filter(|suppressed| *suppressed > 0)
     }
 }
 
-/// The most reasons that are logged while a peer is not connected.
+/// The maximum number of distinct reasons that are logged while a peer is disconnected.
 const REASONS_MAX: usize = 16;
 
 /// Remembers which reasons for failing to reach a peer were logged, so that each is logged once.
@@ -90,7 +109,8 @@ impl DisconnectReasons {
         self.logged.clear();
     }
 
-    /// Notes that the connection lasted, so that its end is news whatever the reason is.
+    /// Records that the connection stayed up for a while, so that its loss is logged even if the
+    /// reason is the same as last time.
     pub(crate) fn mark_connection_stable(&mut self) {
         self.last.clear();
     }
@@ -140,11 +160,11 @@ pub(crate) fn dropped(reason: &'static str, why: impl Display) {
 }
 
 /// Logs the warning `what`, at most once in ten seconds for each `reason`.
-#[allow(clippy::disallowed_methods, reason = "only what is logged depends on it")]
+#[allow(clippy::disallowed_methods, reason = "only log output depends on the time")]
 pub fn warn(what: &'static str, reason: &'static str, why: impl Display) {
     static THROTTLE: Mutex<Throttle> = Mutex::new(Throttle::new());
-    let noted = THROTTLE.lock().note(reason, Instant::now());
-    if let Some(left_out) = noted {
+    let suppressed = THROTTLE.lock().note(reason, Instant::now());
+    if let Some(left_out) = suppressed {
         tracing::warn!(reason, %why, left_out, "{what}");
     }
 }
@@ -167,7 +187,7 @@ mod tests {
 
     #[test]
     #[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
-    fn changes_beyond_the_limit_are_told_at_the_end_of_the_minute() {
+    fn changes_beyond_the_limit_are_reported_at_the_end_of_the_minute() {
         let now = Instant::now();
         let mut limit = ChangeLimit::default();
         assert_eq!((0..12).filter(|_| limit.admits(now)).count(), 10);
@@ -178,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn reasons_that_take_turns_are_logged_once_until_the_peer_is_connected() {
+    fn alternating_reasons_are_logged_once_until_the_peer_is_connected() {
         let mut reasons = DisconnectReasons::default();
         let admitted =
             |reasons: &mut DisconnectReasons, all: &[&str]| all.iter().filter(|why| reasons.admits(why)).count();
@@ -192,7 +212,8 @@ mod tests {
         assert_eq!(many.iter().filter(|why| reasons.admits(why)).count(), REASONS_MAX - 1);
     }
 
-    /// The reasons that stand at a call. Those of rejected introductions are names of their own.
+    /// Checks the reasons that are string literals at call sites. The reasons for rejected
+    /// handshakes are not passed as literals, so this test does not see them.
     #[test]
     fn the_table_has_the_reason_of_each_call() {
         let mut paths = ["node", "transport"].map(|folder| crate::util::source_directory().join(folder)).to_vec();

@@ -1,4 +1,4 @@
-//! What a node says about itself: its log, its metrics and its traces.
+//! A node's observability: its log, its metrics and its traces.
 
 #[doc(hidden)]
 pub mod group;

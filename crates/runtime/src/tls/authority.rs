@@ -1,8 +1,9 @@
 //! Creates a certificate authority (CA) and certificates for a cluster that has none.
 //!
 //! All files are in one directory. `ca.pem` lists the trusted CAs, newest first, and `ca.key` is
-//! the newest one's key. During a rotation both CAs are trusted until the old one is dropped, so
-//! nodes can switch certificates one at a time. Any other tool may have made these two files.
+//! the newest CA's key. During a rotation both CAs are trusted until the old one is dropped, so
+//! nodes can switch certificates one at a time. These two files may also come from another tool,
+//! such as OpenSSL.
 
 use super::issuer::{Issuer, Key};
 use super::revocation::List;
@@ -23,27 +24,27 @@ use std::time::{Duration, SystemTime};
 use x509_cert::der::Decode;
 use x509_cert::name::Name;
 
-/// How long an authority is valid, in days.
+/// How long a new CA is valid, in days.
 const AUTHORITY_DAYS: u32 = 3650;
 /// Certificates are backdated by this much, since some hosts' clocks are off by days.
 const EARLIER: Duration = Duration::from_secs(30 * 24 * 3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
-/// The file with the authorities.
+/// The file with the certificates of the trusted CAs.
 const AUTHORITIES: &str = "ca.pem";
 const AUTHORITY_KEY: &str = "ca.key";
-/// The file with the revoked certificates.
+/// The file with the revocation lists.
 const REVOKED: &str = "revoked.pem";
-/// The end of each certificate.
+/// The last line of a certificate in PEM format.
 const CERTIFICATE_END: &str = "-----END CERTIFICATE-----";
-/// The file with the certificates that were replaced.
+/// The archive of replaced certificates, which are kept so that they can still be revoked.
 const REPLACED: &str = "replaced.pem";
 
-/// A certificate to be made.
+/// The subject of a certificate to issue: a node or a user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wanted {
-    /// For a node: its number, and the hosts in its addresses.
+    /// A node: its number, and the hosts in its addresses.
     Node(u64, Vec<String>),
-    /// For the user with this name.
+    /// The user with this name.
     User(String),
 }
 
@@ -57,7 +58,8 @@ impl Display for Wanted {
 }
 
 impl Wanted {
-    /// Whether a certificate for this one names all hosts of `other`.
+    /// Returns whether a certificate for `self` names all the hosts that `other` needs. Always true
+    /// for users, who have no hosts.
     fn covers(&self, other: &Wanted) -> bool {
         let (Wanted::Node(_, own), Wanted::Node(_, hosts)) = (self, other) else { return true };
         let is_same = |own: &str, host: &str| match (own.parse::<IpAddr>(), host.parse::<IpAddr>()) {
@@ -69,8 +71,8 @@ impl Wanted {
             .all(|host| own.iter().any(|own| is_same(own.trim_matches(['[', ']']), host.trim_matches(['[', ']']))))
     }
 
-    /// The name of its file, without an ending.
-    fn file(&self) -> String {
+    /// Returns the name of the certificate and key files, without the extension.
+    fn file_stem(&self) -> String {
         match self {
             Wanted::Node(number, _) => format!("node{number}"),
             Wanted::User(name) => format!("user-{name}"),
@@ -78,18 +80,18 @@ impl Wanted {
     }
 }
 
-/// An authority whose key lies in a directory.
+/// A certificate authority whose certificate and key are stored in a directory.
 #[derive(Debug)]
 pub struct Authority {
     directory: PathBuf,
     cluster: String,
-    /// The authorities that are believed, as text.
+    /// The certificates of all trusted CAs, in PEM format.
     believed: String,
     issuer: Issuer,
 }
 
 impl Authority {
-    /// Opens the authority in `directory`, or makes one if there is none.
+    /// Opens the CA in `directory`, or creates one if there is none.
     pub fn open(directory: &Path, cluster: &str) -> Result<Authority, String> {
         let file = directory.join(AUTHORITIES);
         let key_file = directory.join(AUTHORITY_KEY);
@@ -97,32 +99,36 @@ impl Authority {
             if key_file.exists() {
                 let key_file = key_file.display();
                 let file = file.display();
-                return Err(format!("{key_file}: it has no certificate. Copy that to {file}, or move the key away"));
+                return Err(format!(
+                    "{key_file}: the CA key has no certificate. Copy the certificate to {file}, or move the key away"
+                ));
             }
             return Authority::make(directory, cluster, "");
         }
-        let wrong = |why: String| format!("{}: {why}", file.display());
+        let file_error = |why: String| format!("{}: {why}", file.display());
         let believed = pem::read_pem(&file)?;
         let key = pem::key(&pem::read_pem(&key_file)?).and_then(Key::new);
         let key = key.map_err(|why| format!("{}: {why}", key_file.display()))?;
-        let own = pem::certificates(&believed).map_err(wrong)?.into_iter().find(|ca| key.belongs_to(ca));
-        let other = || wrong(format!("no CA in it belongs to the key {}: copy both files again", key_file.display()));
-        let issuer = Issuer::new(own.ok_or_else(other)?, key).map_err(wrong)?;
+        let own_ca = pem::certificates(&believed).map_err(file_error)?.into_iter().find(|ca| key.belongs_to(ca));
+        let key_mismatch = || {
+            file_error(format!("no CA in this file belongs to the key {}: copy both files again", key_file.display()))
+        };
+        let issuer = Issuer::new(own_ca.ok_or_else(key_mismatch)?, key).map_err(file_error)?;
         Authority { directory: directory.into(), cluster: cluster.into(), believed, issuer }.with_list()
     }
 
-    /// Makes a new authority. Those in the text `before` are believed beside it.
-    fn make(directory: &Path, cluster: &str, before: &str) -> Result<Authority, String> {
-        let failed = |error: rcgen::Error| format!("cannot make a CA: {error}");
-        // Two authorities of a cluster must not have one name.
+    /// Creates a new CA. The CAs in `previous_pem` stay trusted alongside it.
+    fn make(directory: &Path, cluster: &str, previous_pem: &str) -> Result<Authority, String> {
+        let failed = |error: rcgen::Error| format!("cannot create a CA: {error}");
+        // The random suffix keeps the names of a cluster's CAs distinct.
         let name = format!("{cluster} authority {:08x}", rand::random::<u32>());
         let params = authority_params(&name);
         let key = new_key().map_err(failed)?;
-        let own = params.self_signed(&key).map_err(failed)?.pem();
-        let believed = own + before;
+        let new_pem = params.self_signed(&key).map_err(failed)?.pem();
+        let believed = new_pem + previous_pem;
         create_directory(directory).map_err(|error| format!("{}: {error}", directory.display()))?;
-        write(directory, AUTHORITY_KEY, &key.serialize_pem())?;
-        write(directory, AUTHORITIES, &believed)?;
+        write_file(directory, AUTHORITY_KEY, &key.serialize_pem())?;
+        write_file(directory, AUTHORITIES, &believed)?;
         Authority::open(directory, cluster)
     }
 
@@ -135,7 +141,7 @@ impl Authority {
         Ok(self)
     }
 
-    /// Makes another authority, which signs from now on. The present ones are still believed.
+    /// Creates a new CA, which signs all certificates from now on. The earlier CAs stay trusted.
     pub fn renew(self) -> Result<Authority, String> {
         Authority::make(&self.directory, &self.cluster, &self.believed)
     }
@@ -144,24 +150,24 @@ impl Authority {
     /// present, and lists them in the error.
     pub fn forget_others(&mut self) -> Result<(), String> {
         let issuer = self.issuer.name();
-        let old = self.present()?.into_iter().filter(|present| present.issuer != *issuer);
-        let old: Vec<String> = old.map(|present| present.file.display().to_string()).collect();
+        let old = self.issued_certificates()?.into_iter().filter(|issued| issued.issuer != *issuer);
+        let old: Vec<String> = old.map(|issued| issued.file.display().to_string()).collect();
         if !old.is_empty() {
             return Err(format!(
-                "signed by an earlier CA: {}. Make new ones with --renew, and copy them to their hosts. Delete those that \
-                 nobody needs",
+                "signed by an earlier CA: {}. Reissue these with --renew, and copy them to their \
+                 hosts. Delete those that nobody needs",
                 old.join(", ")
             ));
         }
         self.believed = self.issuer.text();
-        write(&self.directory, AUTHORITIES, &self.believed)
+        write_file(&self.directory, AUTHORITIES, &self.believed)
     }
 
-    /// The certificates in the directory, without those that were revoked.
-    fn present(&self) -> Result<Vec<Present>, String> {
+    /// Returns the node and user certificates in the directory, except the revoked ones.
+    fn issued_certificates(&self) -> Result<Vec<Present>, String> {
         let lists = self.lists()?;
         let unreadable = |error: io::Error| format!("{}: {error}", self.directory.display());
-        let mut all = Vec::new();
+        let mut issued = Vec::new();
         for entry in fs::read_dir(&self.directory).map_err(unreadable)? {
             let file = entry.map_err(unreadable)?.path();
             let name = file.file_name().and_then(|name| name.to_str()).and_then(|name| name.strip_suffix(".pem"));
@@ -171,69 +177,71 @@ impl Authority {
             if number.is_none() && user.is_none() {
                 continue;
             }
-            let wrong = |why: String| format!("{}: {why}", file.display());
+            let file_error = |why: String| format!("{}: {why}", file.display());
             let text = pem::read_pem(&file)?;
-            let certificate = parsed(&text).map_err(wrong)?;
+            let certificate = parsed(&text).map_err(file_error)?;
             let content = certificate.tbs_certificate();
             let issuer = content.issuer().clone();
-            if lists
-                .iter()
-                .any(|list| list.issuer == issuer && list.serials.contains(content.serial_number().as_bytes()))
-            {
+            let serial = content.serial_number().as_bytes();
+            let is_revoked = lists.iter().any(|list| list.issuer == issuer && list.serials.contains(serial));
+            if is_revoked {
                 continue;
             }
             let wanted = match (number, user) {
                 (Some(number), _) => {
-                    let first = pem::certificates(&text).map_err(wrong)?.remove(0);
-                    Wanted::Node(number, names::Content::of(&first).map_err(wrong)?.hosts())
+                    let first = pem::certificates(&text).map_err(file_error)?.remove(0);
+                    Wanted::Node(number, names::Content::parse(&first).map_err(file_error)?.hosts())
                 }
                 (None, user) => Wanted::User(user.unwrap_or_default().to_owned()),
             };
-            all.push(Present { file, issuer, wanted, has_ended: has_ended(&certificate) });
+            issued.push(Present { file, issuer, wanted, has_ended: has_ended(&certificate) });
         }
-        all.sort_by(|a, b| a.file.cmp(&b.file));
-        Ok(all)
+        issued.sort_by(|a, b| a.file.cmp(&b.file));
+        Ok(issued)
     }
 
-    /// Whom the certificates in the directory were made for, without those that were revoked.
+    /// Returns the nodes and users that have an unrevoked certificate in the directory.
     pub fn holders(&self) -> Result<Vec<Wanted>, String> {
-        Ok(self.present()?.into_iter().map(|present| present.wanted).collect())
+        Ok(self.issued_certificates()?.into_iter().map(|issued| issued.wanted).collect())
     }
 
     /// Issues a key and a certificate valid for `days` days. An existing certificate is kept unless
     /// `may_replace` is set, or it lacks a wanted host. Returns the path if one was written.
     pub fn certify(&self, wanted: &Wanted, days: u32, may_replace: bool) -> Result<Option<PathBuf>, String> {
-        let name = wanted.file();
+        let name = wanted.file_stem();
         if name.contains('/') {
             return Err(format!("{name:?} cannot be the name of a file"));
         }
         let file = self.directory.join(format!("{name}.pem"));
-        // One that was revoked or has ended is of no use to anybody.
-        let all = if file.exists() && !may_replace { self.present()? } else { Vec::new() };
-        let present = all.iter().find(|it| it.file == file && !it.has_ended).map(|it| &it.wanted);
-        if let Some(present) = present {
-            // Otherwise this CA would sign the hosts of a certificate that it has never issued.
-            let foreign =
-                |why| format!("{}: {why}. Move it away, or --renew replaces it and all others", file.display());
-            self.verify(&pem::read_pem(&file)?).map_err(foreign)?;
-            if present.covers(wanted) {
+        // A revoked or expired certificate is treated as missing.
+        let issued = if file.exists() && !may_replace { self.issued_certificates()? } else { Vec::new() };
+        let existing =
+            issued.iter().find(|issued| issued.file == file && !issued.has_ended).map(|issued| &issued.wanted);
+        if let Some(existing) = existing {
+            // The hosts of the existing certificate are copied to the new one. Without this check,
+            // the CA would sign hosts taken from a certificate that it never issued.
+            let untrusted_error = |why| {
+                format!("{}: {why}. Move the file away, or use --renew to replace all certificates", file.display())
+            };
+            self.verify(&pem::read_pem(&file)?).map_err(untrusted_error)?;
+            if existing.covers(wanted) {
                 return Ok(None);
             }
         }
-        let of_ca = |why: String| format!("{}: {why}", self.directory.join(AUTHORITIES).display());
-        self.issuer.check_time(moment(0)).map_err(of_ca)?;
-        let failed = |error: rcgen::Error| format!("cannot make a certificate for {name}: {error}");
+        let ca_error = |why: String| format!("{}: {why}", self.directory.join(AUTHORITIES).display());
+        self.issuer.check_time(moment(0)).map_err(ca_error)?;
+        let failed = |error: rcgen::Error| format!("cannot create a certificate for {name}: {error}");
         let mut params = match wanted {
             Wanted::Node(number, hosts) => {
-                let mut all = vec![names::of_node(&self.cluster, *number)];
-                all.extend(hosts.iter().flat_map(|host| all_names(host)));
-                // Clients may still reach the node at the hosts that it has.
-                if let Some(Wanted::Node(_, hosts)) = present {
-                    all.extend(hosts.iter().flat_map(|host| all_names(host)));
+                let mut alt_names = vec![names::of_node(&self.cluster, *number)];
+                alt_names.extend(hosts.iter().flat_map(|host| all_names(host)));
+                // Keep the existing certificate's hosts, because clients may still use them.
+                if let Some(Wanted::Node(_, hosts)) = existing {
+                    alt_names.extend(hosts.iter().flat_map(|host| all_names(host)));
                 }
-                all.sort();
-                all.dedup();
-                let mut params = CertificateParams::new(all).map_err(failed)?;
+                alt_names.sort();
+                alt_names.dedup();
+                let mut params = CertificateParams::new(alt_names).map_err(failed)?;
                 params.distinguished_name = Default::default();
                 params.distinguished_name.push(DnType::CommonName, format!("node {number}"));
                 params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
@@ -247,17 +255,18 @@ impl Authority {
             }
         };
         params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
-        (params.not_before, params.not_after) = ((moment(0) - EARLIER).into(), moment(days).into());
+        params.not_before = (moment(0) - EARLIER).into();
+        params.not_after = moment(days).into();
         let (certificate, key) = self.issue(&name, params)?;
         self.verify(&certificate)
-            .map_err(|why| of_ca(format!("its certificate for {wanted} would be refused: {why}")))?;
+            .map_err(|why| ca_error(format!("a certificate from this CA for {wanted} would be refused: {why}")))?;
         if file.exists() {
             self.keep_replaced(&file)?;
         }
         self.save(&name, &certificate, &key).map(Some)
     }
 
-    /// Checks a certificate as a node does that trusts `ca.pem`.
+    /// Verifies a certificate in the same way as a node that trusts `ca.pem`.
     fn verify(&self, text: &str) -> Result<(), String> {
         let verifier = material::client_verifier(&pem::certificates(&self.believed)?, &Default::default(), true)?;
         material::check(verifier.as_ref(), &pem::certificates(text)?)
@@ -266,7 +275,7 @@ impl Authority {
     /// Archives a replaced certificate, without its key, so that it can still be revoked. Expired
     /// certificates are discarded.
     fn keep_replaced(&self, file: &Path) -> Result<(), String> {
-        let replaced = self.replaced()? + &pem::read_pem(file)?;
+        let replaced = self.read_replaced()? + &pem::read_pem(file)?;
         let mut kept = String::new();
         for text in replaced.split_inclusive(CERTIFICATE_END).filter(|text| text.contains(CERTIFICATE_END)) {
             if !has_ended(&parsed(text).map_err(|why| format!("{REPLACED}: {why}"))?) {
@@ -274,39 +283,41 @@ impl Authority {
                 kept.push('\n');
             }
         }
-        write(&self.directory, REPLACED, &kept)
+        write_file(&self.directory, REPLACED, &kept)
     }
 
-    /// The certificates that were replaced, as text.
-    fn replaced(&self) -> Result<String, String> {
+    /// Returns the archive of replaced certificates, in PEM format.
+    fn read_replaced(&self) -> Result<String, String> {
         let file = self.directory.join(REPLACED);
         match fs::metadata(&file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
-            // All of them have ended.
-            Ok(about) if about.len() == 0 => Ok(String::new()),
+            // The file is empty if all archived certificates have expired.
+            Ok(metadata) if metadata.len() == 0 => Ok(String::new()),
             _ => pem::read_pem(&file),
         }
     }
 
-    /// Makes a certificate with these `params`, and its key.
+    /// Generates a key, and signs a certificate for it. Returns the certificate in PEM format, and
+    /// the key.
     fn issue(&self, name: &str, mut params: CertificateParams) -> Result<(String, KeyPair), String> {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.use_authority_key_identifier_extension = true;
-        let failed = |why: String| format!("cannot make a certificate for {name}: {why}");
+        let failed = |why: String| format!("cannot create a certificate for {name}: {why}");
         let key = new_key().map_err(|error| failed(error.to_string()))?;
         Ok((self.issuer.certificate(&params, &key).map_err(failed)?, key))
     }
 
-    /// Writes a certificate with these `params`, however wrong they are, and its key.
+    /// Issues and saves a certificate without validating `params`, so that tests can create invalid
+    /// ones.
     #[cfg(test)]
     pub(super) fn sign(&self, name: &str, params: CertificateParams) -> Result<PathBuf, String> {
         self.issue(name, params).and_then(|(certificate, key)| self.save(name, &certificate, &key))
     }
 
-    /// Returns the file of the certificate.
+    /// Writes a certificate and its key. Returns the path of the certificate.
     fn save(&self, name: &str, certificate: &str, key: &KeyPair) -> Result<PathBuf, String> {
-        write(&self.directory, &format!("{name}.key"), &key.serialize_pem())?;
-        write(&self.directory, &format!("{name}.pem"), certificate)?;
+        write_file(&self.directory, &format!("{name}.key"), &key.serialize_pem())?;
+        write_file(&self.directory, &format!("{name}.pem"), certificate)?;
         Ok(self.directory.join(format!("{name}.pem")))
     }
 
@@ -314,21 +325,25 @@ impl Authority {
     /// replaced. Only certificates issued by the newest CA can be revoked. Other CAs' revocation
     /// lists are unchanged. Returns the path of the file that holds the lists.
     pub fn revoke(&self, file: &Path) -> Result<PathBuf, String> {
-        let wrong = |why: String| format!("{}: {why}", file.display());
-        let certificate = parsed(&pem::read_pem(file)?).map_err(wrong)?;
+        let file_error = |why: String| format!("{}: {why}", file.display());
+        let certificate = parsed(&pem::read_pem(file)?).map_err(file_error)?;
         let certificate = certificate.tbs_certificate();
         let issuer = self.issuer.name().clone();
         if certificate.subject() == certificate.issuer() {
-            return Err(wrong("it is a CA. Make another one with --new-authority, and forget this one".into()));
+            return Err(file_error(
+                "it is a CA, which cannot be revoked. Create a new CA with \
+                                   --new-authority, then stop trusting this one"
+                    .into(),
+            ));
         }
         if *certificate.issuer() != issuer {
             let why = "it was signed by an unrelated or an earlier CA. If nodes trust that CA, make new certificates \
                        with --renew, and then trust the newest CA alone";
-            return Err(wrong(why.into()));
+            return Err(file_error(why.into()));
         }
         let mut serials = vec![certificate.serial_number().as_bytes().to_vec()];
-        let mut others = String::new();
-        for replaced in self.replaced()?.split_inclusive(CERTIFICATE_END).filter(|text| !text.trim().is_empty()) {
+        let mut other_lists = String::new();
+        for replaced in self.read_replaced()?.split_inclusive(CERTIFICATE_END).filter(|text| !text.trim().is_empty()) {
             let replaced = parsed(replaced).map_err(|why| format!("{REPLACED}: {why}"))?;
             let replaced = replaced.tbs_certificate();
             if (replaced.subject(), replaced.issuer()) == (certificate.subject(), &issuer) {
@@ -336,22 +351,23 @@ impl Authority {
             }
         }
         for list in self.lists()? {
-            if list.issuer == issuer { serials.extend(list.serials) } else { others += &list.text }
+            if list.issuer == issuer { serials.extend(list.serials) } else { other_lists += &list.text }
         }
         serials.sort();
         serials.dedup();
-        self.write_list(&serials, others.trim_start())?;
+        self.write_list(&serials, other_lists.trim_start())?;
         Ok(self.directory.join(REVOKED))
     }
 
-    /// The lists of revoked certificates, one for each authority that has revoked any.
+    /// Reads the revocation lists of all CAs from `revoked.pem`.
     fn lists(&self) -> Result<Vec<List>, String> {
         let file = self.directory.join(REVOKED);
-        List::all(&pem::read_pem(&file)?).map_err(|why| format!("{}: {why}", file.display()))
+        List::parse_all(&pem::read_pem(&file)?).map_err(|why| format!("{}: {why}", file.display()))
     }
 
-    /// Writes the list of this authority, and after it those of `others`.
-    fn write_list(&self, serials: &[Vec<u8>], others: &str) -> Result<(), String> {
+    /// Writes this CA's revocation list, followed by `other_lists`, the PEM text of other CAs'
+    /// lists.
+    fn write_list(&self, serials: &[Vec<u8>], other_lists: &str) -> Result<(), String> {
         let now = moment(0);
         let revoked = |serial: &Vec<u8>| RevokedCertParams {
             serial_number: SerialNumber::from_slice(serial),
@@ -362,27 +378,27 @@ impl Authority {
         let params = CertificateRevocationListParams {
             this_update: now.into(),
             next_update: moment(AUTHORITY_DAYS).into(),
-            // Later lists have higher numbers.
+            // The list number must increase with each list, so the current time serves as one.
             crl_number: SerialNumber::from(now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs()),
             issuing_distribution_point: None,
             revoked_certs: serials.iter().map(revoked).collect(),
             key_identifier_method: self.issuer.key_id(),
         };
-        let own = self.issuer.list(&params).map_err(|error| format!("cannot sign {REVOKED}: {error}"))?;
-        write(&self.directory, REVOKED, &(own + others))
+        let own_list = self.issuer.list(&params).map_err(|error| format!("cannot sign {REVOKED}: {error}"))?;
+        write_file(&self.directory, REVOKED, &(own_list + other_lists))
     }
 }
 
 /// A certificate in the directory.
 struct Present {
     file: PathBuf,
-    /// The authority that has signed it.
+    /// The name of the CA that signed the certificate.
     issuer: Name,
     wanted: Wanted,
     has_ended: bool,
 }
 
-/// The first certificate in a text.
+/// Parses the first certificate in a PEM text.
 fn parsed(text: &str) -> Result<x509_cert::Certificate, String> {
     let first = pem::certificates(text)?.into_iter().next().ok_or("it is empty")?;
     x509_cert::Certificate::from_der(&first).map_err(|error| error.to_string())
@@ -392,7 +408,7 @@ fn has_ended(certificate: &x509_cert::Certificate) -> bool {
     certificate.tbs_certificate().validity().not_after.to_system_time() < moment(0)
 }
 
-/// The names under which clients reach a host. A loopback address has several.
+/// Returns the names by which clients may reach `host`. A loopback host has three.
 fn all_names(host: &str) -> Vec<String> {
     let host = host.trim_matches(['[', ']']);
     if matches!(host, "localhost" | "127.0.0.1" | "::1") {
@@ -407,23 +423,24 @@ fn authority_params(name: &str) -> CertificateParams {
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    (params.not_before, params.not_after) = ((moment(0) - EARLIER).into(), moment(AUTHORITY_DAYS).into());
+    params.not_before = (moment(0) - EARLIER).into();
+    params.not_after = moment(AUTHORITY_DAYS).into();
     params
 }
 
-/// The time `days` days from now.
+/// Returns the time `days` days from now.
 #[allow(clippy::disallowed_methods, reason = "certificates are valid by the clock")]
 fn moment(days: u32) -> SystemTime {
     SystemTime::now() + DAY * days
 }
 
-/// A key on the curve P-256, with which a handshake takes far less CPU time than with P-384.
+/// Generates a key on the curve P-256, whose handshakes take far less CPU time than those of P-384.
 fn new_key() -> Result<KeyPair, rcgen::Error> {
     KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }
 
-/// Writes a file whole. Only keys are secret.
-fn write(directory: &Path, name: &str, text: &str) -> Result<(), String> {
+/// Writes a file atomically. Key files stay private, and all other files are world-readable.
+fn write_file(directory: &Path, name: &str, text: &str) -> Result<(), String> {
     let write = || -> io::Result<()> {
         let mut file = NewFile::in_data_directory(&directory.join(name))?;
         file.write_all(text.as_bytes())?;

@@ -1,4 +1,4 @@
-//! Who a client is, by its certificate.
+//! Identifies a client by its TLS certificate.
 
 use super::{Credentials, Holder, PresentedChain, Secured, Tls};
 use crate::options::CertificateLogin;
@@ -6,7 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// The certificate of a client's connection.
+/// The certificate that a client presented on its connection.
 #[derive(Clone)]
 pub struct ClientCertificate {
     shown: Arc<PresentedChain>,
@@ -14,15 +14,17 @@ pub struct ClientCertificate {
 }
 
 impl ClientCertificate {
-    /// The certificate that the client of `stream` has shown, if certificates stand for users.
+    /// Returns the certificate that the client of `stream` presented. Returns `None` if there is
+    /// none, or if login by certificate is off.
     pub fn of<S: AsyncRead + AsyncWrite + Unpin>(tls: &Arc<Tls>, stream: &Secured<S>) -> Option<ClientCertificate> {
         let shown = PresentedChain::of((tls.rules().login != CertificateLogin::Off).then_some(tls), stream)?;
         let holder = tls.holder(shown.chain())?;
         Some(ClientCertificate { shown: Arc::new(shown), holder })
     }
 
-    /// Resolves when the node must close the connection `stream`, since it demands a certificate,
-    /// and that has expired or was revoked.
+    /// Resolves with the reason once the certificate on `stream` has expired or is revoked, so that
+    /// the node must close the connection. Never resolves unless the node requires client
+    /// certificates.
     pub fn until_invalid<S: AsyncRead + AsyncWrite + Unpin>(
         tls: Option<&Arc<Tls>>,
         stream: &Secured<S>,
@@ -30,11 +32,15 @@ impl ClientCertificate {
         let shown = PresentedChain::of(tls.filter(|tls| tls.rules().requires_client_certificate), stream);
         async move {
             let Some(shown) = shown else { return std::future::pending().await };
-            shown.until_refused(|now, chain| now.check_peer(chain).or_else(|_| now.check_user(chain))).await
+            shown
+                .until_refused(|credentials, chain| {
+                    credentials.check_peer(chain).or_else(|_| credentials.check_user(chain))
+                })
+                .await
         }
     }
 
-    /// Whom the certificate belongs to, if it is still valid.
+    /// Returns the node or user that the certificate identifies, if the certificate is still valid.
     pub fn holder(&self) -> Option<&Holder> {
         let check = match self.holder {
             Holder::Node(_) => Credentials::check_peer,

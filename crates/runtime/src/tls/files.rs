@@ -1,4 +1,4 @@
-//! Reads certificates, keys and revocation lists, and says in words what is wrong with them.
+//! Reads a node's certificates, keys and revocation lists, and reports problems in plain language.
 
 use super::revocation::List;
 use crate::options::{TlsOptions, TlsRules};
@@ -9,6 +9,7 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
+/// The maximum size of a revocation list in DER format, in bytes.
 const LIST_BYTES_MAX: u64 = 4 << 20;
 
 /// The options that name a certificate and its private key.
@@ -20,7 +21,7 @@ pub(super) struct PairOptions {
 
 /// The certificate that the node presents when others connect to it.
 pub(super) const INCOMING: PairOptions = PairOptions { certificate: "certificate", key: "key" };
-/// See [`TlsRules::outgoing`].
+/// The certificate that the node presents when it connects to others: see [`TlsRules::outgoing`].
 pub(super) const OUTGOING: PairOptions = PairOptions { certificate: "client_certificate", key: "client_key" };
 
 /// A certificate chain, and the private key of its first certificate.
@@ -36,37 +37,41 @@ struct File {
     is_pipe: bool,
 }
 
-/// The texts of all files of a node, by the names of their options.
+/// The contents of all TLS files of a node, keyed by the name of the option that sets the path.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct Texts(BTreeMap<&'static str, File>);
 
-/// The revocation list of a file in DER, which is the form that etcd takes, as PEM.
+/// Reads a revocation list in DER, the format that etcd accepts, and converts it to PEM.
 fn list_in_der(path: &Path) -> Option<String> {
-    path.metadata().ok().filter(|about| about.is_file() && about.len() <= LIST_BYTES_MAX)?;
+    path.metadata().ok().filter(|metadata| metadata.is_file() && metadata.len() <= LIST_BYTES_MAX)?;
     let text = ::pem::encode(&::pem::Pem::new("X509 CRL", std::fs::read(path).ok()?));
-    List::all(&text).is_ok().then_some(text)
+    List::parse_all(&text).is_ok().then_some(text)
 }
 
-/// The revocation lists that a regular file has now. A reload reports a file that is unusable.
+/// Reads the revocation lists that are currently in a regular file. Returns none if the file is
+/// unusable; the periodic reload reports that error.
 pub(super) fn lists_now(path: &Path) -> Vec<List> {
     let text = path.is_file().then(|| read_pem(path).ok().or_else(|| list_in_der(path))).flatten();
-    text.and_then(|text| List::all(&text).ok()).unwrap_or_default()
+    text.and_then(|text| List::parse_all(&text).ok()).unwrap_or_default()
 }
 
 impl Texts {
-    /// Reads each file once. A pipe has its text only once, so that stays as it was `before`.
-    pub(super) fn read(options: &TlsOptions, rules: &TlsRules, before: Option<&Texts>) -> Result<Texts, String> {
+    /// Reads each file once, even if several options name it. A pipe can be read only once, so a
+    /// reload reuses the pipe's text from `previous`.
+    pub(super) fn read(options: &TlsOptions, rules: &TlsRules, previous: Option<&Texts>) -> Result<Texts, String> {
         let mut texts = Texts::default();
-        let outgoing =
-            rules.outgoing.iter().flat_map(|it| [(OUTGOING.certificate, &*it.certificate), (OUTGOING.key, &*it.key)]);
+        let outgoing = rules
+            .outgoing
+            .iter()
+            .flat_map(|pair| [(OUTGOING.certificate, &*pair.certificate), (OUTGOING.key, &*pair.key)]);
         for (option, path) in options.files().chain(outgoing) {
-            let pipe = before.and_then(|before| before.0.get(option)).filter(|file| file.is_pipe);
+            let pipe = previous.and_then(|previous| previous.0.get(option)).filter(|file| file.is_pipe);
             let file = match pipe.or_else(|| texts.0.values().find(|file| file.path == path)) {
                 Some(file) => file.clone(),
                 None => {
-                    let is_pipe = path.metadata().is_ok_and(|about| about.file_type().is_fifo());
-                    if is_pipe && before.is_some() {
-                        return Err(format!("{option}: {}: a pipe is read only at the start", path.display()));
+                    let is_pipe = path.metadata().is_ok_and(|metadata| metadata.file_type().is_fifo());
+                    if is_pipe && previous.is_some() {
+                        return Err(format!("{option}: {}: a pipe can only be read at startup", path.display()));
                     }
                     let text = read_pem(path)
                         .or_else(|why| (option == "revoked").then(|| list_in_der(path)).flatten().ok_or(why));
@@ -78,50 +83,59 @@ impl Texts {
         Ok(texts)
     }
 
-    /// An error that names an option and its file.
-    pub(super) fn wrong(&self, option: &'static str, why: impl AsRef<str>) -> String {
+    /// Formats an error message that names `option` and its file.
+    pub(super) fn option_error(&self, option: &'static str, why: impl AsRef<str>) -> String {
         format!("{option}: {}: {}", self.path(option).display(), why.as_ref())
     }
 
-    /// The text of an option. If `revoked` shares its file with others, each gets its own parts.
+    /// Returns the text of the file that `option` names. If `revoked` shares its file with other
+    /// options, `revoked` gets only the revocation lists, and the others get the remaining PEM
+    /// blocks.
     fn text(&self, option: &'static str) -> Result<Option<String>, String> {
         let Some(file) = self.0.get(option) else { return Ok(None) };
-        let sharing = self.0.values().filter(|other| other.path == file.path).count();
-        if sharing == 1 || self.path("revoked") != file.path {
+        let options_with_path = self.0.values().filter(|other| other.path == file.path).count();
+        if options_with_path == 1 || self.path("revoked") != file.path {
             return Ok(Some(file.text.clone()));
         }
-        let parts = pem::parts(file.text.as_bytes()).map_err(|why| self.wrong(option, why))?;
+        let parts = pem::parts(file.text.as_bytes()).map_err(|why| self.option_error(option, why))?;
         Ok(Some(parts.iter().filter(|part| part.is_list() == (option == "revoked")).map(Part::text).collect()))
     }
 
-    /// The certificates in the file of this option. There are none if the option is not set.
+    /// Returns the certificates in the file that `option` names, or none if the option is not set.
     pub(super) fn certificates(&self, option: &'static str) -> Result<Vec<CertificateDer<'static>>, String> {
-        self.text(option)?.map_or(Ok(Vec::new()), |text| certificates(&text)).map_err(|why| self.wrong(option, why))
+        self.text(option)?
+            .map_or(Ok(Vec::new()), |text| certificates(&text))
+            .map_err(|why| self.option_error(option, why))
     }
 
-    /// The chain and the key in the files of these options. They may not belong together.
+    /// Returns the certificate chain and the key that `options` name. Does not check that they
+    /// match.
     pub(super) fn pair(&self, options: PairOptions) -> Result<Pair, String> {
         let chain = self.certificates(options.certificate)?;
-        let key = key(self.key_text(options)).map_err(|why| self.wrong(options.key, why))?;
+        let key = key(self.key_text(options)).map_err(|why| self.option_error(options.key, why))?;
         Ok(Pair { chain, key })
     }
 
-    /// Fails unless the key of `pair`, which these options name, belongs to its certificate.
+    /// Fails unless the key of `pair` belongs to its certificate. `options` supplies the names for
+    /// the error message.
     pub(super) fn check_pair(&self, pair: &Pair, options: PairOptions) -> Result<(), String> {
-        check_pair(&pair.chain, self.path(options.certificate), pair.key.clone_key())
-            .map_err(|(part, why)| self.wrong(if part == "key" { options.key } else { options.certificate }, why))
+        check_pair(&pair.chain, self.path(options.certificate), pair.key.clone_key()).map_err(|(part, why)| {
+            self.option_error(if part == "key" { options.key } else { options.certificate }, why)
+        })
     }
 
-    /// The text of the file with the private key.
+    /// Returns the text of the file with the private key.
     pub(super) fn key_text(&self, options: PairOptions) -> &str {
         self.0.get(options.key).map_or("", |file| &file.text)
     }
 
     pub(super) fn revocation_lists(&self) -> Result<Vec<List>, String> {
-        self.text("revoked")?.map_or(Ok(Vec::new()), |text| List::all(&text)).map_err(|why| self.wrong("revoked", why))
+        self.text("revoked")?
+            .map_or(Ok(Vec::new()), |text| List::parse_all(&text))
+            .map_err(|why| self.option_error("revoked", why))
     }
 
-    /// The path of the file of an option.
+    /// Returns the path that `option` names, or an empty path if the option is not set.
     pub(super) fn path(&self, option: &'static str) -> &Path {
         self.0.get(option).map_or(Path::new(""), |file| &file.path)
     }

@@ -1,5 +1,8 @@
-//! HTTP clients for questions to other nodes. The TLS of `ureq` knows no revocation lists, and
-//! would send the nodes' token to a revoked node. So a node that has such a list connects itself.
+//! HTTPS clients for requests to other nodes.
+//!
+//! The built-in TLS support of `ureq` ignores revocation lists, so it would send the nodes' token
+//! to a revoked node. A node that has a revocation list therefore uses the connector in this
+//! module.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a blocking socket with a time limit")]
 
@@ -18,23 +21,24 @@ use ureq::{Agent, Error, Timeout};
 
 const BUFFER_BYTES: usize = 128 << 10;
 
-/// A client for one request over HTTPS to the node at `address`.
+/// Returns an HTTPS client for one request to the node at `address`.
 pub(super) fn agent(
-    material: &Credentials,
-    connects_itself: bool,
+    credentials: &Credentials,
+    uses_own_connector: bool,
     address: &str,
     config: ConfigBuilder<AgentScope>,
 ) -> Agent {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
-    if connects_itself
+    if uses_own_connector
         && let Ok(name) = ServerName::try_from(host.to_owned())
-        && let Some(tls) = material.to_peer(std::slice::from_ref(&name))
+        && let Some(tls) = credentials.to_peer(std::slice::from_ref(&name))
     {
         return Agent::with_parts(config.build(), ToPeer { tls: Arc::new(tls), name }, DefaultResolver::default());
     }
-    Agent::new_with_config(config.tls_config(material.questions.clone()).build())
+    Agent::new_with_config(config.tls_config(credentials.questions.clone()).build())
 }
 
+/// Opens TLS connections to a peer, and verifies its certificate against the revocation lists too.
 #[derive(Debug)]
 struct ToPeer {
     tls: Arc<ClientConfig>,
@@ -45,52 +49,54 @@ impl Connector for ToPeer {
     type Out = Connection;
 
     fn connect(&self, details: &ConnectionDetails, _: Option<()>) -> Result<Option<Connection>, Error> {
-        let began = Instant::now();
-        let time = *details.timeout.after;
-        let share = time / details.addrs.len().max(1) as u32;
+        let started = Instant::now();
+        let time_limit = *details.timeout.after;
+        let timeout_per_address = time_limit / details.addrs.len().max(1) as u32;
         let mut stream = Err(Error::HostNotFound);
         for address in details.addrs.iter() {
-            stream = stream.or_else(|_| TcpStream::connect_timeout(address, share).map_err(of_io));
+            stream =
+                stream.or_else(|_| TcpStream::connect_timeout(address, timeout_per_address).map_err(to_ureq_error));
         }
-        let socket = TimedSocket { stream: stream?, began, time };
+        let socket = TimedSocket { stream: stream?, started, time_limit };
         socket.stream.set_nodelay(true)?;
         let stream = StreamOwned::new(ClientConnection::new(self.tls.clone(), self.name.clone())?, socket);
         Ok(Some(Connection { stream, buffers: LazyBuffers::new(BUFFER_BYTES, BUFFER_BYTES) }))
     }
 }
 
-fn of_io(error: io::Error) -> Error {
+fn to_ureq_error(error: io::Error) -> Error {
     match error.kind() {
         ErrorKind::TimedOut | ErrorKind::WouldBlock => Error::Timeout(Timeout::Global),
         _ => error.into(),
     }
 }
 
-/// All its calls share one time limit, so that a peer that sends byte by byte cannot prolong it.
+/// A socket whose reads and writes share one deadline, so that a peer cannot prolong a request by
+/// sending one byte at a time.
 #[derive(Debug)]
 struct TimedSocket {
     stream: TcpStream,
-    began: Instant,
-    time: Duration,
+    started: Instant,
+    time_limit: Duration,
 }
 
 impl TimedSocket {
-    fn left(&self) -> io::Result<Duration> {
-        let left = self.time.saturating_sub(self.began.elapsed());
+    fn time_left(&self) -> io::Result<Duration> {
+        let left = self.time_limit.saturating_sub(self.started.elapsed());
         if left.is_zero() { Err(ErrorKind::TimedOut.into()) } else { Ok(left) }
     }
 }
 
 impl Read for TimedSocket {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.stream.set_read_timeout(Some(self.left()?))?;
+        self.stream.set_read_timeout(Some(self.time_left()?))?;
         self.stream.read(buffer)
     }
 }
 
 impl Write for TimedSocket {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.stream.set_write_timeout(Some(self.left()?))?;
+        self.stream.set_write_timeout(Some(self.time_left()?))?;
         self.stream.write(bytes)
     }
 
@@ -99,7 +105,8 @@ impl Write for TimedSocket {
     }
 }
 
-/// The first write makes the handshake, and sends no data unless the certificate is good.
+/// A TLS connection to a peer. The first write performs the handshake, and sends no data unless the
+/// peer's certificate is accepted.
 #[derive(Debug)]
 struct Connection {
     stream: StreamOwned<ClientConnection, TimedSocket>,
@@ -112,16 +119,17 @@ impl Transport for Connection {
     }
 
     fn transmit_output(&mut self, count: usize, _: NextTimeout) -> Result<(), Error> {
-        self.stream.write_all(&self.buffers.output()[..count]).and_then(|()| self.stream.flush()).map_err(of_io)
+        self.stream.write_all(&self.buffers.output()[..count]).and_then(|()| self.stream.flush()).map_err(to_ureq_error)
     }
 
     fn await_input(&mut self, _: NextTimeout) -> Result<bool, Error> {
-        let count = self.stream.read(self.buffers.input_append_buf()).map_err(of_io)?;
+        let count = self.stream.read(self.buffers.input_append_buf()).map_err(to_ureq_error)?;
         self.buffers.input_appended(count);
         Ok(count > 0)
     }
 
-    /// Its time limit is that of one request, so it is never used again.
+    /// Returns `false` so that the connection is never reused: its deadline covers only one
+    /// request.
     fn is_open(&mut self) -> bool {
         false
     }

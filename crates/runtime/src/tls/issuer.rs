@@ -1,4 +1,4 @@
-//! Signs certificates and revocation lists as a CA, which any tool may have made.
+//! Signs certificates and revocation lists with a CA, which may have been created by another tool.
 
 use super::signed::Signed;
 use paxos_certificates::load_key;
@@ -13,14 +13,14 @@ use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, Subject
 use x509_cert::name::Name;
 use x509_cert::{Certificate, TbsCertificate, Version};
 
-/// The key of a CA. rustls reads it, because `rcgen` knows only the form PKCS #8.
+/// The private key of a CA. It is parsed by rustls, because `rcgen` only reads the PKCS #8 format.
 #[derive(Debug)]
 pub(super) struct Key {
     signer: Box<dyn Signer>,
     algorithm: &'static SignatureAlgorithm,
-    /// The public key as a certificate has it.
-    info: Vec<u8>,
-    public: Vec<u8>,
+    /// The DER-encoded `SubjectPublicKeyInfo`, as it appears in a certificate.
+    public_key_info: Vec<u8>,
+    public_key_bytes: Vec<u8>,
 }
 
 impl Key {
@@ -33,26 +33,32 @@ impl Key {
             (SignatureScheme::RSA_PKCS1_SHA256, &rcgen::PKCS_RSA_SHA256),
         ];
         let usable = || {
-            let mut fitting = algorithms.into_iter().filter_map(|(of, kind)| Some((key.choose_scheme(&[of])?, kind)));
-            let (signer, algorithm) = fitting.next()?;
-            let info = key.public_key()?.to_vec();
-            let public = x509_cert::SubjectPublicKeyInfo::from_der(&info).ok()?.subject_public_key.raw_bytes().to_vec();
-            Some(Key { signer, algorithm, info, public })
+            let mut supported = algorithms
+                .into_iter()
+                .filter_map(|(scheme, algorithm)| Some((key.choose_scheme(&[scheme])?, algorithm)));
+            let (signer, algorithm) = supported.next()?;
+            let public_key_info = key.public_key()?.to_vec();
+            let public_key_bytes = x509_cert::SubjectPublicKeyInfo::from_der(&public_key_info)
+                .ok()?
+                .subject_public_key
+                .raw_bytes()
+                .to_vec();
+            Some(Key { signer, algorithm, public_key_info, public_key_bytes })
         };
         usable().ok_or_else(|| "this kind of key cannot sign certificates: use one on the curve P-256".into())
     }
 
-    /// Whether this is the key of `certificate`.
+    /// Returns whether this is the private key of `certificate`.
     pub(super) fn belongs_to(&self, certificate: &CertificateDer<'_>) -> bool {
-        let info =
-            Certificate::from_der(certificate).and_then(|it| it.tbs_certificate().subject_public_key_info().to_der());
-        info.is_ok_and(|info| info == self.info)
+        let public_key_info = Certificate::from_der(certificate)
+            .and_then(|parsed| parsed.tbs_certificate().subject_public_key_info().to_der());
+        public_key_info.is_ok_and(|public_key_info| public_key_info == self.public_key_info)
     }
 }
 
 impl rcgen::PublicKeyData for Key {
     fn der_bytes(&self) -> &[u8] {
-        &self.public
+        &self.public_key_bytes
     }
 
     fn algorithm(&self) -> &'static SignatureAlgorithm {
@@ -72,12 +78,13 @@ pub(super) struct Issuer {
     certificate: CertificateDer<'static>,
     content: TbsCertificate,
     key_id: KeyIdMethod,
-    /// Has the key, but not the name: `rcgen` cannot write one like `DC=com,DC=example`.
+    /// Holds the CA's key, but only a placeholder for its name, because `rcgen` cannot encode names
+    /// such as `DC=com,DC=example`. `named` inserts the real name.
     nameless: rcgen::Issuer<'static, Key>,
 }
 
 fn damaged(_: der::Error) -> String {
-    "it is damaged, or no X.509 certificate: copy it again".into()
+    "it is damaged, or is not an X.509 certificate: copy it again".into()
 }
 
 impl Issuer {
@@ -94,19 +101,25 @@ impl Issuer {
         issuer.check_purpose().map(|()| issuer)
     }
 
-    /// Checks what OpenSSL demands of a CA. rustls takes any certificate that it is told to trust.
+    /// Checks the extensions that OpenSSL requires of a CA. rustls is no help here, because it
+    /// accepts any certificate as a trust anchor.
     fn check_purpose(&self) -> Result<(), String> {
         let content = &self.content;
         let constraints = content.get_extension::<BasicConstraints>().map_err(damaged)?;
-        if !constraints.map_or(content.version() == Version::V1, |(_, constraints)| constraints.ca) {
-            return Err("it is no CA: make it with `basicConstraints=critical,CA:TRUE`".into());
+        let is_ca = constraints.map_or(content.version() == Version::V1, |(_, constraints)| constraints.ca);
+        if !is_ca {
+            return Err("it is not a CA certificate: create it with `basicConstraints=critical,CA:TRUE`".into());
         }
         if content.get_extension::<KeyUsage>().map_err(damaged)?.is_some_and(|(_, usage)| !usage.key_cert_sign()) {
-            return Err("it may not sign certificates: make it with `keyUsage=keyCertSign,cRLSign`".into());
+            return Err(
+                "it is not permitted to sign certificates: create it with `keyUsage=keyCertSign,cRLSign`".into()
+            );
         }
         let purposes = content.get_extension::<ExtendedKeyUsage>().map_err(damaged)?;
         if purposes.is_some_and(|(_, all)| !all.0.contains(&ID_KP_SERVER_AUTH) || !all.0.contains(&ID_KP_CLIENT_AUTH)) {
-            return Err("it is not meant for both servers and clients: make it without `extendedKeyUsage`".into());
+            return Err(
+                "it does not permit both server and client authentication: create it without `extendedKeyUsage`".into(),
+            );
         }
         Ok(())
     }
@@ -118,7 +131,11 @@ impl Issuer {
             return Err(format!("the CA is not valid before {}: is the clock right?", validity.not_before));
         }
         if now > validity.not_after.to_system_time() {
-            return Err(format!("the CA has expired at {}: make another with --new-authority", validity.not_after));
+            return Err(format!(
+                "the CA has expired (valid until {}): create a new one with \
+                                --new-authority",
+                validity.not_after
+            ));
         }
         Ok(())
     }
@@ -127,31 +144,33 @@ impl Issuer {
         self.content.subject()
     }
 
-    /// The certificate of the CA, in the form PEM.
+    /// Returns the CA's certificate in PEM format.
     pub(super) fn text(&self) -> String {
         encode("CERTIFICATE", self.certificate.to_vec())
     }
 
-    /// What a revocation list must name as the key that has signed it.
+    /// Returns the identifier by which a revocation list refers to the CA's key.
     pub(super) fn key_id(&self) -> KeyIdMethod {
         self.key_id.clone()
     }
 
-    /// A certificate for `key`, in the form PEM.
+    /// Signs a certificate for `key`, and returns it in PEM format.
     pub(super) fn certificate(&self, params: &CertificateParams, key: &KeyPair) -> Result<String, String> {
         self.named("CERTIFICATE", params.signed_by(key, &self.nameless).map_err(|error| error.to_string())?.der())
     }
 
-    /// A revocation list, in the form PEM.
+    /// Signs a revocation list, and returns it in PEM format.
     pub(super) fn list(&self, params: &CertificateRevocationListParams) -> Result<String, String> {
         self.named("X509 CRL", params.signed_by(&self.nameless).map_err(|error| error.to_string())?.der())
     }
 
-    /// Puts the name of the CA into what `rcgen` has made, and signs that again.
+    /// Sets the CA as the issuer of the certificate or list `der`, signs it again, and returns it
+    /// as a PEM block with this `label`.
     fn named(&self, label: &str, der: &[u8]) -> Result<String, String> {
         let sign = |message: &[u8]| self.nameless.key().signer.sign(message).ok();
-        let named = Signed::read(der).and_then(|made| made.issued_by(&Signed::read(&self.certificate)?, sign));
-        named.map(|der| encode(label, der)).map_err(|error| error.to_string())
+        let reissued =
+            Signed::read(der).and_then(|original| original.issued_by(&Signed::read(&self.certificate)?, sign));
+        reissued.map(|der| encode(label, der)).map_err(|error| error.to_string())
     }
 }
 

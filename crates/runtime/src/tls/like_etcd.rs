@@ -1,5 +1,5 @@
-//! The checks of a caller's certificate that etcd makes and rustls does not. They run after the
-//! handshake, at a node with etcd's flags.
+//! Checks of a client certificate that etcd makes and rustls does not. They run after the
+//! handshake, on nodes that were started with etcd's flags.
 
 use super::files::lists_now;
 use super::material::{self, Chain};
@@ -15,29 +15,36 @@ use x509_cert::der::oid::db::rfc5280::{ANY_EXTENDED_KEY_USAGE, ID_KP_CLIENT_AUTH
 use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage};
 use x509_cert::{Certificate, Version};
 
-/// How many intermediate CAs may be below `ca`. `None` if it cannot vouch for a caller now.
+/// Returns the maximum number of intermediate CAs that `ca` permits below itself. Returns `None` if
+/// `ca` may not sign client certificates, or is not valid at the current time.
 fn intermediates_max(ca: &[u8]) -> Option<usize> {
     #[allow(clippy::disallowed_methods, reason = "certificates are valid by the clock")]
     let now = SystemTime::now();
     let certificate = Certificate::from_der(ca).ok()?;
     let ca = certificate.tbs_certificate();
-    let constraints = ca.get_extension::<BasicConstraints>().ok()?.map(|(_, it)| it);
-    let purposes = ca.get_extension::<ExtendedKeyUsage>().ok()?.map(|(_, it)| it.0);
-    let may_sign = constraints.as_ref().map_or(ca.version() == Version::V1, |it| it.ca)
-        && ca.get_extension::<KeyUsage>().ok()?.is_none_or(|(_, usage)| usage.key_cert_sign())
-        && purposes.is_none_or(|all| all.contains(&ID_KP_CLIENT_AUTH) || all.contains(&ANY_EXTENDED_KEY_USAGE))
-        && (ca.validity().not_before.to_system_time()..=ca.validity().not_after.to_system_time()).contains(&now);
-    may_sign.then(|| constraints.and_then(|it| it.path_len_constraint).map_or(usize::MAX, usize::from))
+    let constraints = ca.get_extension::<BasicConstraints>().ok()?.map(|(_, constraints)| constraints);
+    let purposes = ca.get_extension::<ExtendedKeyUsage>().ok()?.map(|(_, usage)| usage.0);
+    let is_ca = constraints.as_ref().map_or(ca.version() == Version::V1, |constraints| constraints.ca);
+    let signs_certificates = ca.get_extension::<KeyUsage>().ok()?.is_none_or(|(_, usage)| usage.key_cert_sign());
+    let allows_clients =
+        purposes.is_none_or(|all| all.contains(&ID_KP_CLIENT_AUTH) || all.contains(&ANY_EXTENDED_KEY_USAGE));
+    let validity = ca.validity().not_before.to_system_time()..=ca.validity().not_after.to_system_time();
+    let may_sign = is_ca && signs_certificates && allows_clients && validity.contains(&now);
+    may_sign
+        .then(|| constraints.and_then(|constraints| constraints.path_len_constraint).map_or(usize::MAX, usize::from))
 }
 
+/// Returns whether `certificate` names `ca` as its issuer. Does not check the signature.
 fn names_issuer(certificate: &[u8], ca: &[u8]) -> bool {
-    let issuer = Signed::read(certificate).and_then(|it| it.issuer());
+    let issuer = Signed::read(certificate).and_then(|signed| signed.issuer());
     issuer.is_ok_and(|issuer| Signed::read(ca).and_then(|ca| ca.subject()).is_ok_and(|subject| subject == issuer))
 }
 
-/// Applies the validity and the constraints of the trusted CAs themselves, which rustls ignores.
+/// Checks the validity periods and the constraints of the trusted CAs themselves, which rustls
+/// ignores.
 pub(super) fn check_cas(roots: &Chain, chain: &Chain) -> Result<(), String> {
-    // A certificate that is trusted itself needs no CA, as with cert-manager's self-signed issuer.
+    // A certificate that is itself a trust anchor needs no CA. cert-manager's self-signed issuer
+    // creates such certificates.
     if chain.first().is_some_and(|own| roots.contains(own)) {
         return Ok(());
     }
@@ -45,18 +52,19 @@ pub(super) fn check_cas(roots: &Chain, chain: &Chain) -> Result<(), String> {
         return Ok(());
     }
     for root in roots {
-        let Some(most) = intermediates_max(root) else { continue };
-        // A client may send further CAs, and in any order.
+        let Some(depth_max) = intermediates_max(root) else { continue };
+        // A client may send extra CA certificates, in any order. Build a path that respects the
+        // root's limit on intermediates.
         let mut unused =
             Vec::from_iter(chain.iter().skip(1).filter(|ca| *ca != root && intermediates_max(ca).is_some()));
         let mut path = Vec::from_iter(chain.first().cloned());
-        if unused.len() <= most {
+        if unused.len() <= depth_max {
             path.extend(unused.drain(..).cloned());
         }
-        while path.len() <= most
-            && let Some(at) = unused.iter().position(|ca| path.last().is_some_and(|last| names_issuer(last, ca)))
+        while path.len() <= depth_max
+            && let Some(index) = unused.iter().position(|ca| path.last().is_some_and(|last| names_issuer(last, ca)))
         {
-            path.push(unused.remove(at).clone());
+            path.push(unused.remove(index).clone());
         }
         let verifier = material::client_verifier(slice::from_ref(root), &Default::default(), true)?;
         if material::check(verifier.as_ref(), &path).is_ok() {
@@ -68,7 +76,8 @@ pub(super) fn check_cas(roots: &Chain, chain: &Chain) -> Result<(), String> {
         .into())
 }
 
-/// Refuses a serial number that `file` lists at this moment, whichever CA has issued it. Blocks.
+/// Fails if a revocation list in `file` has the serial number of a certificate in `chain`,
+/// regardless of the issuer. Reads the file on every call, so it blocks.
 pub(super) fn check_revoked(file: &Path, chain: &Chain) -> Result<(), String> {
     let lists = lists_now(file);
     let mut serials = chain.iter().filter_map(|certificate| Signed::read(certificate).ok()?.serial().ok());
@@ -78,11 +87,13 @@ pub(super) fn check_revoked(file: &Path, chain: &Chain) -> Result<(), String> {
     Ok(())
 }
 
-/// Refuses a peer whose certificate names only other addresses than the one that it calls `from`.
-/// DNS names are not resolved, so that an outage of the name server cannot partition a cluster.
+/// Rejects a peer if its certificate lists IP addresses, but not the address `from` that it
+/// connects from. A certificate that also has a DNS name is accepted (`localhost` only from a
+/// loopback address). DNS names are not resolved, so that an outage of the name server cannot
+/// partition a cluster.
 pub(super) fn check_source(chain: &Chain, from: IpAddr) -> Result<(), String> {
     let Some(certificate) = chain.first() else { return Ok(()) };
-    let Content { names, addresses, .. } = Content::of(certificate)?;
+    let Content { names, addresses, .. } = Content::parse(certificate)?;
     let from = from.to_canonical();
     if addresses.is_empty()
         || addresses.iter().any(|address| address.to_canonical() == from)
@@ -96,9 +107,9 @@ pub(super) fn check_source(chain: &Chain, from: IpAddr) -> Result<(), String> {
     ))
 }
 
-/// Whether a DNS name in the certificate resolves to `address`.
+/// Returns whether a DNS name in the certificate resolves to `address`.
 pub(super) async fn has_name_for(chain: &Chain, address: IpAddr) -> bool {
-    let Some(Ok(Content { names, .. })) = chain.first().map(|certificate| Content::of(certificate)) else {
+    let Some(Ok(Content { names, .. })) = chain.first().map(|certificate| Content::parse(certificate)) else {
         return false;
     };
     for name in names.iter().filter(|name| !name.starts_with('*')) {

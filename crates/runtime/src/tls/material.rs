@@ -1,5 +1,5 @@
-//! A node's TLS material: its certificate, its key and the CAs that it trusts. All parts come from
-//! one read of the files, so they are consistent.
+//! A node's TLS credentials: its certificate, its key and the CAs that it trusts. All parts come
+//! from one read of the files, so they are consistent.
 
 use super::files::{INCOMING, OUTGOING, Pair, Texts};
 use super::names::{self, Content};
@@ -22,23 +22,23 @@ use tokio_rustls::rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, ServerConfig, SignatureScheme,
 };
 
-/// Which node this is.
+/// The identity of the local node, and the TLS rules that it applies.
 #[derive(Clone, Debug)]
-pub(crate) struct Node {
+pub(crate) struct LocalNode {
     pub(crate) cluster: String,
     pub(crate) number: u64,
-    /// The host at which others reach it.
+    /// The host at which other nodes reach this node.
     pub(crate) host: String,
     pub(crate) rules: TlsRules,
 }
 
-impl Node {
-    /// The names that its certificate may have.
+impl LocalNode {
+    /// Returns the names that peers accept in this node's certificate.
     fn names(&self) -> Vec<ServerName<'static>> {
         self.accepted_names(self.number, Some(&self.host))
     }
 
-    /// The names that the certificate of node `number` in its cluster may have.
+    /// Returns the names that are accepted in the certificate of node `number` of this cluster.
     pub(super) fn accepted_names(&self, number: u64, host: Option<&str>) -> Vec<ServerName<'static>> {
         let mut names = node_names(&self.cluster, number, host);
         names.extend(self.rules.shared_name.clone().and_then(|name| ServerName::try_from(name).ok()));
@@ -46,59 +46,76 @@ impl Node {
     }
 }
 
-/// The names by which node `number` may be known.
+/// Returns the names that identify node `number`: its generated DNS name and, if known, its host.
 pub(super) fn node_names(cluster: &str, number: u64, host: Option<&str>) -> Vec<ServerName<'static>> {
     let host = host.map(|host| host.trim_matches(['[', ']']).to_owned());
     let names = [Some(names::of_node(cluster, number)), host];
     names.into_iter().flatten().filter_map(|name| ServerName::try_from(name).ok()).collect()
 }
 
-/// The certificates that somebody shows, and what this node makes of them.
+/// A certificate chain, starting with the certificate of its owner.
 pub(crate) type Chain = [CertificateDer<'static>];
 
+/// The TLS configurations and verifiers that are built from one version of a node's files.
 pub(crate) struct Credentials {
     chain: Vec<CertificateDer<'static>>,
-    /// The chain that it presents when it connects, if that is another one.
+    /// The chain that the node presents on outgoing connections, if it differs from `chain`.
     outgoing_chain: Option<Vec<CertificateDer<'static>>>,
     /// The CAs for nodes and for clients.
     pub(super) roots: Vec<CertificateDer<'static>>,
-    /// For connections that peers make.
+    /// The configuration for incoming connections from peers.
     pub(super) of_peers: Option<Arc<ServerConfig>>,
-    /// For connections to peers, and the check of what they show.
-    to_peers: Option<(ClientConfig, Arc<WebPkiServerVerifier>)>,
-    /// Checks the certificates of nodes and of users when they connect.
+    /// The configuration for outgoing connections to peers. `None` if there is no CA for nodes.
+    to_peers: Option<PeerDialConfig>,
+    /// Verifies the certificates of nodes that connect.
     peers_verifier: Option<Arc<dyn ClientCertVerifier>>,
+    /// Verifies the certificates of users that connect.
     users_verifier: Option<Arc<dyn ClientCertVerifier>>,
     revoked: Arc<Revoked>,
     skips_verification: bool,
-    /// For connections of clients.
+    /// The configuration for incoming connections from clients.
     pub(super) of_clients: Arc<ServerConfig>,
-    /// For questions to other nodes over HTTP.
+    /// The configuration for HTTPS requests to other nodes.
     #[cfg(feature = "server")]
     pub(super) questions: ureq::tls::TlsConfig,
-    /// Each certificate in the files, with the name of the option.
-    pub(super) certificates: Vec<(&'static str, PathBuf, Content)>,
+    /// The certificates whose expiry is monitored. The node's own certificate comes first.
+    pub(super) certificates: Vec<MonitoredCertificate>,
 }
 
-/// Builds the verifier for client certificates, or `None` if there is no CA. Unless `must_show` is
-/// set, it also accepts connections without a certificate.
+/// The configuration for connecting to peers, and the verifier of their server certificates.
+struct PeerDialConfig {
+    config: ClientConfig,
+    verifier: Arc<WebPkiServerVerifier>,
+}
+
+/// A certificate in one of the node's files.
+pub(super) struct MonitoredCertificate {
+    /// The option that names the file.
+    pub(super) option: &'static str,
+    pub(super) path: PathBuf,
+    pub(super) content: Content,
+}
+
+/// Builds the verifier for client certificates, or `None` if there is no CA. Unless
+/// `requires_certificate` is set, the verifier also accepts connections without a certificate.
 pub(super) fn client_verifier(
     authorities: &Chain,
     revoked: &Arc<Revoked>,
-    must_show: bool,
+    requires_certificate: bool,
 ) -> Result<Option<Arc<dyn ClientCertVerifier>>, String> {
     if authorities.is_empty() {
         return Ok(None);
     }
     let builder = WebPkiClientVerifier::builder_with_provider(root_store(authorities)?, provider());
-    let builder = if must_show { builder } else { builder.allow_unauthenticated() };
+    let builder = if requires_certificate { builder } else { builder.allow_unauthenticated() };
     let verifier = builder.build().map_err(|error| error.to_string())?;
     Ok(Some(Arc::new(UnlessRevoked { verifier, revoked: revoked.clone() })))
 }
 
 impl Credentials {
-    /// Makes everything from the files of `node`. An error begins with the option that is wrong.
-    pub(super) fn new(options: &TlsOptions, texts: &Texts, node: &Node) -> Result<Credentials, String> {
+    /// Builds and validates the credentials of `node` from the contents of its files. An error
+    /// begins with the name of the option at fault.
+    pub(super) fn new(options: &TlsOptions, texts: &Texts, node: &LocalNode) -> Result<Credentials, String> {
         let incoming = texts.pair(INCOMING)?;
         let outgoing_options = if node.rules.outgoing.is_some() { OUTGOING } else { INCOMING };
         let outgoing = texts.pair(outgoing_options)?;
@@ -111,10 +128,10 @@ impl Credentials {
         if !node.rules.has_system_cas {
             monitored.extend([("ca", &roots), ("client_ca", &client_roots)]);
         }
-        for (option, all) in monitored {
-            for certificate in all {
-                let content = Content::of(certificate).map_err(|why| texts.wrong(option, why))?;
-                certificates.push((option, texts.path(option).to_owned(), content));
+        for (option, file_certificates) in monitored {
+            for certificate in file_certificates {
+                let content = Content::parse(certificate).map_err(|why| texts.option_error(option, why))?;
+                certificates.push(MonitoredCertificate { option, path: texts.path(option).to_owned(), content });
             }
         }
         texts.check_pair(&incoming, INCOMING)?;
@@ -123,15 +140,16 @@ impl Credentials {
         }
         let Pair { chain, key } = incoming;
         let revoked = Revoked::new(texts.revocation_lists()?, roots.iter().chain(&client_roots).chain(&chain[1..]));
-        let revoked = Arc::new(revoked.map_err(|why| texts.wrong("revoked", why))?);
-        let mut peers_verifier = client_verifier(&roots, &revoked, true).map_err(|why| texts.wrong("ca", why))?;
+        let revoked = Arc::new(revoked.map_err(|why| texts.option_error("revoked", why))?);
+        let mut peers_verifier =
+            client_verifier(&roots, &revoked, true).map_err(|why| texts.option_error("ca", why))?;
         if let Some(verifier) = peers_verifier.take_if(|_| node.rules.accepts_server_certificates) {
             let verifier = Arc::new(ServerAsCaller { verifier, roots: root_store(&roots)? });
             peers_verifier = Some(Arc::new(UnlessRevoked { verifier, revoked: revoked.clone() }));
         }
         let users_verifier =
-            client_verifier(&client_roots, &revoked, true).map_err(|why| texts.wrong("client_ca", why))?;
-        let wrong_key = |error: Error| texts.wrong("certificate", of_refused(&error));
+            client_verifier(&client_roots, &revoked, true).map_err(|why| texts.option_error("client_ca", why))?;
+        let wrong_key = |error: Error| texts.option_error("certificate", of_refused(&error));
         let TlsRules { skips_verification, requires_client_certificate, .. } = node.rules;
         let of_peers = match &peers_verifier {
             None => None,
@@ -146,37 +164,38 @@ impl Credentials {
         };
         if requires_client_certificate && (client_roots.is_empty() || options.clients != TlsMode::Required) {
             return Err(
-                "client_ca: to demand certificates of clients, it must be set, and `clients` be \"required\"".into()
+                "client_ca: to require client certificates, set this option, and set `clients` to \"required\"".into(),
             );
         }
         let (suites, versions) = rules::for_clients(&node.rules).map_err(|why| format!("clients: {why}"))?;
         let config = ServerConfig::builder_with_provider(suites).with_protocol_versions(&versions);
         let config = config.map_err(|error| error.to_string())?;
-        // Nodes ask each other over HTTP, and show their certificates there, too.
-        let all: Vec<_> = roots.iter().chain(&client_roots).cloned().collect();
-        let config = match client_verifier(&all, &revoked, requires_client_certificate)?.filter(|_| !skips_verification)
-        {
-            Some(verifier) => config.with_client_cert_verifier(verifier),
-            None => config.with_no_client_auth(),
-        };
+        // Nodes also send HTTP requests to each other's client port, with their node certificates.
+        let all_roots: Vec<_> = roots.iter().chain(&client_roots).cloned().collect();
+        let config =
+            match client_verifier(&all_roots, &revoked, requires_client_certificate)?.filter(|_| !skips_verification) {
+                Some(verifier) => config.with_client_cert_verifier(verifier),
+                None => config.with_no_client_auth(),
+            };
         let mut of_clients =
             without_resumption(config.with_single_cert(chain.clone(), key.clone_key()).map_err(wrong_key)?);
-        // A proxy offers both, and can pass gRPC on only over HTTP/2.
+        // Prefer HTTP/2: a proxy offers both versions, but can forward gRPC only over HTTP/2.
         of_clients.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         let to_peers = if roots.is_empty() {
             None
         } else {
             let builder = WebPkiServerVerifier::builder_with_provider(root_store(&roots)?, provider());
-            let verifier = builder.build().map_err(|error| texts.wrong("ca", error.to_string()))?;
+            let verifier = builder.build().map_err(|error| texts.option_error("ca", error.to_string()))?;
             let config = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]);
             let config = config.map_err(|error| error.to_string())?.with_webpki_verifier(verifier.clone());
             let config = config.with_client_auth_cert(outgoing.chain.clone(), outgoing.key.clone_key());
-            let mut config = config.map_err(|error| texts.wrong(outgoing_options.certificate, of_refused(&error)))?;
+            let mut config =
+                config.map_err(|error| texts.option_error(outgoing_options.certificate, of_refused(&error)))?;
             config.resumption = Resumption::disabled();
-            Some((config, verifier))
+            Some(PeerDialConfig { config, verifier })
         };
-        let material = Credentials {
-            roots: all,
+        let credentials = Credentials {
+            roots: all_roots,
             of_peers,
             to_peers,
             peers_verifier,
@@ -191,27 +210,30 @@ impl Credentials {
             certificates,
         };
         if options.peers != TlsMode::Off && !node.rules.starts_untrusted {
-            material.check_own(node)?;
+            credentials.check_own(node)?;
         }
-        Ok(material)
+        Ok(credentials)
     }
 
-    /// Checks that peers will believe this node.
-    pub(super) fn check_own(&self, node: &Node) -> Result<(), String> {
-        let wrong = |option: &str, why: String| {
-            let path = self.certificates.iter().find(|(other, ..)| *other == option).map(|(_, path, _)| path);
+    /// Checks that peers will accept this node's certificates, both as a server and as a client.
+    pub(super) fn check_own(&self, node: &LocalNode) -> Result<(), String> {
+        let option_error = |option: &str, why: String| {
+            let path =
+                self.certificates.iter().find(|monitored| monitored.option == option).map(|monitored| &monitored.path);
             format!("{option}: {}: {why}", path.map(|path| path.display().to_string()).unwrap_or_default())
         };
-        self.check_server(&self.chain, &node.names()).map_err(|why| wrong(INCOMING.certificate, why))?;
+        self.check_server(&self.chain, &node.names()).map_err(|why| option_error(INCOMING.certificate, why))?;
         match &self.outgoing_chain {
-            Some(chain) => self.check_peer(chain).map_err(|why| wrong(OUTGOING.certificate, why)),
-            None => self.check_peer(&self.chain).map_err(|why| wrong(INCOMING.certificate, why)),
+            Some(chain) => self.check_peer(chain).map_err(|why| option_error(OUTGOING.certificate, why)),
+            None => self.check_peer(&self.chain).map_err(|why| option_error(INCOMING.certificate, why)),
         }
     }
 
-    /// Fails if the node's own certificate is not valid at `now`, whoever has signed it.
+    /// Fails if the node's own certificate is not valid at `now`. Does not check the issuer.
     pub(super) fn check_time(&self, now: SystemTime) -> Result<(), String> {
-        let Some((option, path, own)) = self.certificates.first() else { return Ok(()) };
+        let Some(MonitoredCertificate { option, path, content: own }) = self.certificates.first() else {
+            return Ok(());
+        };
         if (own.begins..=own.ends).contains(&now) {
             return Ok(());
         }
@@ -221,10 +243,12 @@ impl Credentials {
 
     /// Verifies a peer's server certificate, which must match one of `names`.
     pub(crate) fn check_server(&self, chain: &Chain, names: &[ServerName<'static>]) -> Result<(), String> {
-        let Some((_, verifier)) = &self.to_peers else { return Err("there is no CA for nodes".into()) };
-        let any = self.any_name(verifier, names);
-        let (first, rest) = chain.split_first().ok_or("there is none")?;
-        in_words(any.check(first, rest, &[], UnixTime::now()))
+        let Some(PeerDialConfig { verifier, .. }) = &self.to_peers else {
+            return Err("no CA for nodes is configured".into());
+        };
+        let name_verifier = self.any_name(verifier, names);
+        let (first, rest) = chain.split_first().ok_or("no certificate was presented")?;
+        in_words(name_verifier.check(first, rest, &[], UnixTime::now()))
     }
 
     fn any_name(&self, verifier: &Arc<WebPkiServerVerifier>, names: &[ServerName<'static>]) -> AnyName {
@@ -247,26 +271,21 @@ impl Credentials {
         self.chain.clone()
     }
 
-    /// The configuration for a connection to a node that must have one of `names`.
+    /// Returns the configuration for connecting to a peer whose certificate must have one of
+    /// `names`.
     pub(super) fn to_peer(&self, names: &[ServerName<'static>]) -> Option<ClientConfig> {
-        let (config, verifier) = self.to_peers.as_ref()?;
+        let PeerDialConfig { config, verifier } = self.to_peers.as_ref()?;
         let mut config = config.clone();
         let verifier = self.any_name(verifier, names);
         config.dangerous().set_certificate_verifier(Arc::new(verifier));
         Some(config)
     }
-
-    /// All certificates, each with its option, its file, its subject and the days that are left.
-    pub(super) fn days(&self, now: SystemTime) -> impl Iterator<Item = (&'static str, &PathBuf, &str, u64)> {
-        self.certificates
-            .iter()
-            .map(move |(option, path, content)| (*option, path, &*content.subject, content.days(now)))
-    }
 }
 
+/// Verifies `chain` as a client certificate at the current time.
 pub(super) fn check(verifier: Option<&Arc<dyn ClientCertVerifier>>, chain: &Chain) -> Result<(), String> {
-    let verifier = verifier.ok_or("there is no CA for it")?;
-    let (first, rest) = chain.split_first().ok_or("there is none")?;
+    let verifier = verifier.ok_or("no CA is configured to verify it")?;
+    let (first, rest) = chain.split_first().ok_or("no certificate was presented")?;
     in_words(verifier.verify_client_cert(first, rest, UnixTime::now()))
 }
 
@@ -274,7 +293,8 @@ fn in_words<T>(checked: Result<T, Error>) -> Result<(), String> {
     checked.map(drop).map_err(|error| of_refused(&error))
 }
 
-/// Whether a certificate that was checked before has one of `names`.
+/// Returns whether `certificate` is valid for one of `names`. The caller must have verified its
+/// signature.
 pub(super) fn has_name(certificate: &CertificateDer<'_>, names: &[ServerName<'static>]) -> bool {
     let Ok(certificate) = ParsedCertificate::try_from(certificate) else { return false };
     names.iter().any(|name| verify_server_name(&certificate, name).is_ok())
@@ -288,12 +308,13 @@ fn without_resumption(mut config: ServerConfig) -> ServerConfig {
     config
 }
 
-/// Checks the certificate of a server, which may have any of several names.
+/// Verifies a server certificate, and accepts it if it is valid for any of several names.
 #[derive(Debug)]
 struct AnyName {
     verifier: Arc<WebPkiServerVerifier>,
     revoked: Arc<Revoked>,
-    /// `None` if the operator wants encryption alone, and any certificate will do.
+    /// The accepted names. `None` if verification is turned off, so that any certificate is
+    /// accepted.
     names: Option<Vec<ServerName<'static>>>,
 }
 
@@ -301,20 +322,21 @@ impl AnyName {
     fn check(
         &self,
         certificate: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let Some(names) = &self.names else { return Ok(ServerCertVerified::assertion()) };
-        // The last name is the host, which any CA can certify. So its error has the best remedy.
-        let mut last = None;
+        // Report the error for the last name. That name is the host, which any CA can certify, so
+        // its error suggests the most practical remedy.
+        let mut last_error = None;
         for name in names {
-            match self.verifier.verify_server_cert(certificate, others, name, ocsp, now) {
-                Ok(verified) => return self.revoked.check(certificate, others).map(|()| verified),
-                Err(error) => last = Some(error),
+            match self.verifier.verify_server_cert(certificate, intermediates, name, ocsp, now) {
+                Ok(verified) => return self.revoked.check(certificate, intermediates).map(|()| verified),
+                Err(error) => last_error = Some(error),
             }
         }
-        Err(last.unwrap_or_else(|| Error::General("the node has no name".into())))
+        Err(last_error.unwrap_or_else(|| Error::General("the node has no name".into())))
     }
 }
 
@@ -322,12 +344,12 @@ impl ServerCertVerifier for AnyName {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         _: &ServerName<'_>,
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.check(certificate, others, ocsp, now)
+        self.check(certificate, intermediates, ocsp, now)
     }
 
     super::rules::delegate_signatures!();

@@ -4,13 +4,13 @@
 //! |---|---|
 //! | `files.rs` | reads certificates, keys and revocation lists |
 //! | `names.rs` | maps certificates to nodes and users |
-//! | `material.rs` | builds the TLS configurations, and verifies certificates |
-//! | `rules.rs` | limits cipher suites, and the names of callers |
-//! | `like_etcd.rs` | makes etcd's further checks of a caller's certificate |
+//! | `credentials.rs` | builds the TLS configurations, and verifies certificates |
+//! | `rules.rs` | restricts cipher suites, and the names in client certificates |
+//! | `like_etcd.rs` | makes etcd's additional checks of a client certificate |
 //! | `server_as_caller.rs` | accepts a peer that has only a server certificate |
-//! | `https.rs` | asks other nodes over HTTPS |
+//! | `https.rs` | sends HTTPS requests to other nodes |
 //! | `secured.rs` | a plain or encrypted connection |
-//! | `shown.rs` | re-verifies the certificates of open connections |
+//! | `presented_chain.rs` | re-verifies the certificates of open connections |
 //! | `revocation.rs` | decides whether a certificate is revoked |
 //! | `signed.rs` | reads and signs the DER of certificates and revocation lists |
 //! | `issuer.rs` | signs as a CA |
@@ -59,7 +59,7 @@ use crate::options::{Options, TlsMode, TlsOptions, TlsRules, split};
 use crate::telemetry::{group, log_throttle, metrics};
 use crate::util::mutex::Mutex;
 use files::Texts;
-use material::Node;
+use material::{LocalNode, MonitoredCertificate};
 #[cfg(feature = "server")]
 pub use paxos_client::tls as agent;
 use std::collections::BTreeMap;
@@ -78,19 +78,19 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 #[cfg(feature = "server")]
 use ureq::{config::ConfigBuilder, typestate::AgentScope};
 
-/// The time that a handshake may take once it has begun.
+/// The timeout for a handshake, counted from its first bytes.
 const HANDSHAKE_TIME: Duration = Duration::from_secs(5);
-/// How often the files are compared with what was read of them.
+/// How often the TLS files are checked for changes.
 const LOOK_AGAIN: Duration = Duration::from_secs(10);
-/// From this many days before the end of a certificate on, the node warns.
+/// The node warns about a certificate that expires within this many days.
 #[doc(hidden)]
 pub const WARN_DAYS: u64 = 30;
-/// The time between two such warnings.
+/// The interval between repeated warnings about expiring or unusable certificates.
 const WARN_AGAIN: Duration = Duration::from_secs(24 * 3600);
 
-/// What is logged of new files that cannot be used.
-const UNUSABLE: &str = "the new certificates cannot be used, and the old ones stay";
-/// Asks all nodes of this process to read their certificates at once.
+/// The log message for changed files that fail validation.
+const UNUSABLE: &str = "the new certificates cannot be used, so the old ones stay in use";
+/// Signals all nodes in this process to reload their certificates immediately.
 static ASKED: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
 
 /// Tells all nodes in this process to reload their certificates now. Returns whether any node uses
@@ -99,29 +99,31 @@ pub fn read_again() -> bool {
     ASKED.send(()).is_ok()
 }
 
-/// How a connection of a client begins.
+/// The result of accepting a connection.
 #[doc(hidden)]
 pub enum Incoming<S> {
+    /// The connection may be used. It is encrypted, or the mode allows plain connections.
     Secured(Secured<S>),
-    /// The client does not encrypt the connection, and must.
+    /// The other side does not use TLS, although TLS is required.
     Refused(Secured<S>),
 }
 
-/// The certificates of a node, and whom it believes.
+/// A node's TLS state: its certificates, the CAs that it trusts, and the result of the last reload.
 #[doc(hidden)]
 pub struct Tls {
-    /// For metrics, since any thread may reload the files.
+    /// The metrics group of the node. It is stored here because any thread may reload the files.
     group: Option<Arc<str>>,
-    /// Sizes the buffers of connections.
+    /// The memory quota, which limits the buffer size of each connection.
     memory: Option<Gauge>,
     options: TlsOptions,
-    node: Node,
+    node: LocalNode,
+    /// The credentials in use. Subscribers are notified of each reload.
     present: watch::Sender<Arc<Credentials>>,
-    /// What the files had when they were last read, even if that could not be used.
+    /// The contents of the files at the last read, even if they failed validation.
     seen: Mutex<Texts>,
-    /// Why the files could not be read the last time.
+    /// The error of the last attempt to read the files, if it failed.
     unreadable: Mutex<Option<String>>,
-    /// Why what was seen last cannot be used; `None` if it is in use.
+    /// Why the files that were read last failed validation. `None` if they are in use.
     unusable: Mutex<Option<String>>,
 }
 
@@ -132,18 +134,19 @@ impl fmt::Debug for Tls {
 }
 
 impl Tls {
-    /// Each client that reads nothing keeps this much.
+    /// Returns the limit on a connection's send buffer. A client that stops reading holds this much
+    /// memory.
     fn buffer_bytes(&self) -> usize {
-        let most = 64 << 10;
-        self.memory.map_or(most, |memory| memory.share(shares::TLS_BUFFER, most).max(17 << 10))
+        let bytes_max = 64 << 10;
+        self.memory.map_or(bytes_max, |memory| memory.share(shares::TLS_BUFFER, bytes_max).max(17 << 10))
     }
 
-    /// Reads the files that `options` name. An error begins with the option that is wrong.
-    pub(crate) fn open(options: &TlsOptions, node: Node) -> Result<Tls, String> {
+    /// Reads the files that `options` name. An error begins with the name of the option at fault.
+    pub(crate) fn open(options: &TlsOptions, node: LocalNode) -> Result<Tls, String> {
         let options = options.of_node(node.number);
-        let wrong = |why| format!("tls.{why}");
-        let texts = Texts::read(&options, &node.rules, None).map_err(wrong)?;
-        let present = Credentials::new(&options, &texts, &node).map_err(wrong)?;
+        let with_prefix = |why| format!("tls.{why}");
+        let texts = Texts::read(&options, &node.rules, None).map_err(with_prefix)?;
+        let present = Credentials::new(&options, &texts, &node).map_err(with_prefix)?;
         if let Some(Err(why)) = node.rules.starts_untrusted.then(|| present.check_own(&node)) {
             log_throttle::warn("peers will refuse this member, so it can only serve alone", "own certificate", why);
         }
@@ -159,33 +162,33 @@ impl Tls {
         })
     }
 
-    /// What was read last.
+    /// Returns the credentials that are currently in use.
     pub(crate) fn present(&self) -> Arc<Credentials> {
         self.present.borrow().clone()
     }
 
-    /// What is demanded beside the signature of a CA.
+    /// Returns the requirements on certificates beyond the signature of a trusted CA.
     pub fn rules(&self) -> &TlsRules {
         &self.node.rules
     }
 
-    /// Whether connections between nodes are encrypted.
+    /// Returns the TLS mode for connections between nodes.
     pub(crate) fn peers(&self) -> TlsMode {
         self.options.peers
     }
 
-    /// Whether connections of clients are encrypted.
+    /// Returns the TLS mode for client connections.
     pub(crate) fn clients(&self) -> TlsMode {
         self.options.clients
     }
 
-    /// The certificate names accepted for peer `number`. `host` is the peer's host, if known from
-    /// the configuration or the log.
+    /// Returns the certificate names accepted for peer `number`. `host` is the peer's host, if
+    /// known from the configuration or the log.
     pub(crate) fn accepted_names(&self, number: u64, host: Option<&str>) -> Vec<ServerName<'static>> {
         self.node.accepted_names(number, host)
     }
 
-    /// Whether these certificates belong to peer `number`, whose address has this `host`.
+    /// Returns whether `chain` identifies peer `number`, whose address has this `host`.
     pub(crate) fn is_node(&self, chain: &Chain, number: u64, host: Option<&str>) -> bool {
         rules::stands_for_any_host(self.rules(), chain)
             || chain
@@ -193,19 +196,21 @@ impl Tls {
                 .is_some_and(|certificate| material::has_name(certificate, &self.accepted_names(number, host)))
     }
 
-    /// Whether these certificates belong to a peer at `host`.
+    /// Returns whether `chain` is valid for a peer at `host`.
     pub(crate) fn has_host(&self, chain: &Chain, host: &str) -> bool {
         rules::stands_for_any_host(self.rules(), chain) || rules::has_host(chain, host)
     }
 
-    /// Whether these certificates, which do not name a caller's advertised host, identify it by a
-    /// name that resolves to its address. etcd accepts that, and separate client certificates rely
-    /// on it if the peer URLs have IP addresses.
+    /// Returns whether a DNS name in `chain` resolves to `caller`, the IP address that a peer
+    /// connects from. This is the fallback for a certificate that does not name the peer's
+    /// advertised host. etcd has the same fallback, and separate client certificates rely on it if
+    /// the peer URLs contain IP addresses.
     pub(crate) async fn resolves_to_caller(&self, chain: &Chain, caller: IpAddr) -> bool {
         self.rules().outgoing.is_some() && like_etcd::has_name_for(chain, caller).await
     }
 
-    /// Applies the [`TlsRules`] to the certificates with which a caller has passed the handshake.
+    /// Applies the [`TlsRules`] to the certificate chain of an incoming connection, after the
+    /// handshake.
     async fn check_caller(&self, chain: Vec<CertificateDer<'static>>) -> Result<(), String> {
         rules::check_names(self.rules(), &chain)?;
         if !self.rules().checks_callers_like_etcd() || chain.is_empty() {
@@ -220,20 +225,21 @@ impl Tls {
         checked.await.map_err(|_| "the check of its certificate was interrupted")?
     }
 
-    /// Whether this node's certificate names the node, so that a peer need not know its host.
+    /// Returns whether this node's certificate has the node's generated DNS name, so that peers can
+    /// verify it without knowing its host.
     #[doc(hidden)]
     pub fn has_node_name(&self) -> bool {
         let present = self.present();
-        let own = present.certificates.iter().find(|(option, ..)| *option == "certificate");
-        own.is_some_and(|(.., content)| matches!(content.holder(&self.node.cluster), Holder::Node(_)))
+        let own = present.certificates.iter().find(|monitored| monitored.option == "certificate");
+        own.is_some_and(|own| matches!(own.content.holder(&self.node.cluster), Holder::Node(_)))
     }
 
-    /// Whom these certificates belong to.
+    /// Returns the node or user that `chain` identifies.
     pub(crate) fn holder(&self, chain: &Chain) -> Option<Holder> {
-        Some(names::Content::of(chain.first()?).ok()?.named_by(self.rules()).holder(&self.node.cluster))
+        Some(names::Content::parse(chain.first()?).ok()?.named_by(self.rules()).holder(&self.node.cluster))
     }
 
-    /// Takes a connection of a peer.
+    /// Accepts a connection from a peer, and verifies the peer's certificate.
     pub(crate) async fn accept_peer(&self, stream: TcpStream) -> Result<Secured<TcpStream>, String> {
         let config = self.present().of_peers.clone();
         let from = stream.peer_addr().map_err(|error| of_io(&error))?.ip();
@@ -245,12 +251,12 @@ impl Tls {
                 }
                 self.check_caller(chain).await.map(|()| stream)
             }
-            Incoming::Refused(_) => Err("it does not use TLS, and must".into()),
+            Incoming::Refused(_) => Err("the peer does not use TLS, which this node requires".into()),
         }
     }
 
-    /// Takes a connection of a client. One that offers both versions of HTTP gets HTTP/2, unless
-    /// this node `prefers_http1`.
+    /// Accepts a connection from a client. A client that offers both HTTP versions gets HTTP/2,
+    /// unless `prefers_http1` is set.
     #[doc(hidden)]
     pub async fn accept_client<S>(&self, stream: S, prefers_http1: bool) -> io::Result<Incoming<S>>
     where
@@ -260,15 +266,16 @@ impl Tls {
         if prefers_http1 {
             Arc::make_mut(&mut config).alpn_protocols.reverse();
         }
-        let welcomed = accept(stream, self.clients(), Some(config), self.buffer_bytes()).await?;
-        if let Incoming::Secured(stream) = &welcomed {
+        let incoming = accept(stream, self.clients(), Some(config), self.buffer_bytes()).await?;
+        if let Incoming::Secured(stream) = &incoming {
             let chain = stream.certificates().unwrap_or_default();
             self.check_caller(chain).await.map_err(io::Error::other)?;
         }
-        Ok(welcomed)
+        Ok(incoming)
     }
 
-    /// Encrypts a connection to a peer, which must have one of `names`.
+    /// Performs the TLS handshake on a connection to a peer, whose certificate must have one of
+    /// `names`.
     pub(crate) async fn connect(
         &self,
         stream: TcpStream,
@@ -283,20 +290,16 @@ impl Tls {
             .map_err(io::Error::other)
     }
 
-    /// A client for one request over HTTPS to the node at `address`.
+    /// Returns an HTTPS client for one request to the node at `address`.
     #[cfg(feature = "server")]
     pub(crate) fn agent(&self, address: &str, config: ConfigBuilder<AgentScope>) -> ureq::Agent {
-        https::agent(
-            &self.present(),
-            self.options.revoked.is_some() || self.rules().skips_verification,
-            address,
-            config,
-        )
+        let uses_own_connector = self.options.revoked.is_some() || self.rules().skips_verification;
+        https::agent(&self.present(), uses_own_connector, address, config)
     }
 
     /// Reloads the certificate files if they have changed: all of them, or none if one is unusable.
-    /// If `tells` is set, logs the result even if nothing changed.
-    fn look(&self, tells: bool) {
+    /// If `always_logs` is set, logs the result even if nothing changed.
+    fn look(&self, always_logs: bool) {
         let mut seen = self.seen.lock();
         let texts = match Texts::read(&self.options, self.rules(), Some(&seen)) {
             Ok(texts) => {
@@ -307,47 +310,53 @@ impl Tls {
             }
             Err(why) => {
                 *self.unreadable.lock() = Some(why.clone());
-                const WHAT: &str = "the certificates cannot be read, and stay as they were";
-                if tells {
-                    tracing::warn!(%why, "{WHAT}")
+                const UNREADABLE_MESSAGE: &str = "the certificates cannot be read, so the old ones stay in use";
+                if always_logs {
+                    tracing::warn!(%why, "{UNREADABLE_MESSAGE}")
                 } else {
-                    log_throttle::warn(WHAT, "certificates", why)
+                    log_throttle::warn(UNREADABLE_MESSAGE, "certificates", why)
                 }
                 return;
             }
         };
         let mut unusable = self.unusable.lock();
-        let is_same = *seen == texts;
-        // Files that could not be used are tried again, since the verdict depends on the time.
-        if is_same && unusable.is_none() {
-            if tells {
+        let is_unchanged = *seen == texts;
+        // Validate unusable files again even if they are unchanged: a certificate may have become
+        // valid since.
+        if is_unchanged && unusable.is_none() {
+            if always_logs {
                 tracing::info!("the certificates have not changed");
             }
             return;
         }
         #[allow(clippy::disallowed_methods, reason = "certificates are valid by the clock")]
         let now = SystemTime::now();
-        let material = Credentials::new(&self.options, &texts, &self.node).and_then(|material| {
+        let loaded = Credentials::new(&self.options, &texts, &self.node).and_then(|loaded| {
             if self.rules().starts_untrusted && self.present().check_own(&self.node).is_ok() {
-                material.check_own(&self.node)?;
+                loaded.check_own(&self.node)?;
             }
-            // A certificate that clients accept does not give way to one that they would refuse.
-            self.present().check_time(now).map_or(Ok(()), |()| material.check_time(now)).map(|()| material)
+            // Do not replace a currently valid certificate with one that is expired or not yet
+            // valid.
+            if self.present().check_time(now).is_ok() {
+                loaded.check_time(now)?;
+            }
+            Ok(loaded)
         });
-        match material {
-            Ok(material) => {
-                // What is gone must not be taken for something that ends soon.
-                for (option, _, subject, _) in self.present().days(SystemTime::UNIX_EPOCH) {
+        match loaded {
+            Ok(loaded) => {
+                // Clear the expiry gauges of the old certificates, or they would raise false
+                // alarms.
+                for old in &self.present().certificates {
                     group::within(self.group.clone(), || {
-                        metrics::set_certificate_days(self.node.number, option, subject, None)
+                        metrics::set_certificate_days(self.node.number, old.option, &old.content.subject, None)
                     });
                 }
-                self.present.send_replace(Arc::new(material));
+                self.present.send_replace(Arc::new(loaded));
                 *unusable = None;
                 tracing::info!("the certificates were read again");
             }
             Err(why) => {
-                if tells || !is_same || unusable.as_ref() != Some(&why) {
+                if always_logs || !is_unchanged || unusable.as_ref() != Some(&why) {
                     tracing::warn!(%why, "{UNUSABLE}");
                 }
                 *unusable = Some(why);
@@ -356,12 +365,13 @@ impl Tls {
         *seen = texts;
     }
 
-    /// Whether the files have something that cannot be used.
+    /// Returns whether the files that were read last failed validation.
     fn has_unusable(&self) -> bool {
         self.unusable.lock().is_some()
     }
 
-    /// Why the node uses other certificates than those in its files, which its next start reads.
+    /// Returns why the current files could not be loaded, if so. The node still runs with its
+    /// earlier certificates, but its next start will read these files.
     pub fn file_error(&self) -> Option<String> {
         [&self.unreadable, &self.unusable].iter().find_map(|why| why.lock().clone())
     }
@@ -371,27 +381,31 @@ impl Tls {
         self.options.is_required()
     }
 
-    /// The whole days until the first certificate expires, and the option that names its file.
+    /// Returns the number of whole days until the first certificate expires, and the option that
+    /// names its file.
     pub fn first_expiry(&self) -> Option<(u64, &'static str)> {
         #[allow(clippy::disallowed_methods, reason = "certificates end by the clock")]
         let now = SystemTime::now();
-        self.present().days(now).map(|(option, .., days)| (days, option)).min()
+        self.present().certificates.iter().map(|monitored| (monitored.content.days(now), monitored.option)).min()
     }
 
-    /// Tells how long each certificate is valid. Warns of those that end soon, if it is time.
-    fn tell_days(&self, warns: bool) {
+    /// Updates the expiry gauge of each certificate. If `should_warn` is set, also logs a warning
+    /// for each certificate that expires soon.
+    fn tell_days(&self, should_warn: bool) {
         #[allow(clippy::disallowed_methods, reason = "certificates end by the clock")]
         let now = SystemTime::now();
         let present = self.present();
-        let mut first: BTreeMap<_, u64> = BTreeMap::new();
-        for (option, path, subject, days) in present.days(now) {
-            // Two authorities may have one name. The gauge tells of the one that ends first.
-            first.entry((option, subject)).and_modify(|first| *first = days.min(*first)).or_insert(days);
-            if warns && days <= WARN_DAYS {
+        let mut earliest: BTreeMap<_, u64> = BTreeMap::new();
+        for MonitoredCertificate { option, path, content } in &present.certificates {
+            let subject = content.subject.as_str();
+            let days = content.days(now);
+            // Two CAs may have the same name. The gauge then shows the one that expires first.
+            earliest.entry((*option, subject)).and_modify(|earliest| *earliest = days.min(*earliest)).or_insert(days);
+            if should_warn && days <= WARN_DAYS {
                 tracing::warn!(file = %path.display(), subject, days, "a certificate expires soon, or has expired");
             }
         }
-        for ((option, subject), days) in first {
+        for ((option, subject), days) in earliest {
             group::within(self.group.clone(), || {
                 metrics::set_certificate_days(self.node.number, option, subject, Some(days))
             });
@@ -399,7 +413,7 @@ impl Tls {
     }
 }
 
-/// The certificates of node `number`, which others reach at `address`.
+/// Loads the TLS files of node `number`, which other nodes reach at `address`.
 #[doc(hidden)]
 pub fn open(
     config: &Options,
@@ -408,7 +422,7 @@ pub fn open(
     address: &str,
 ) -> Result<Tls, String> {
     let host = split(address).map_or("", |(host, _)| host).to_owned();
-    let tls = Tls::open(options, Node { cluster: config.cluster.clone(), number, host, rules })?;
+    let tls = Tls::open(options, LocalNode { cluster: config.cluster.clone(), number, host, rules })?;
     Ok(Tls { group: group::current(), memory: Some(config.memory), ..tls })
 }
 
@@ -416,8 +430,8 @@ pub fn open(
 #[doc(hidden)]
 pub fn check_files(config: &Options, number: u64, address: &str) -> Result<(), String> {
     let serving = config.serving.clone();
-    let mut sides = config.tls.clone().map(|options| (options, serving.tls)).into_iter().chain(serving.peer_tls);
-    sides.try_for_each(|(options, rules)| open(config, (&options, rules), number, address).map(drop))
+    let mut tls_setups = config.tls.clone().map(|options| (options, serving.tls)).into_iter().chain(serving.peer_tls);
+    tls_setups.try_for_each(|(options, rules)| open(config, (&options, rules), number, address).map(drop))
 }
 
 /// Accepts a plain or TLS connection according to `mode`. The handshake has a timeout; the caller
@@ -431,48 +445,48 @@ async fn accept<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let mut begun = secured::PeekedStream::new(stream);
+    let mut peeked = secured::PeekedStream::new(stream);
     let Some(config) = config.filter(|_| mode != TlsMode::Off) else {
-        return Ok(Incoming::Secured(Secured::Plain(begun)));
+        return Ok(Incoming::Secured(Secured::Plain(peeked)));
     };
-    if !begun.begins_handshake().await? {
-        let plain = Secured::Plain(begun);
+    if !peeked.begins_handshake().await? {
+        let plain = Secured::Plain(peeked);
         return Ok(if mode == TlsMode::Optional { Incoming::Secured(plain) } else { Incoming::Refused(plain) });
     }
-    let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the handshake was not completed in time");
-    let mut stream = timeout(HANDSHAKE_TIME, TlsAcceptor::from(config).accept(begun)).await.map_err(late)??;
+    let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "the handshake was not completed in time");
+    let mut stream = timeout(HANDSHAKE_TIME, TlsAcceptor::from(config).accept(peeked)).await.map_err(timed_out)??;
     stream.get_mut().1.set_buffer_limit(Some(buffer_bytes));
     Ok(Incoming::Secured(Secured::Encrypted(Box::new(stream.into()))))
 }
 
 /// Reloads a node's TLS files when they change or on request, until the task is aborted.
 pub(crate) async fn reload_on_change(tls: Arc<Tls>) {
-    let mut asked = ASKED.subscribe();
-    let mut warned: Option<Instant> = None;
-    let mut is_asked = false;
+    let mut reload_requests = ASKED.subscribe();
+    let mut last_warning: Option<Instant> = None;
+    let mut is_requested = false;
     loop {
-        let of_disk = tls.clone();
-        let warns = warned.is_none_or(|at| at.elapsed() >= WARN_AGAIN);
-        if warns {
-            warned = Some(Instant::now());
+        let task_tls = tls.clone();
+        let should_warn = last_warning.is_none_or(|at| at.elapsed() >= WARN_AGAIN);
+        if should_warn {
+            last_warning = Some(Instant::now());
         }
         let span = tracing::Span::current();
-        // The disk may hang.
-        let looked = tokio::task::spawn_blocking(move || {
+        // Read the files on a blocking thread, because the disk may hang.
+        let reload = tokio::task::spawn_blocking(move || {
             let _entered = span.enter();
-            // What can't be used is told again each day, like what ends soon.
-            of_disk.look(is_asked || warns && of_disk.has_unusable());
-            of_disk.tell_days(warns);
+            // Repeat the warning about unusable files once a day, like the expiry warnings.
+            task_tls.look(is_requested || should_warn && task_tls.has_unusable());
+            task_tls.tell_days(should_warn);
         });
-        let _ = looked.await;
-        is_asked = tokio::select! {
+        let _ = reload.await;
+        is_requested = tokio::select! {
             () = sleep(LOOK_AGAIN) => false,
-            _ = asked.changed() => true,
+            _ = reload_requests.changed() => true,
         };
     }
 }
 
-/// Whether either side of a connection has found the other's certificate revoked.
+/// Returns whether `error` means that either side rejected the other's certificate as revoked.
 pub(crate) fn is_revocation(error: &io::Error) -> bool {
     use tokio_rustls::rustls::{AlertDescription::CertificateRevoked, CertificateError::Revoked, Error};
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref());

@@ -14,55 +14,57 @@ use x509_cert::der::oid::db::rfc4519::COMMON_NAME;
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::{DirectoryString, GeneralName};
 
-/// The end of each node's name. Nobody can have it on the internet.
+/// The suffix of each node's DNS name. `.internal` is reserved, so nobody can register it publicly.
 const DOMAIN: &str = ".paxos.internal";
 /// The longest cluster name, in bytes, that is used verbatim in nodes' DNS names. A longer name is
 /// replaced by its hash. This limit must stay within the 63 bytes of a DNS label.
 const PLAIN_MAX: usize = 48;
-/// Begins the part that stands for any other name of a cluster.
+/// The prefix of a DNS label that holds the hash of a cluster name.
 const HASHED: &str = "x--";
 
-/// The name that the certificate of node `node` has.
+/// Returns the DNS name that identifies node `node` of `cluster` in its certificate.
 pub fn of_node(cluster: &str, node: u64) -> String {
-    format!("node-{node}.{}{DOMAIN}", part(cluster))
+    format!("node-{node}.{}{DOMAIN}", cluster_label(cluster))
 }
 
-/// The name of a cluster as a part of a DNS name. No two clusters have the same.
-fn part(cluster: &str) -> String {
+/// Converts a cluster name to a DNS label, which is unique to that name. A name that is not a valid
+/// label, or is too long, is hashed.
+fn cluster_label(cluster: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     let fits = (1..=PLAIN_MAX).contains(&cluster.len()) && cluster.bytes().all(is_plain);
     if fits && !cluster.starts_with('-') && !cluster.ends_with('-') && !cluster.starts_with(HASHED) {
         return cluster.to_owned();
     }
-    let hash: [u8; 16] = *Sha256::digest(cluster).first_chunk().expect("the hash is longer");
+    let hash: [u8; 16] = *Sha256::digest(cluster).first_chunk().expect("a SHA-256 hash has 32 bytes");
     format!("{HASHED}{:032x}", u128::from_be_bytes(hash))
 }
 
-/// Whom a certificate belongs to.
+/// The node or user that a certificate identifies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[doc(hidden)]
 pub enum Holder {
-    /// A node of this cluster, by its name.
+    /// A node of this cluster, with its DNS name.
     Node(String),
-    /// The user with this name. It is empty if the certificate names nobody.
+    /// The user with this name. The name is empty if the certificate has no common name.
     User(String),
 }
 
-/// What is of interest in a certificate beside its key.
+/// The names and the validity period of a certificate.
 #[derive(Clone, Debug)]
 pub(crate) struct Content {
     /// The DNS names.
     pub(super) names: Vec<String>,
     pub(super) addresses: Vec<IpAddr>,
-    /// The first common name of the subject, which is empty if there is none.
+    /// The subject's first common name, or an empty string if it has none.
     pub(crate) subject: String,
+    /// The subject's last common name, which is the one that etcd uses.
     last_subject: String,
     pub(super) begins: SystemTime,
     pub(crate) ends: SystemTime,
 }
 
 impl Content {
-    pub(crate) fn of(certificate: &CertificateDer<'_>) -> Result<Content, String> {
+    pub(crate) fn parse(certificate: &CertificateDer<'_>) -> Result<Content, String> {
         let unreadable = |error: x509_cert::der::Error| format!("a certificate is damaged ({error}): copy it again");
         let certificate = Certificate::from_der(certificate).map_err(unreadable)?;
         let content = certificate.tbs_certificate();
@@ -97,7 +99,8 @@ impl Content {
         })
     }
 
-    /// The same, with the common name that counts by `rules` as its subject.
+    /// Sets `subject` to the common name that `rules` select: the last one in etcd mode, otherwise
+    /// the first.
     pub(super) fn named_by(mut self, rules: &TlsRules) -> Content {
         if rules.is_like_etcd {
             self.subject.clone_from(&self.last_subject);
@@ -105,21 +108,21 @@ impl Content {
         self
     }
 
-    /// Whom the certificate belongs to, as `cluster` sees it.
+    /// Returns the node of `cluster` that the certificate names, or else the user in its subject.
     pub(crate) fn holder(&self, cluster: &str) -> Holder {
-        let end = format!(".{}{DOMAIN}", part(cluster));
-        let node = self.names.iter().find(|name| name.ends_with(&end));
+        let node_suffix = format!(".{}{DOMAIN}", cluster_label(cluster));
+        let node = self.names.iter().find(|name| name.ends_with(&node_suffix));
         node.map_or_else(|| Holder::User(self.subject.clone()), |name| Holder::Node(name.clone()))
     }
 
-    /// The hosts that it names, without the names that only nodes have.
+    /// Returns the host names and IP addresses in the certificate, except generated node names.
     #[cfg(feature = "server")]
     pub(super) fn hosts(&self) -> Vec<String> {
         let names = self.names.iter().filter(|name| !name.ends_with(DOMAIN)).cloned();
         names.chain(self.addresses.iter().map(IpAddr::to_string)).collect()
     }
 
-    /// Whole days until the certificate ends; 0 if it has ended.
+    /// Returns the number of whole days until the certificate expires, or 0 if it has expired.
     pub(crate) fn days(&self, now: SystemTime) -> u64 {
         self.ends.duration_since(now).unwrap_or(Duration::ZERO).as_secs() / (24 * 3600)
     }

@@ -1,6 +1,7 @@
-//! Revocation lists. A certificate is revoked if any list of its CA names it.
+//! Parses and applies certificate revocation lists (CRLs). A certificate is revoked if any list
+//! from its CA has its serial number.
 //!
-//! rustls is not given the lists, because it reads only the first one of each CA.
+//! The lists are not passed to rustls, because rustls only reads the first list of each CA.
 
 use super::signed::Signed;
 use paxos_certificates::pem;
@@ -20,15 +21,16 @@ use x509_cert::name::Name;
 pub(super) struct List {
     pub(super) issuer: Name,
     pub(super) serials: BTreeSet<Vec<u8>>,
-    /// The list in the form PEM.
+    /// The list in PEM format.
     #[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the CA needs it"))]
     pub(super) text: String,
     signed: Signed,
 }
 
 impl List {
-    /// The lists in a text, which must hold at least one, and nothing else.
-    pub(super) fn all(text: &str) -> Result<Vec<List>, String> {
+    /// Parses the revocation lists in a PEM text. Fails if there are none, or if the text has other
+    /// PEM blocks.
+    pub(super) fn parse_all(text: &str) -> Result<Vec<List>, String> {
         let parts = pem::parts(text.as_bytes())?;
         if !parts.iter().any(pem::Part::is_list) {
             return Err("it has no revocation list (`BEGIN X509 CRL`)".into());
@@ -44,7 +46,10 @@ impl List {
         for (serial, extensions) in signed.revoked().map_err(damaged)? {
             let extensions = extensions.map(|all| Extensions::from_der(&all.to_der()?)).transpose().map_err(damaged)?;
             if extensions.iter().flatten().any(|extension| extension.extn_id == ID_CE_CERTIFICATE_ISSUER) {
-                return Err(format!("the list of {issuer} revokes for other CAs (indirect CRL): use their own lists"));
+                return Err(format!(
+                    "the revocation list of {issuer} revokes certificates of other CAs (indirect \
+                     CRL): use those CAs' own lists"
+                ));
             }
             serials.insert(serial);
         }
@@ -52,17 +57,19 @@ impl List {
     }
 }
 
-/// All that the lists of a node revoke.
+/// All revocation lists of a node.
 #[derive(Debug, Default)]
 pub(super) struct Revoked {
-    /// Each list with the CA that has signed it. That of an intermediate CA may be unknown here.
+    /// Each list, with the CA that signed it. The CA is `None` if it is not in the node's files, as
+    /// may happen for an intermediate CA.
     lists: Vec<(List, Option<Signed>)>,
-    /// The CAs in the node's files that are revoked themselves.
+    /// The CAs in the node's files that are themselves revoked.
     cas: Vec<Signed>,
 }
 
 impl Revoked {
-    /// Fails if a list claims to be from one of `cas`, and is not.
+    /// Combines `lists`. Fails if a list names one of `cas` as its issuer, but was not signed by
+    /// that CA.
     pub(super) fn new<'a>(
         lists: Vec<List>,
         cas: impl Iterator<Item = &'a CertificateDer<'static>>,
@@ -70,39 +77,41 @@ impl Revoked {
         let cas: Vec<Signed> = cas.filter_map(|ca| Signed::read(ca).ok()).collect();
         let mut revoked = Revoked::default();
         for list in lists {
-            let named: Vec<_> = cas.iter().filter(|ca| ca.subject().is_ok_and(|name| name == list.issuer)).collect();
-            let signer = named.iter().copied().find(|ca| list.signed.is_signed_by(ca)).cloned();
-            if signer.is_none() && !named.is_empty() {
+            let cas_with_name: Vec<_> =
+                cas.iter().filter(|ca| ca.subject().is_ok_and(|name| name == list.issuer)).collect();
+            let signer = cas_with_name.iter().copied().find(|ca| list.signed.is_signed_by(ca)).cloned();
+            if signer.is_none() && !cas_with_name.is_empty() {
                 return Err(format!(
-                    "the list of {} was not signed by the trusted CA of that name, or with an algorithm that is not \
-                     supported, such as SHA-1: remove it, or make it again",
+                    "the revocation list of {} was not signed by the trusted CA of that name, or \
+                     uses an algorithm that is not supported, such as SHA-1: remove it, or make it again",
                     list.issuer
                 ));
             }
             revoked.lists.push((list, signer));
         }
-        revoked.cas = cas.into_iter().filter(|ca| revoked.names(ca).unwrap_or(false)).collect();
+        revoked.cas = cas.into_iter().filter(|ca| revoked.is_revoked(ca).unwrap_or(false)).collect();
         Ok(revoked)
     }
 
-    /// Whether a list names the certificate, or its CA.
-    fn names(&self, certificate: &Signed) -> der::Result<bool> {
+    /// Returns whether `certificate` or its CA is revoked.
+    fn is_revoked(&self, certificate: &Signed) -> der::Result<bool> {
         let issuer = certificate.issuer()?;
         let serial = certificate.serial()?;
-        let mut naming = self.lists.iter().filter(|(list, _)| list.issuer == issuer && list.serials.contains(&serial));
-        // Two CAs may have one name, and use the same serial numbers.
-        Ok(naming.any(|(_, signer)| signer.as_ref().is_none_or(|ca| certificate.is_signed_by(ca)))
+        let mut matching_lists =
+            self.lists.iter().filter(|(list, _)| list.issuer == issuer && list.serials.contains(&serial));
+        // Check the signature too, because two CAs may have the same name and reuse serial numbers.
+        Ok(matching_lists.any(|(_, signer)| signer.as_ref().is_none_or(|ca| certificate.is_signed_by(ca)))
             || self.cas.iter().any(|ca| certificate.is_signed_by(ca)))
     }
 
     /// Fails if any certificate of a chain is revoked.
-    pub(super) fn check(&self, first: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> Result<(), Error> {
+    pub(super) fn check(&self, first: &CertificateDer<'_>, intermediates: &[CertificateDer<'_>]) -> Result<(), Error> {
         if self.lists.is_empty() {
             return Ok(());
         }
-        for certificate in others.iter().map(|other| &other[..]).chain([&first[..]]) {
-            let named = Signed::read(certificate).and_then(|certificate| self.names(&certificate));
-            if named.map_err(|_| CertificateError::BadEncoding)? {
+        for certificate in intermediates.iter().map(|other| &other[..]).chain([&first[..]]) {
+            let lookup = Signed::read(certificate).and_then(|certificate| self.is_revoked(&certificate));
+            if lookup.map_err(|_| CertificateError::BadEncoding)? {
                 return Err(CertificateError::Revoked.into());
             }
         }
@@ -129,11 +138,11 @@ impl ClientCertVerifier for UnlessRevoked {
     fn verify_client_cert(
         &self,
         certificate: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = self.verifier.verify_client_cert(certificate, others, now)?;
-        self.revoked.check(certificate, others).map(|()| verified)
+        let verified = self.verifier.verify_client_cert(certificate, intermediates, now)?;
+        self.revoked.check(certificate, intermediates).map(|()| verified)
     }
 
     super::rules::delegate_signatures!();

@@ -10,14 +10,14 @@ use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::version::{TLS12, TLS13};
 use tokio_rustls::rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 
-/// The cipher suites and the versions that clients may use.
+/// Returns the cipher suites and the TLS versions that clients may use.
 pub(super) fn for_clients(
     rules: &TlsRules,
 ) -> Result<(Arc<CryptoProvider>, Vec<&'static SupportedProtocolVersion>), String> {
     let is_allowed = |suite: &SupportedCipherSuite| match (suite.tls13(), &rules.tls12_suites) {
         (Some(_), _) => !rules.disables_tls13,
         (None, None) => true,
-        // Go also has names without the hash.
+        // Go, and therefore etcd, also accepts suite names without the hash suffix.
         (None, Some(names)) => suite
             .suite()
             .as_str()
@@ -28,23 +28,29 @@ pub(super) fn for_clients(
     let mut versions = vec![&TLS13, &TLS12];
     versions.retain(|version| provider.cipher_suites.iter().any(|suite| suite.version() == *version));
     if versions.is_empty() {
-        return Err("no cipher suite is left: TLS 1.2 needs ECDHE, with AES-GCM or ChaCha20-Poly1305".into());
+        return Err(
+            "none of the allowed cipher suites is supported: TLS 1.2 needs ECDHE, with AES-GCM or ChaCha20-Poly1305"
+                .into(),
+        );
     }
     Ok((Arc::new(provider), versions))
 }
 
-/// Whether a caller's certificate, which was verified before, names this `host`.
+/// Returns whether the first certificate of `chain` names `host`. The chain must already be
+/// verified.
 pub(super) fn has_host(chain: &Chain, host: &str) -> bool {
     let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
     chain.first().zip(name.ok()).is_some_and(|(certificate, name)| has_name(certificate, &[name]))
 }
 
-/// Whether a peer that connects with this certificate, which was verified before, may be at any host.
+/// Returns whether a peer that connects with `chain` is exempt from the check of its host. The
+/// chain must already be verified.
 pub(super) fn stands_for_any_host(rules: &TlsRules, chain: &Chain) -> bool {
-    // Separate client certificates often name no host, and etcd accepts those. In a cluster without
-    // such certificates, one without a host is more likely a user's.
+    // Separate client certificates often name no host, and etcd accepts them. In a cluster that
+    // does not use separate client certificates, a certificate without a host probably belongs to a
+    // user.
     let names_no_host = || {
-        let content = chain.first().and_then(|certificate| Content::of(certificate).ok());
+        let content = chain.first().and_then(|certificate| Content::parse(certificate).ok());
         content.is_some_and(|content| content.names.is_empty() && content.addresses.is_empty())
     };
     let has_shared_name = rules.shared_name.as_ref().is_some_and(|name| has_host(chain, name));
@@ -54,8 +60,12 @@ pub(super) fn stands_for_any_host(rules: &TlsRules, chain: &Chain) -> bool {
 /// Refuses a certificate that has none of the allowed names or hosts.
 pub(super) fn check_names(rules: &TlsRules, chain: &Chain) -> Result<(), String> {
     let TlsRules { allowed_names, allowed_hosts, .. } = rules;
-    let subject =
-        || chain.first().and_then(|certificate| Content::of(certificate).ok()).map(|it| it.named_by(rules).subject);
+    let subject = || {
+        chain
+            .first()
+            .and_then(|certificate| Content::parse(certificate).ok())
+            .map(|content| content.named_by(rules).subject)
+    };
     if !allowed_names.is_empty() && !subject().is_some_and(|name| allowed_names.contains(&name)) {
         return Err(format!("its certificate has none of the allowed common names {allowed_names:?}"));
     }
@@ -65,7 +75,7 @@ pub(super) fn check_names(rules: &TlsRules, chain: &Chain) -> Result<(), String>
     Ok(())
 }
 
-/// The methods of a verifier that leave the signatures of a handshake to its field `verifier`.
+/// Implements a verifier's methods for handshake signatures by delegating to its field `verifier`.
 macro_rules! delegate_signatures {
     () => {
         super::rules::delegate_signatures!(verify_tls12_signature verify_tls13_signature);

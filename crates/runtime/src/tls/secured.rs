@@ -1,4 +1,4 @@
-//! A connection that is encrypted or not.
+//! A connection that is either plain or encrypted, behind one interface.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -14,12 +14,13 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 /// length. Read as a length, these three bytes would exceed the limit for that message.
 const HANDSHAKE: [fn(u8) -> bool; 3] = [|byte| byte == 0x16, |byte| byte == 3, |byte| byte > 0];
 
-/// A stream whose first bytes may have been read already, to see what it is.
+/// A stream whose first bytes may have been read ahead to detect TLS. Reads return these bytes
+/// first.
 #[derive(Debug)]
 #[doc(hidden)]
 pub struct PeekedStream<S> {
     first: [u8; HANDSHAKE.len()],
-    /// The part of `first` that was read, and is still to be given out.
+    /// The range of `first` that was read ahead and has not yet been returned to the reader.
     left: std::ops::Range<usize>,
     stream: S,
 }
@@ -29,12 +30,12 @@ impl<S: AsyncRead + Unpin> PeekedStream<S> {
         PeekedStream { first: [0; HANDSHAKE.len()], left: 0..0, stream }
     }
 
-    /// Whether the other side wants to encrypt the connection.
+    /// Reads up to three bytes ahead, and returns whether they begin a TLS handshake.
     pub(super) async fn begins_handshake(&mut self) -> io::Result<bool> {
-        for (at, is_right) in HANDSHAKE.iter().enumerate() {
-            self.first[at] = self.stream.read_u8().await?;
-            self.left.end = at + 1;
-            if !is_right(self.first[at]) {
+        for (index, matches_handshake) in HANDSHAKE.iter().enumerate() {
+            self.first[index] = self.stream.read_u8().await?;
+            self.left.end = index + 1;
+            if !matches_handshake(self.first[index]) {
                 return Ok(false);
             }
         }
@@ -90,13 +91,13 @@ pub enum Secured<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Secured<S> {
-    /// A connection that is not encrypted.
+    /// Wraps `stream` without encryption.
     #[doc(hidden)]
     pub fn plain(stream: S) -> Self {
         Secured::Plain(PeekedStream::new(stream))
     }
 
-    /// The certificate chain that the other side presented.
+    /// Returns the certificate chain that the other side presented.
     pub(crate) fn certificates(&self) -> Option<Vec<CertificateDer<'static>>> {
         match self {
             Secured::Plain(_) => None,
@@ -155,14 +156,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Secured<S> {
     }
 }
 
-/// The half of a connection that is read.
+/// The read half of a connection.
 #[derive(Debug)]
 pub(crate) enum ReadingHalf {
     Plain(OwnedReadHalf),
     Encrypted(ReadHalf<TlsStream<PeekedStream<TcpStream>>>),
 }
 
-/// The half of a connection that is written.
+/// The write half of a connection.
 #[derive(Debug)]
 pub(crate) enum WritingHalf {
     Plain(OwnedWriteHalf),
@@ -172,16 +173,17 @@ pub(crate) enum WritingHalf {
 impl Secured<TcpStream> {
     pub(crate) fn socket(&self) -> &TcpStream {
         match self {
-            Secured::Plain(begun) => &begun.stream,
+            Secured::Plain(peeked) => &peeked.stream,
             Secured::Encrypted(stream) => &stream.get_ref().0.stream,
         }
     }
 
-    /// Both halves of a connection from which nothing was read ahead.
+    /// Splits the connection into its read and write halves. Bytes that were read ahead must
+    /// already have been consumed.
     pub(crate) fn into_halves(self) -> (ReadingHalf, WritingHalf) {
         match self {
-            Secured::Plain(begun) => {
-                let (read, write) = begun.stream.into_split();
+            Secured::Plain(peeked) => {
+                let (read, write) = peeked.stream.into_split();
                 (ReadingHalf::Plain(read), WritingHalf::Plain(write))
             }
             Secured::Encrypted(stream) => {
@@ -221,7 +223,7 @@ impl WritingHalf {
         (count, matches!(Pin::new(stream).poll_flush(&mut cx), Poll::Ready(Ok(()))))
     }
 
-    /// Writes all of `bytes`, and what an earlier call has left.
+    /// Writes all of `bytes`, and flushes any data that an earlier call left in the TLS buffer.
     pub(crate) async fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
         match self {
             WritingHalf::Plain(stream) => stream.write_all(bytes).await,

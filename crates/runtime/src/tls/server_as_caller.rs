@@ -1,7 +1,7 @@
-//! Accepts the server certificate of a peer when that peer connects.
+//! Accepts a peer's server certificate in place of a client certificate when that peer connects.
 //!
-//! Public CAs issue no certificates for clients. A peer that has none is still identified, by the
-//! certificate that it also presents when others connect to it.
+//! Public CAs do not issue client certificates. A peer without one can still be identified by the
+//! certificate that it presents on incoming connections.
 
 use paxos_certificates::provider;
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use tokio_rustls::rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
 
-/// Accepts what `verifier` accepts, and also a server certificate that one of `roots` has signed.
+/// Accepts the certificates that `verifier` accepts, and also server certificates signed by one of
+/// `roots`.
 #[derive(Debug)]
 pub(super) struct ServerAsCaller {
     pub(super) verifier: Arc<dyn ClientCertVerifier>,
@@ -21,7 +22,8 @@ pub(super) struct ServerAsCaller {
 
 impl ClientCertVerifier for ServerAsCaller {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        // A peer has only one certificate, and a system trusts more than a hundred CAs.
+        // Send no list of acceptable CAs. A peer has only one certificate to choose from, and the
+        // system's trust store has more than a hundred CAs.
         &[]
     }
 

@@ -1,4 +1,4 @@
-//! The certificates that the other side of a connection has shown.
+//! Re-verifies the certificates that the other side of an open connection presented.
 
 use super::names::Content;
 use super::{Chain, Credentials, Secured, Tls};
@@ -9,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
-/// How often an idle connection looks whether a certificate has expired.
+/// How often an idle connection checks whether a certificate has expired.
 const CHECK_AGAIN: Duration = Duration::from_secs(1);
 
 /// The certificates presented on a connection. They are verified again when one expires, and after
@@ -17,21 +17,22 @@ const CHECK_AGAIN: Duration = Duration::from_secs(1);
 pub(crate) struct PresentedChain {
     tls: Arc<Tls>,
     chain: Vec<CertificateDer<'static>>,
-    /// When the first of them ends.
+    /// The earliest expiry time in the chain.
     ends: Option<SystemTime>,
-    /// What the node had when it accepted them last.
+    /// The credentials with which the chain was last verified successfully.
     accepted: Mutex<Option<Arc<Credentials>>>,
 }
 
 impl PresentedChain {
-    /// `None` if the connection is not encrypted, or if the other side has shown none.
+    /// Returns the chain that the other side of `stream` presented. Returns `None` if the
+    /// connection is not encrypted, or if no certificate was presented.
     pub(crate) fn of<S>(tls: Option<&Arc<Tls>>, stream: &Secured<S>) -> Option<PresentedChain>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let chain = stream.certificates()?;
         let ends =
-            chain.iter().filter_map(|certificate| Content::of(certificate).ok()).map(|content| content.ends).min();
+            chain.iter().filter_map(|certificate| Content::parse(certificate).ok()).map(|content| content.ends).min();
         Some(PresentedChain { tls: tls?.clone(), chain, ends, accepted: Mutex::default() })
     }
 
@@ -39,20 +40,21 @@ impl PresentedChain {
         &self.chain
     }
 
-    /// The result of `check`, which must be the same function each time.
+    /// Verifies the chain with `check`. A success is cached until the next reload or expiry, so
+    /// `check` must be the same function on every call.
     pub(crate) fn check(&self, check: impl Fn(&Credentials, &Chain) -> Result<(), String>) -> Result<(), String> {
         let present = self.tls.present();
         #[allow(clippy::disallowed_methods, reason = "certificates end by the clock")]
         let has_ended = self.ends.is_some_and(|ends| ends < SystemTime::now());
         let mut accepted = self.accepted.lock();
-        if has_ended || !accepted.as_ref().is_some_and(|before| Arc::ptr_eq(before, &present)) {
+        if has_ended || !accepted.as_ref().is_some_and(|verified_with| Arc::ptr_eq(verified_with, &present)) {
             check(&present, &self.chain)?;
             *accepted = Some(present);
         }
         Ok(())
     }
 
-    /// Waits until `check` fails, and returns why. A reload wakes it at once.
+    /// Waits until `check` fails, and returns the error. A reload triggers a check immediately.
     pub(crate) async fn until_refused(&self, check: impl Fn(&Credentials, &Chain) -> Result<(), String>) -> String {
         let mut reloads = self.tls.present.subscribe();
         loop {

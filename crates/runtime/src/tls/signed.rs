@@ -1,17 +1,21 @@
-//! The signed structure that certificates and revocation lists share (RFC 5280).
+//! Reads and signs the DER structure that certificates and revocation lists share (RFC 5280).
 //!
-//! Its fields stay in DER. `x509-cert` cannot read lists of version 1, which `openssl ca` writes by
-//! default, and `rcgen` cannot write every name that a CA may have.
+//! The fields are kept as raw DER, because `x509-cert` cannot read version 1 revocation lists,
+//! which `openssl ca` writes by default, and `rcgen` cannot write every name that a CA may have.
 
 use paxos_certificates::provider;
 use x509_cert::der::asn1::{Any, BitString};
 use x509_cert::der::{Decode, Encode, Result, Tag, Tagged};
 use x509_cert::name::Name;
 
-/// The positions of fields, counted among those that are sequences. Both kinds have the issuer.
+/// The index of the issuer among the fields of type `SEQUENCE`, in both certificates and revocation
+/// lists.
 const ISSUER: usize = 1;
+/// The index of a revocation list's entries, counted in the same way.
 const REVOKED: usize = 2;
+/// The index of a certificate's subject.
 const SUBJECT: usize = 3;
+/// The index of a certificate's public key.
 const KEY: usize = 4;
 
 /// A certificate or a revocation list.
@@ -22,7 +26,7 @@ pub(super) struct Signed {
     signature: BitString,
 }
 
-/// The elements of a sequence.
+/// Returns the elements of a DER sequence.
 fn elements(sequence: &Any) -> Result<Vec<Any>> {
     Vec::from_der(&sequence.to_der()?)
 }
@@ -49,38 +53,42 @@ impl Signed {
         Name::from_der(&self.sequence(ISSUER)?.to_der()?)
     }
 
-    /// The subject of a certificate.
+    /// Returns the subject of a certificate.
     pub(super) fn subject(&self) -> Result<Name> {
         Name::from_der(&self.sequence(SUBJECT)?.to_der()?)
     }
 
-    /// The serial number of a certificate.
+    /// Returns the serial number of a certificate.
     pub(super) fn serial(&self) -> Result<Vec<u8>> {
         serial(&self.fields)
     }
 
-    /// The serial numbers in a revocation list, each with the extensions of its entry.
+    /// Returns the serial numbers in a revocation list, each with the extensions of its entry.
     pub(super) fn revoked(&self) -> Result<Vec<(Vec<u8>, Option<Any>)>> {
         let entries = self.sequence(REVOKED).map_or(Ok(Vec::new()), elements)?;
-        entries.iter().map(|entry| elements(entry).and_then(|of| Ok((serial(&of)?, of.get(2).cloned())))).collect()
+        entries
+            .iter()
+            .map(|entry| elements(entry).and_then(|fields| Ok((serial(&fields)?, fields.get(2).cloned()))))
+            .collect()
     }
 
-    /// Whether the key of the certificate `ca` has made the signature.
+    /// Returns whether the signature was made with the key of the certificate `ca`.
     pub(super) fn is_signed_by(&self, ca: &Signed) -> bool {
         let check = || -> Result<bool> {
-            let [kind, key] = <[Any; 2]>::try_from(elements(ca.sequence(KEY)?)?).map_err(|_| missing())?;
+            let [key_algorithm, key] = <[Any; 2]>::try_from(elements(ca.sequence(KEY)?)?).map_err(|_| missing())?;
             let key = BitString::from_der(&key.to_der()?)?;
             let message = self.fields.to_der()?;
             Ok(provider().signature_verification_algorithms.all.iter().any(|algorithm| {
                 *algorithm.signature_alg_id() == *self.algorithm.value()
-                    && *algorithm.public_key_alg_id() == *kind.value()
+                    && *algorithm.public_key_alg_id() == *key_algorithm.value()
                     && algorithm.verify_signature(key.raw_bytes(), &message, self.signature.raw_bytes()).is_ok()
             }))
         };
         check().unwrap_or(false)
     }
 
-    /// Makes the subject of `ca` the issuer, byte for byte, and signs the result. Returns its DER.
+    /// Copies the subject of `ca` into the issuer field, byte for byte, and signs the result.
+    /// Returns the new DER encoding.
     #[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the CA needs it"))]
     pub(super) fn issued_by(mut self, ca: &Signed, sign: impl Fn(&[u8]) -> Option<Vec<u8>>) -> Result<Vec<u8>> {
         let issuer = self.fields.iter_mut().filter(|field| field.tag() == Tag::Sequence).nth(ISSUER);

@@ -1,7 +1,8 @@
-//! Encrypted connections between the nodes of a simulation, which carries the bytes itself.
+//! TLS connections between the nodes of a simulation. The simulation transports the encrypted bytes
+//! itself.
 
 use super::authority::{Authority, Wanted};
-use super::{Node, Tls};
+use super::{LocalNode, Tls};
 use crate::options::{TlsMode, TlsOptions};
 use std::io::{ErrorKind, Read, Write};
 use std::sync::Arc;
@@ -9,12 +10,12 @@ use tokio_rustls::rustls::{ClientConnection, Connection, ServerConnection};
 
 const CLUSTER: &str = "simulated";
 
-/// Nodes that have certificates of one authority.
+/// Simulated nodes whose certificates are signed by one CA.
 #[derive(Debug)]
 pub struct Nodes(Vec<Tls>);
 
 impl Nodes {
-    /// Makes certificates for `count` nodes.
+    /// Creates a CA and certificates for `count` nodes.
     pub fn new(count: u64) -> Result<Nodes, String> {
         let directory = tempfile::tempdir().map_err(|error| error.to_string())?;
         let authority = Authority::open(directory.path(), CLUSTER)?;
@@ -31,19 +32,19 @@ impl Nodes {
             };
             Tls::open(
                 &options,
-                Node { cluster: CLUSTER.into(), number, host: String::new(), rules: Default::default() },
+                LocalNode { cluster: CLUSTER.into(), number, host: String::new(), rules: Default::default() },
             )
         };
         (0..count).map(open).collect::<Result<_, _>>().map(Nodes)
     }
 
-    /// A connection of node `from` to node `to`, after its handshake.
+    /// Connects node `from` to node `to`, and completes the handshake.
     pub fn connect(&self, from: usize, to: usize) -> Result<Link, String> {
         let names = self.0[from].accepted_names(to as u64, None);
-        let config = self.0[from].present().to_peer(&names).ok_or("there is no CA")?;
+        let config = self.0[from].present().to_peer(&names).ok_or("no CA is configured")?;
         let name = names.into_iter().next().ok_or("the node has no name")?;
         let sender = ClientConnection::new(Arc::new(config), name).map_err(|error| error.to_string())?;
-        let config = self.0[to].present().of_peers.clone().ok_or("there is no CA")?;
+        let config = self.0[to].present().of_peers.clone().ok_or("no CA is configured")?;
         let receiver = ServerConnection::new(config).map_err(|error| error.to_string())?;
         let mut link = Link { sender: sender.into(), receiver: receiver.into() };
         link.sender.set_buffer_limit(None);
@@ -63,7 +64,7 @@ pub struct Link {
 }
 
 impl Link {
-    /// What travels if the sender sends `bytes`.
+    /// Encrypts `bytes` at the sender, and returns the bytes to transmit.
     pub fn send(&mut self, bytes: &[u8]) -> Result<Vec<u8>, String> {
         self.sender.writer().write_all(bytes).map_err(|error| error.to_string())?;
         give(&mut self.sender)
@@ -71,11 +72,12 @@ impl Link {
 
     /// Decrypts bytes at the receiver. Pass all transmitted bytes, in order. An error makes the
     /// connection unusable.
-    pub fn receive(&mut self, travelled: &[u8]) -> Result<Vec<u8>, String> {
-        take(&mut self.receiver, travelled)
+    pub fn receive(&mut self, encrypted: &[u8]) -> Result<Vec<u8>, String> {
+        take(&mut self.receiver, encrypted)
     }
 }
 
+/// Returns the encrypted bytes that `end` is waiting to send.
 fn give(end: &mut Connection) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     while end.wants_write() {
@@ -84,15 +86,16 @@ fn give(end: &mut Connection) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
+/// Passes encrypted `bytes` to `end`, and returns the plaintext that they contain.
 fn take(end: &mut Connection, mut bytes: &[u8]) -> Result<Vec<u8>, String> {
-    let mut read = Vec::new();
+    let mut plaintext = Vec::new();
     while !bytes.is_empty() {
         end.read_tls(&mut bytes).map_err(|error| error.to_string())?;
         end.process_new_packets().map_err(|error| error.to_string())?;
-        match end.reader().read_to_end(&mut read) {
+        match end.reader().read_to_end(&mut plaintext) {
             Err(error) if error.kind() != ErrorKind::WouldBlock => return Err(error.to_string()),
             _ => {}
         }
     }
-    Ok(read)
+    Ok(plaintext)
 }

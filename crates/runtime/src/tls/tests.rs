@@ -1,4 +1,4 @@
-//! Connections between a sound node and others whose certificates are wrong in some way.
+//! Tests connections between a correctly configured node and nodes with invalid certificates.
 
 use super::authority::{Authority, Wanted};
 use super::*;
@@ -25,11 +25,23 @@ fn options(directory: &Path, name: &str, ca: &str) -> TlsOptions {
 }
 
 fn open(options: &TlsOptions, number: u64) -> Result<Tls, String> {
-    Tls::open(options, Node { cluster: CLUSTER.into(), number, host: "10.0.0.1".into(), rules: Default::default() })
+    Tls::open(
+        options,
+        LocalNode { cluster: CLUSTER.into(), number, host: "10.0.0.1".into(), rules: Default::default() },
+    )
 }
 
-/// Lets `client` connect to `server`, and returns what each makes of the other.
-async fn meet(server: &Tls, client: &Tls, number: u64) -> [Result<(), String>; 2] {
+/// The result of a connection attempt, as each side sees it.
+#[derive(Debug, PartialEq)]
+struct Outcomes {
+    server: Result<(), String>,
+    client: Result<(), String>,
+}
+
+const CONNECTED: Outcomes = Outcomes { server: Ok(()), client: Ok(()) };
+
+/// Connects `client` to `server`, which the client expects to be node `number`.
+async fn try_connect(server: &Tls, client: &Tls, number: u64) -> Outcomes {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
     let serve = async {
@@ -50,12 +62,12 @@ async fn meet(server: &Tls, client: &Tls, number: u64) -> [Result<(), String>; 2
         stream.read_u8().await.map(drop).map_err(|error| of_io(&error))
     };
     let (server, client) = tokio::join!(serve, connect);
-    [server, client]
+    Outcomes { server, client }
 }
 
-/// An authority with certificates for nodes 0 and 1.
-fn authority(place: &TempDir) -> Authority {
-    let authority = Authority::open(place.path(), CLUSTER).expect("an authority");
+/// Creates a CA with certificates for nodes 0 and 1.
+fn authority(temp_dir: &TempDir) -> Authority {
+    let authority = Authority::open(temp_dir.path(), CLUSTER).expect("an authority");
     for number in 0..2 {
         let made = authority.certify(&Wanted::Node(number, vec!["10.0.0.1".into()]), 90, false);
         assert!(made.expect("a certificate").is_some());
@@ -64,23 +76,23 @@ fn authority(place: &TempDir) -> Authority {
 }
 
 #[tokio::test]
-async fn a_node_takes_sound_certificates_and_says_what_is_wrong_with_others() {
-    let place = tempfile::tempdir().unwrap();
+async fn a_node_accepts_valid_certificates_and_explains_why_it_rejects_others() {
+    let temp_dir = tempfile::tempdir().unwrap();
     let elsewhere = tempfile::tempdir().unwrap();
-    let directory = place.path();
-    let authority = authority(&place);
-    let good = open(&options(directory, "node0", "ca.pem"), 0).expect("a sound node");
-    let peer = open(&options(directory, "node1", "ca.pem"), 1).expect("a sound node");
-    assert_eq!(meet(&good, &peer, 0).await, [Ok(()), Ok(())]);
-    let [server, client] = meet(&good, &peer, 7).await;
+    let directory = temp_dir.path();
+    let authority = authority(&temp_dir);
+    let good = open(&options(directory, "node0", "ca.pem"), 0).expect("a valid configuration");
+    let peer = open(&options(directory, "node1", "ca.pem"), 1).expect("a valid configuration");
+    assert_eq!(try_connect(&good, &peer, 0).await, CONNECTED);
+    let Outcomes { server, client } = try_connect(&good, &peer, 7).await;
     assert!(client.as_ref().is_err_and(|why| why.contains("belongs to")), "{server:?} {client:?}");
 
     let params = |begins: i32, ends: i32| {
-        let day = |of: i32| {
-            let distance = Duration::from_secs(24 * 3600 * u64::from(of.unsigned_abs()));
+        let day = |offset_days: i32| {
+            let distance = Duration::from_secs(24 * 3600 * u64::from(offset_days.unsigned_abs()));
             #[allow(clippy::disallowed_methods, reason = "certificates are valid by the clock")]
             let now = SystemTime::now();
-            if of < 0 { now - distance } else { now + distance }
+            if offset_days < 0 { now - distance } else { now + distance }
         };
         let mut params = CertificateParams::new(vec![names::of_node(CLUSTER, 1)]).expect("names");
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
@@ -93,15 +105,18 @@ async fn a_node_takes_sound_certificates_and_says_what_is_wrong_with_others() {
     purpose.extended_key_usages = vec![ExtendedKeyUsagePurpose::CodeSigning];
     authority.sign("purpose", purpose).unwrap();
     Authority::open(elsewhere.path(), CLUSTER).unwrap().sign("foreign", params(-1, 9)).unwrap();
-    for end in ["pem", "key"] {
-        std::fs::copy(elsewhere.path().join(format!("foreign.{end}")), directory.join(format!("foreign.{end}")))
-            .unwrap();
+    for extension in ["pem", "key"] {
+        std::fs::copy(
+            elsewhere.path().join(format!("foreign.{extension}")),
+            directory.join(format!("foreign.{extension}")),
+        )
+        .unwrap();
     }
     let own = params(-1, 9);
     let key = rcgen::KeyPair::generate().unwrap();
     std::fs::write(directory.join("self.pem"), own.self_signed(&key).unwrap().pem()).unwrap();
     std::fs::write(directory.join("self.key"), key.serialize_pem()).unwrap();
-    for (name, words) in [
+    for (name, expected) in [
         ("expired", "it has expired"),
         ("early", "not valid yet"),
         ("purpose", "not meant for this side"),
@@ -109,40 +124,44 @@ async fn a_node_takes_sound_certificates_and_says_what_is_wrong_with_others() {
         ("self", "signed by no CA"),
     ] {
         let own = options(directory, name, "ca.pem");
-        let refused = open(&own, 1).expect_err("it would be believed by nobody");
-        assert!(refused.contains(words) && refused.starts_with("tls.certificate: "), "{name}: {refused}");
-        // Somebody else may run a program that does not look.
-        let bad = open(&TlsOptions { peers: TlsMode::Off, ..own }, 1).expect("it does not look");
-        let [server, client] = meet(&good, &bad, 0).await;
-        assert!(server.as_ref().is_err_and(|why| why.contains(words)), "{name} connects: {server:?} {client:?}");
-        let [server, client] = meet(&bad, &good, 1).await;
-        assert!(client.as_ref().is_err_and(|why| why.contains(words)), "{name} is connected to: {server:?} {client:?}");
+        let refused = open(&own, 1).expect_err("no peer would accept the certificate");
+        assert!(refused.contains(expected) && refused.starts_with("tls.certificate: "), "{name}: {refused}");
+        // A remote node may skip the check of its own certificate, so its peers must reject it too.
+        let bad = open(&TlsOptions { peers: TlsMode::Off, ..own }, 1)
+            .expect("without peer TLS, a node does not check its own certificate");
+        let Outcomes { server, client } = try_connect(&good, &bad, 0).await;
+        assert!(server.as_ref().is_err_and(|why| why.contains(expected)), "{name} connects: {server:?} {client:?}");
+        let Outcomes { server, client } = try_connect(&bad, &good, 1).await;
+        assert!(
+            client.as_ref().is_err_and(|why| why.contains(expected)),
+            "{name} is connected to: {server:?} {client:?}"
+        );
     }
 }
 
 #[tokio::test]
-async fn a_certificate_counts_for_one_node_or_for_its_host() {
-    let place = tempfile::tempdir().unwrap();
-    let authority = authority(&place);
+async fn a_certificate_identifies_one_node_or_its_host() {
+    let temp_dir = tempfile::tempdir().unwrap();
+    let authority = authority(&temp_dir);
     authority.certify(&Wanted::User("node 1".into()), 90, false).unwrap();
-    let good = open(&options(place.path(), "node0", "ca.pem"), 0).unwrap();
-    let chain = |name: &str| pem::certificates(&pem::read_pem(&place.path().join(name)).unwrap()).unwrap();
+    let good = open(&options(temp_dir.path(), "node0", "ca.pem"), 0).unwrap();
+    let chain = |name: &str| pem::certificates(&pem::read_pem(&temp_dir.path().join(name)).unwrap()).unwrap();
     assert!(good.is_node(&chain("node1.pem"), 1, None) && good.is_node(&chain("node1.pem"), 5, Some("10.0.0.1")));
     assert!(!good.is_node(&chain("node1.pem"), 5, Some("10.0.0.2")) && !good.is_node(&chain("node1.pem"), 0, None));
     assert!(!good.is_node(&chain("user-node 1.pem"), 1, Some("10.0.0.1")));
     let holder = |name: &str| good.holder(&chain(name)).expect("a certificate");
     assert_eq!(holder("node1.pem"), Holder::Node(names::of_node(CLUSTER, 1)));
     assert_eq!(holder("user-node 1.pem"), Holder::User("node 1".into()));
-    // A node of another cluster is none here.
-    Authority::open(place.path(), "other").unwrap().certify(&Wanted::Node(7, Vec::new()), 90, false).unwrap();
+    // The certificate of another cluster's node is treated as a user's.
+    Authority::open(temp_dir.path(), "other").unwrap().certify(&Wanted::Node(7, Vec::new()), 90, false).unwrap();
     assert_eq!(holder("node7.pem"), Holder::User("node 7".into()));
 }
 
 #[tokio::test]
-async fn new_files_are_taken_as_a_whole_and_a_revoked_certificate_counts_no_more() {
-    let place = tempfile::tempdir().unwrap();
-    let directory = place.path();
-    let authority = authority(&place);
+async fn a_reload_is_atomic_and_applies_revocations() {
+    let temp_dir = tempfile::tempdir().unwrap();
+    let directory = temp_dir.path();
+    let authority = authority(&temp_dir);
     authority.certify(&Wanted::User("nobody".into()), 90, false).unwrap();
     authority.revoke(&directory.join("user-nobody.pem")).unwrap();
     let good = open(&options(directory, "node0", "ca.pem"), 0).unwrap();
@@ -152,12 +171,12 @@ async fn new_files_are_taken_as_a_whole_and_a_revoked_certificate_counts_no_more
     good.look(true);
     assert!(Arc::ptr_eq(&before, &good.present()), "nothing has changed");
 
-    // A key without its certificate: the present ones stay.
+    // A key that does not match the certificate is rejected, and the old credentials stay in use.
     let key = std::fs::read(directory.join("node0.key")).unwrap();
     std::fs::copy(directory.join("node1.key"), directory.join("node0.key")).unwrap();
     good.look(true);
     assert!(Arc::ptr_eq(&before, &good.present()));
-    let refused = open(&options(directory, "node0", "ca.pem"), 0).expect_err("the key is another's");
+    let refused = open(&options(directory, "node0", "ca.pem"), 0).expect_err("the key belongs to another certificate");
     assert!(refused.contains("does not belong to the certificate"), "{refused}");
     std::fs::write(directory.join("node0.key"), key).unwrap();
 
@@ -165,10 +184,10 @@ async fn new_files_are_taken_as_a_whole_and_a_revoked_certificate_counts_no_more
     authority.revoke(&directory.join("node1.pem")).unwrap();
     good.look(true);
     assert_eq!(good.present().check_peer(&chain), Err("it was revoked: its holder needs a new one".into()));
-    assert!(meet(&good, &peer, 0).await[0].as_ref().is_err_and(|why| why.contains("revoked")));
-    assert!(meet(&peer, &good, 1).await[1].as_ref().is_err_and(|why| why.contains("revoked")));
+    assert!(try_connect(&good, &peer, 0).await.server.as_ref().is_err_and(|why| why.contains("revoked")));
+    assert!(try_connect(&peer, &good, 1).await.client.as_ref().is_err_and(|why| why.contains("revoked")));
 
-    // What was replaced is revoked with the one that has taken its place.
+    // Revoking a certificate also revokes the certificates that it replaced.
     authority.certify(&Wanted::User("twice".into()), 90, false).unwrap();
     let first = pem::certificates(&pem::read_pem(&directory.join("user-twice.pem")).unwrap()).unwrap();
     assert_eq!(authority.certify(&Wanted::User("twice".into()), 90, false), Ok(None));
@@ -180,7 +199,7 @@ async fn new_files_are_taken_as_a_whole_and_a_revoked_certificate_counts_no_more
     assert_eq!(good.present().check_peer(&first), Err("it was revoked: its holder needs a new one".into()));
     assert!(authority.revoke(&directory.join("ca.pem")).is_err_and(|why| why.contains("it is a CA")));
 
-    // Two authorities side by side, and then the new one alone.
+    // Rotate the CA: first both CAs are trusted, then only the new one.
     let mut authority = authority.renew().unwrap();
     let refused = authority.revoke(&directory.join("node0.pem")).expect_err("another authority has signed it");
     assert!(refused.contains("earlier CA"), "{refused}");
@@ -192,23 +211,23 @@ async fn new_files_are_taken_as_a_whole_and_a_revoked_certificate_counts_no_more
         Err("it was revoked: its holder needs a new one".into()),
         "the earlier list still counts"
     );
-    assert_eq!(meet(&good, &good, 0).await, [Ok(()), Ok(())], "the old certificate still counts");
+    assert_eq!(try_connect(&good, &good, 0).await, CONNECTED, "the old certificate still counts");
     let refused = authority.forget_others().expect_err("a node would be cut off");
     assert!(refused.contains("node0.pem") && !refused.contains("node1.pem"), "{refused}");
     assert_eq!(authority.holders(), Ok(vec![Wanted::Node(0, vec!["10.0.0.1".into()])]), "the others were revoked");
     authority.certify(&Wanted::Node(0, Vec::new()), 90, true).unwrap();
     good.look(true);
-    assert_eq!(meet(&good, &good, 0).await, [Ok(()), Ok(())]);
+    assert_eq!(try_connect(&good, &good, 0).await, CONNECTED);
     authority.forget_others().unwrap();
     good.look(true);
-    assert_eq!(meet(&good, &good, 0).await, [Ok(()), Ok(())]);
+    assert_eq!(try_connect(&good, &good, 0).await, CONNECTED);
     assert!(good.present().check_peer(&chain).is_err_and(|why| why.contains("signed by no CA")));
 }
 
 #[tokio::test]
-async fn a_certificate_that_ends_counts_no_more_on_an_open_connection() {
-    let place = tempfile::tempdir().unwrap();
-    let authority = authority(&place);
+async fn an_open_connection_notices_that_its_certificate_expired() {
+    let temp_dir = tempfile::tempdir().unwrap();
+    let authority = authority(&temp_dir);
     let mut params = CertificateParams::new(vec![names::of_node(CLUSTER, 1)]).expect("names");
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     #[allow(clippy::disallowed_methods, reason = "certificates are valid by the clock")]
@@ -216,8 +235,8 @@ async fn a_certificate_that_ends_counts_no_more_on_an_open_connection() {
     (params.not_before, params.not_after) =
         ((now - Duration::from_secs(60)).into(), (now + Duration::from_secs(3)).into());
     authority.sign("node1", params).unwrap();
-    let good = Arc::new(open(&options(place.path(), "node0", "ca.pem"), 0).expect("a sound node"));
-    let peer = open(&options(place.path(), "node1", "ca.pem"), 1).expect("it is still valid");
+    let good = Arc::new(open(&options(temp_dir.path(), "node0", "ca.pem"), 0).expect("a valid configuration"));
+    let peer = open(&options(temp_dir.path(), "node1", "ca.pem"), 1).expect("it is still valid");
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
     let serve = async { good.accept_peer(listener.accept().await.expect("a connection").0).await.expect("a peer") };
@@ -233,10 +252,10 @@ async fn a_certificate_that_ends_counts_no_more_on_an_open_connection() {
 }
 
 #[test]
-fn files_are_taken_as_people_save_them_and_others_are_refused_in_words() {
-    let place = tempfile::tempdir().unwrap();
-    let directory = place.path();
-    let _ = authority(&place);
+fn common_file_encodings_are_accepted_and_invalid_files_get_clear_errors() {
+    let temp_dir = tempfile::tempdir().unwrap();
+    let directory = temp_dir.path();
+    let _ = authority(&temp_dir);
     let certificate = directory.join("node0.pem");
     let key = directory.join("node0.key");
     let text = std::fs::read_to_string(&certificate).unwrap();
@@ -248,8 +267,8 @@ fn files_are_taken_as_people_save_them_and_others_are_refused_in_words() {
     }
     let der = pem::certificates(&text).unwrap();
     let encrypted = "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n";
-    for (file, bytes, words) in [
-        (&certificate, der[0].to_vec(), "not in the form PEM"),
+    for (file, bytes, expected) in [
+        (&certificate, der[0].to_vec(), "not in PEM format"),
         (&certificate, std::fs::read(&key).unwrap(), "no certificate"),
         (&certificate, vec![b' '; 5 << 20], "at most"),
         (&certificate, Vec::new(), "empty"),
@@ -259,8 +278,8 @@ fn files_are_taken_as_people_save_them_and_others_are_refused_in_words() {
     ] {
         let before = std::fs::read(file).unwrap();
         std::fs::write(file, bytes).unwrap();
-        let refused = open(&options(directory, "node0", "ca.pem"), 0).expect_err(words);
-        assert!(refused.contains(words) && refused.contains("node0."), "{refused}");
+        let refused = open(&options(directory, "node0", "ca.pem"), 0).expect_err(expected);
+        assert!(refused.contains(expected) && refused.contains("node0."), "{refused}");
         std::fs::write(file, before).unwrap();
     }
 }

@@ -1,4 +1,5 @@
-//! Files as people save them, and certificates as OpenSSL makes them (`test_data/make.sh`).
+//! Tests files in the encodings that editors produce, and certificates created by OpenSSL
+//! (`test_data/make.sh`).
 
 use super::authority::{Authority, Wanted};
 use super::*;
@@ -14,7 +15,7 @@ fn sample(name: &str) -> String {
     fs::read_to_string(crate::util::source_directory().join("tls/test_data").join(name)).unwrap()
 }
 
-/// The certificates of some samples, without their keys.
+/// Returns the certificates in the named sample files, without their keys.
 fn chain(names: &[&str]) -> String {
     let parts = names.iter().flat_map(|name| pem::parts(sample(&format!("{name}.pem")).as_bytes()).unwrap());
     parts.filter(pem::Part::is_certificate).map(|part| part.text()).collect()
@@ -28,10 +29,11 @@ impl Files {
         Files(tempfile::tempdir().unwrap())
     }
 
-    /// The files of a node that shows these samples, has the key of `own`, and trusts `ca`.
-    fn of(shown: &[&str], own: &str, ca: &[&str]) -> Files {
+    /// Creates the files of a node that presents the samples `presented`, has the key of `own`, and
+    /// trusts `ca`.
+    fn from_samples(presented: &[&str], own: &str, ca: &[&str]) -> Files {
         let files = Files::new();
-        files.write("node0.pem", chain(shown));
+        files.write("node0.pem", chain(presented));
         files.write("node0.key", sample(&format!("{own}.pem")));
         files.write("ca.pem", chain(ca));
         files
@@ -49,7 +51,7 @@ impl Files {
         fs::read_to_string(self.path(name)).unwrap()
     }
 
-    /// Does what `node certs` does for node 0.
+    /// Issues a certificate for node 0, as `node certs` does.
     fn certify(&self) -> Result<Authority, String> {
         let authority = Authority::open(self.0.path(), "orders")?;
         authority.certify(&Wanted::Node(0, vec!["10.0.0.1".into()]), 90, false).map(|_| authority)
@@ -67,14 +69,17 @@ impl Files {
         }
     }
 
-    fn assert_refused(&self, file: &str, words: &str) {
-        let why = open(&self.options()).expect_err(words);
-        assert!(why.contains(&format!("{file}: ")) && why.contains(words), "{file}, {words}: {why}");
+    fn assert_refused(&self, file: &str, expected: &str) {
+        let why = open(&self.options()).expect_err(expected);
+        assert!(why.contains(&format!("{file}: ")) && why.contains(expected), "{file}, {expected}: {why}");
     }
 }
 
 fn open(options: &TlsOptions) -> Result<Tls, String> {
-    Tls::open(options, Node { cluster: "orders".into(), number: 0, host: "10.0.0.1".into(), rules: Default::default() })
+    Tls::open(
+        options,
+        LocalNode { cluster: "orders".into(), number: 0, host: "10.0.0.1".into(), rules: Default::default() },
+    )
 }
 
 #[test]
@@ -88,7 +93,7 @@ fn a_bundle_is_used_whole_or_refused() {
     };
     let both = read(chain(&["company", "p384"]).as_bytes()).unwrap();
     assert_eq!(both.len(), 2);
-    let forms = |text: &str| -> [Vec<u8>; 9] {
+    let encodings = |text: &str| -> [Vec<u8>; 9] {
         [
             text.trim_end().into(),
             format!("\u{feff}{text}").into(),
@@ -101,12 +106,12 @@ fn a_bundle_is_used_whole_or_refused() {
             text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
         ]
     };
-    for one in forms(&first) {
-        for other in forms(&second) {
+    for one in encodings(&first) {
+        for other in encodings(&second) {
             assert_eq!(read(&[&one[..], &other[..]].concat()).as_ref(), Ok(&both));
         }
     }
-    for (damaged, words) in [
+    for (damaged, expected) in [
         (second[1..].into(), "no beginning"),
         (second.replace("-----", "\u{2014}").into(), "no beginning"),
         (second.lines().filter(|line| !line.contains('-')).collect::<Vec<_>>().join("\n").into(), "no beginning"),
@@ -116,18 +121,18 @@ fn a_bundle_is_used_whole_or_refused() {
         (second.replace('\n', "\\n").into(), "not base64"),
         (second.replace("CERTIFICATE", "TRUSTED CERTIFICATE").into(), "openssl x509"),
         (sample("empty.crl").into(), "`revoked`"),
-        (both[1].to_vec(), "not in the form PEM"),
+        (both[1].to_vec(), "not in PEM format"),
     ] {
         for bytes in [[first.as_bytes(), &damaged[..]].concat(), [&damaged[..], first.as_bytes()].concat()] {
-            let why = read(&bytes).expect_err(words);
-            assert!(why.contains(words), "{words}: {why}");
+            let why = read(&bytes).expect_err(expected);
+            assert!(why.contains(expected), "{expected}: {why}");
         }
     }
 }
 
 #[test]
-fn every_revocation_list_counts() {
-    let files = Files::of(&["below-intermediate", "intermediate"], "below-intermediate", &["company"]);
+fn every_revocation_list_in_a_file_is_applied() {
+    let files = Files::from_samples(&["below-intermediate", "intermediate"], "below-intermediate", &["company"]);
     let empty = sample("empty.crl");
     let revoking = sample("intermediate.crl");
     files.write("revoked.pem", &empty);
@@ -136,7 +141,7 @@ fn every_revocation_list_counts() {
         files.write("revoked.pem", lists);
         files.assert_refused("node0.pem", "it was revoked");
     }
-    // A CA that is revoked does not count by being trusted, either.
+    // A revoked CA stays revoked even if it is listed as trusted.
     files.write("node0.pem", chain(&["below-intermediate"]));
     files.write("ca.pem", chain(&["company", "intermediate"]));
     files.assert_refused("node0.pem", "it was revoked");
@@ -151,7 +156,7 @@ fn every_revocation_list_counts() {
 
 #[test]
 fn a_refusal_names_the_file_the_cause_and_the_remedy() {
-    for (shown, own, ca, file, words) in [
+    for (presented, own, ca, file, expected) in [
         (&["self"][..], "self", "self", "node0.pem", "self-signed"),
         (&["version1"], "version1", "company", "node0.pem", "version 3 is needed"),
         (&["nameless"], "nameless", "company", "node0.pem", "subjectAltName=IP:10.0.0.1"),
@@ -161,27 +166,27 @@ fn a_refusal_names_the_file_the_cause_and_the_remedy() {
         (&["intermediate", "below-intermediate"], "below-intermediate", "company", "node0.pem", "wrong order"),
         (&["nameless"], "self", "company", "node0.key", "does not belong"),
     ] {
-        let files = Files::of(shown, own, &[ca]);
-        files.assert_refused(file, words);
-        // A client finds these faults of its own files before it connects.
-        if ["version 3 is needed", "wrong order"].contains(&words) || file == "node0.key" {
+        let files = Files::from_samples(presented, own, &[ca]);
+        files.assert_refused(file, expected);
+        // A client detects these problems in its own files before it connects.
+        if ["version 3 is needed", "wrong order"].contains(&expected) || file == "node0.key" {
             let TlsOptions { certificate, key, ca, .. } = files.options();
-            let why = agent::of_files(ca.as_deref(), Some((&certificate, &key))).expect_err(words);
-            assert!(why.contains(&format!("{file}: ")) && why.contains(words), "{why}");
+            let why = agent::of_files(ca.as_deref(), Some((&certificate, &key))).expect_err(expected);
+            assert!(why.contains(&format!("{file}: ")) && why.contains(expected), "{why}");
         }
     }
 }
 
 #[test]
 fn a_ca_of_another_tool_signs_and_revokes_or_is_refused() {
-    let with = |cas: &[&str], key: &str| {
+    let files_with_ca = |cas: &[&str], key: &str| {
         let files = Files::new();
         files.write("ca.pem", chain(cas));
         files.write("ca.key", sample(&format!("{key}.pem")));
         files
     };
     for cas in [&["company"][..], &["p384"], &["ed25519"], &["company", "intermediate"]] {
-        let files = with(cas, cas[cas.len() - 1]);
+        let files = files_with_ca(cas, cas[cas.len() - 1]);
         let authority = files.certify().unwrap();
         open(&files.options()).unwrap();
         assert_eq!(
@@ -191,26 +196,26 @@ fn a_ca_of_another_tool_signs_and_revokes_or_is_refused() {
         authority.revoke(&files.path("node0.pem")).unwrap();
         files.assert_refused("node0.pem", "it was revoked");
     }
-    for (ca, key, words) in [
+    for (ca, key, expected) in [
         ("company", "p384", "belongs to the key"),
         ("p521", "p521", "P-521"),
-        ("nameless", "nameless", "it is no CA"),
+        ("nameless", "nameless", "it is not a CA"),
         ("expired", "expired", "has expired"),
         ("constrained", "constrained", "name constraints"),
     ] {
-        let files = with(&[ca], key);
-        let why = files.certify().expect_err(words);
-        assert!(why.contains(words) && !files.path("node0.pem").exists(), "{words}: {why}");
+        let files = files_with_ca(&[ca], key);
+        let why = files.certify().expect_err(expected);
+        assert!(why.contains(expected) && !files.path("node0.pem").exists(), "{expected}: {why}");
     }
-    let files = with(&["company"], "company");
+    let files = files_with_ca(&["company"], "company");
     files.write("node0.pem", chain(&["below-p521"]));
-    assert!(files.certify().is_err_and(|why| why.contains("--renew replaces it")));
+    assert!(files.certify().is_err_and(|why| why.contains("use --renew")));
     let authority = Authority::open(files.0.path(), "orders").unwrap();
     let moved = vec!["10.0.0.99".into()];
     assert!(authority.certify(&Wanted::Node(0, moved), 90, false).is_err_and(|why| why.contains("--renew")));
     assert_eq!(files.read("node0.pem"), chain(&["below-p521"]));
     fs::remove_file(files.path("ca.pem")).unwrap();
-    assert!(files.certify().is_err_and(|why| why.contains("it has no certificate")));
+    assert!(files.certify().is_err_and(|why| why.contains("has no certificate")));
     assert_eq!(files.read("ca.key"), sample("company.pem"));
 }
 
@@ -235,7 +240,7 @@ fn a_pipe_is_read_once() {
 
 #[test]
 #[allow(clippy::disallowed_methods, reason = "certificates are valid by the clock")]
-fn a_certificate_is_taken_as_soon_as_it_is_valid() {
+fn a_certificate_is_loaded_as_soon_as_it_becomes_valid() {
     let files = Files::new();
     let authority = files.certify().unwrap();
     let nodes = [TlsMode::Required, TlsMode::Off].map(|peers| open(&TlsOptions { peers, ..files.options() }).unwrap());
@@ -244,15 +249,15 @@ fn a_certificate_is_taken_as_soon_as_it_is_valid() {
     let begins = SystemTime::now() + Duration::from_secs(2);
     params.not_before = begins.into();
     authority.sign("node0", params).unwrap();
-    let mut taken = [false; 2];
-    while taken != [true; 2] {
-        for (at, node) in nodes.iter().enumerate() {
+    let mut is_loaded = [false; 2];
+    while is_loaded != [true; 2] {
+        for (index, node) in nodes.iter().enumerate() {
             let is_due = SystemTime::now() > begins;
             node.look(false);
-            taken[at] = !Arc::ptr_eq(&before[at], &node.present());
-            // A certificate has whole seconds.
+            is_loaded[index] = !Arc::ptr_eq(&before[index], &node.present());
+            // Certificates store times in whole seconds, so allow one second of rounding.
             let is_early = SystemTime::now() + Duration::from_secs(1) < begins;
-            assert!(if taken[at] { !is_early } else { !is_due }, "{at}: {taken:?}");
+            assert!(if is_loaded[index] { !is_early } else { !is_due }, "{index}: {is_loaded:?}");
         }
         std::thread::sleep(Duration::from_millis(100));
     }

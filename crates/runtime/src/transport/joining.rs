@@ -1,6 +1,7 @@
-//! A new node asks members, at their ports for peers, for its cluster and its number.
+//! The join protocol: a new node asks members, at their peer ports, for its cluster and its number.
 //!
-//! The question takes the place of a handshake. [`paxos_model::identity::JoinAnswer`] is the answer.
+//! The request is sent instead of a handshake. The answer contains a
+//! [`paxos_model::identity::JoinAnswer`].
 
 use crate::addresses::{Listeners, connect_by_name};
 use crate::identity::address_book::AddressBook;
@@ -20,21 +21,23 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Begins a question. No version of the protocol has this number.
+/// The first field of a join request, where a handshake has its protocol version. No version has
+/// this number.
 const MARK: u16 = u16::MAX;
-/// How long one member may take to answer at first. The time doubles while nobody answers in it.
+/// The initial timeout for one member's answer. It doubles while no member answers in time.
 const ANSWER_TIME: Duration = Duration::from_secs(3);
-/// The time between two rounds of questions.
+/// The pause between two rounds of requests.
 const PAUSE: Duration = Duration::from_millis(250);
-/// How long a node asks on if its number is taken: the members that answer may lag.
+/// How long a node keeps asking if its number is taken, since the members that answer may lag.
 const TAKEN_TIME: Duration = Duration::from_secs(3);
-/// How long it asks in all.
+/// How long a node tries to join before it gives up.
 const ASKING_TIME: Duration = Duration::from_secs(60);
-/// How long a node that restores alone asks for the other founders, at least.
+/// The minimum time for which a node that restores alone looks for the other initial members.
 const FOUNDERS_TIME: Duration = Duration::from_secs(2);
-/// How many questions it answers at once meanwhile.
+/// How many requests a node answers concurrently before it has started.
 const CALLERS_MAX: usize = 16;
 
+/// A member's answer to a join request.
 #[derive(Serialize, Deserialize)]
 struct Answer {
     vacancy: JoinAnswer,
@@ -43,15 +46,34 @@ struct Answer {
     hosts: BTreeMap<u64, String>,
 }
 
-/// The address that is asked for, and the digest of the asker's list with its number in it.
-type Question = (String, (u64, u64));
+/// A join request. The order of the fields is that on the wire.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Question {
+    /// The peer address whose member the sender asks for.
+    pub(super) address: String,
+    /// The digest of the sender's list of initial members, or 0 if it is not one of them.
+    members_digest: u64,
+    /// The sender's node number in that list.
+    number: u64,
+}
+
+impl Question {
+    fn new(address: &str, (members_digest, number): (u64, u64)) -> Question {
+        Question { address: address.to_owned(), members_digest, number }
+    }
+
+    /// Returns a request whose sender does not claim to be an initial member.
+    fn about(address: &str) -> Question {
+        Question::new(address, (0, 0))
+    }
+}
 
 /// What a node needs to join.
 #[derive(Debug)]
 pub struct JoinInfo {
     /// The name of the cluster.
     pub cluster: String,
-    /// Its ID.
+    /// The cluster ID.
     pub cluster_id: u64,
     /// The number of the node.
     pub node: u64,
@@ -59,37 +81,40 @@ pub struct JoinInfo {
     pub hosts: BTreeMap<u64, String>,
 }
 
-/// The question in `frame`, if it is one.
+/// Decodes `frame` as a join request. Returns `None` if it is something else.
 pub(super) fn question_in(frame: &[u8]) -> Option<Question> {
     let ((mark, question), rest): ((u16, Question), _) = postcard::take_from_bytes(frame).ok()?;
     (mark == MARK && rest.is_empty()).then_some(question)
 }
 
-/// This node's answer to a question.
-pub(super) fn answer((address, (digest, number)): &Question, book: &AddressBook, pins: &Pins) -> Vec<u8> {
-    let founder = (*digest == pins.roster.founders() && *digest != 0).then(|| (*number as usize).into());
-    let vacancy = pins.apply(|identity, view| identity.vacancy(address, founder, view));
-    let own = pins.roster.host(book.me.from, book).or_else(|| Some(split(&pins.roster.own_address())?.0.to_owned()));
-    let with = |mut hosts: BTreeMap<u64, String>| {
-        hosts.extend(own.clone().map(|host| (book.me.from, host)));
+/// Returns this node's encoded answer to a join request.
+pub(super) fn answer(request: &Question, book: &AddressBook, pins: &Pins) -> Vec<u8> {
+    let Question { address, members_digest, number } = request;
+    let is_initial_member = *members_digest == pins.roster.founders() && *members_digest != 0;
+    let initial_member = is_initial_member.then(|| (*number as usize).into());
+    let vacancy = pins.apply(|identity, view| identity.vacancy(address, initial_member, view));
+    let own_host =
+        pins.roster.host(book.me.from, book).or_else(|| Some(split(&pins.roster.own_address())?.0.to_owned()));
+    let encode_with = |mut hosts: BTreeMap<u64, String>| {
+        hosts.extend(own_host.clone().map(|host| (book.me.from, host)));
         let answer = Answer { vacancy: vacancy.clone(), cluster: book.me.cluster.clone(), hosts };
-        postcard::to_stdvec(&answer).expect("an answer has a form in bytes")
+        postcard::to_stdvec(&answer).expect("an answer can be serialized")
     };
-    let whole = pins.tls.as_ref().map(|_| with(pins.roster.hosts(book)));
-    // Without their hosts, this node vouches for the others when it calls.
-    whole.filter(|bytes| bytes.len() <= HELLO_MAX).unwrap_or_else(|| with(BTreeMap::new()))
+    let whole = pins.tls.as_ref().map(|_| encode_with(pins.roster.hosts(book)));
+    // If the other hosts do not fit, omit them. The new node learns them when this node dials it.
+    whole.filter(|bytes| bytes.len() <= HELLO_MAX).unwrap_or_else(|| encode_with(BTreeMap::new()))
 }
 
 fn peer_tls(config: &Options, own: &str) -> Result<Option<Tls>, String> {
     config.serving.peer_tls.clone().map(|(options, rules)| tls::open(config, (&options, rules), 0, own)).transpose()
 }
 
-async fn ask(member: &str, question: Question, tls: Option<&Tls>, config: &Options) -> Result<Answer, String> {
+async fn ask(member: &str, request: Question, tls: Option<&Tls>, config: &Options) -> Result<Answer, String> {
     let stream = connect_by_name(member, config.serving.peer_source).await.map_err(|error| error.to_string())?;
-    ask_on(stream, member, question, tls).await
+    ask_on(stream, member, request, tls).await
 }
 
-async fn ask_on(stream: TcpStream, member: &str, question: Question, tls: Option<&Tls>) -> Result<Answer, String> {
+async fn ask_on(stream: TcpStream, member: &str, request: Question, tls: Option<&Tls>) -> Result<Answer, String> {
     let mut stream = match tls {
         Some(tls) => tls
             .connect(stream, &tls.accepted_names(0, split(member).map(|(host, _)| host)))
@@ -97,20 +122,21 @@ async fn ask_on(stream: TcpStream, member: &str, question: Question, tls: Option
             .map_err(|it| of_io(&it))?,
         None => Secured::plain(stream),
     };
-    let question = postcard::to_stdvec(&(MARK, question)).expect("a question has a form in bytes");
-    write(&mut stream, &question).await.map_err(|error| of_io(&error))?;
+    let request = postcard::to_stdvec(&(MARK, request)).expect("a join request can be serialized");
+    write(&mut stream, &request).await.map_err(|error| of_io(&error))?;
     let answer = read(&mut stream, Seal::NONE, HELLO_MAX).await.ok();
-    let foreign = "it does not answer as a node of this store does. It may be etcd, with which this store forms no \
+    let not_a_node = "it does not answer as a node of this store does. It may be etcd, with which this store forms no \
                    cluster, or differ in its use of TLS, or refuse the certificate for peers";
-    answer.and_then(|answer| postcard::from_bytes(&answer).ok()).ok_or_else(|| foreign.into())
+    answer.and_then(|answer| postcard::from_bytes(&answer).ok()).ok_or_else(|| not_a_node.into())
 }
 
-/// Asks `members` for the place of the node that has one of the peer addresses `own`, and the
-/// certificates for peers of `config`. If it is a `founder`, it has that digest and that number.
+/// Asks `members` for the cluster and the number of the node that has one of the peer addresses
+/// `own`. Uses the peer certificates of `config`. For an initial member, `initial_member` holds the
+/// digest of the list of initial members and the node's number in that list.
 pub async fn find_join_info(
     members: &[String],
     own: &[String],
-    founder: (u64, u64),
+    initial_member: (u64, u64),
     config: &Options,
 ) -> Result<JoinInfo, String> {
     let first = own.first().ok_or("the node has no address for peers")?;
@@ -118,43 +144,47 @@ pub async fn find_join_info(
     let tls = peer_tls(config, first)?;
     let begin = Instant::now();
     let mut logged = String::new();
-    let mut answer_time = ANSWER_TIME;
+    let mut answer_timeout = ANSWER_TIME;
     loop {
         let asked_at = Instant::now();
         let asked = questions.iter().map(async |(member, own)| {
-            timeout(answer_time, ask(member, (own.to_string(), founder), tls.as_ref(), config)).await
+            timeout(answer_timeout, ask(member, Question::new(own, initial_member), tls.as_ref(), config)).await
         });
-        let mut said = Vec::new();
+        let mut reasons = Vec::new();
         let mut answers = Vec::new();
         for ((member, own), answer) in questions.iter().zip(join_all(asked).await) {
             let answer = answer.unwrap_or_else(|_| Err("no answer in time".into()));
-            said.push(match &answer {
+            reasons.push(match &answer {
                 Ok(Answer { vacancy: JoinAnswer::Unmet { others, .. }, .. }) => format!(
-                    "{member} has not met this founder, but all {} other members must say so. If one is down, start it. \
-                     If members were added since, remove this member and add it again",
+                    "{member} has never seen this initial member, but all {} other members must confirm that. If one \
+                     is down, start it. If members were added since, remove this member and add it again",
                     others.len()
                 ),
-                Ok(_) => format!("{member} knows no member at {own}: add it with `etcdctl member add`, after `member remove` if it is listed"),
+                Ok(_) => format!(
+                    "{member} knows no member at {own}: add it with `etcdctl member add`, after `member remove` if it \
+                     is listed"
+                ),
                 Err(why) => format!("{member}: {why}"),
             });
             answers.extend(answer);
         }
-        if answers.is_empty() && asked_at.elapsed() >= answer_time {
-            answer_time = (2 * answer_time).min(ASKING_TIME / 4);
+        if answers.is_empty() && asked_at.elapsed() >= answer_timeout {
+            answer_timeout = (2 * answer_timeout).min(ASKING_TIME / 4);
         }
         let taken = match JoinAnswer::combine(&Vec::from_iter(answers.iter().map(|answer| answer.vacancy.clone()))) {
             JoinAnswer::Open(node, cluster_id) => {
-                let is_of_it = |answer: &Answer| match answer.vacancy {
+                let is_from_that_cluster = |answer: &Answer| match answer.vacancy {
                     JoinAnswer::Open(_, id) | JoinAnswer::Unmet { place: (_, id), .. } => id == cluster_id,
                     JoinAnswer::Taken(_) | JoinAnswer::Unknown => false,
                 };
-                let Answer { cluster, hosts, .. } = answers.into_iter().find(is_of_it).expect("a member has said so");
+                let Answer { cluster, hosts, .. } =
+                    answers.into_iter().find(is_from_that_cluster).expect("one of the answers has this cluster ID");
                 return Ok(JoinInfo { cluster, cluster_id, node: usize::from(node) as u64, hosts });
             }
             JoinAnswer::Taken(node) => Some(usize::from(node)),
             JoinAnswer::Unknown | JoinAnswer::Unmet { .. } => None,
         };
-        let said = said.join("; ");
+        let reasons = reasons.join("; ");
         match taken {
             Some(node) if begin.elapsed() >= TAKEN_TIME => {
                 return Err(format!(
@@ -163,19 +193,20 @@ pub async fn find_join_info(
                      member add`, and start again"
                 ));
             }
-            _ if begin.elapsed() >= ASKING_TIME => return Err(format!("cannot join the cluster: {said}")),
-            None if said != logged => tracing::warn!(why = said, "cannot join the cluster yet; asking again"),
+            _ if begin.elapsed() >= ASKING_TIME => return Err(format!("cannot join the cluster: {reasons}")),
+            None if reasons != logged => tracing::warn!(why = reasons, "cannot join the cluster yet; asking again"),
             _ => {}
         }
-        logged = said;
+        logged = reasons;
         sleep(PAUSE).await;
     }
 }
 
-/// The address among `others` at which a node of the cluster of `config` answers, if one does soon.
+/// Returns an address among `others` at which a node of the cluster of `config` answers, if one
+/// answers soon.
 ///
-/// Meanwhile this node, which has the address `own` and has not started, answers the same question
-/// on its `listeners`. So nodes that ask at the same time find each other.
+/// Meanwhile this node, which has the address `own` and has not started, answers join requests on
+/// its `listeners`. So nodes that ask at the same time find each other.
 pub async fn find_initial_member(
     others: &[String],
     (own, listeners): (&str, &Listeners),
@@ -186,29 +217,29 @@ pub async fn find_initial_member(
     }
     let tls = peer_tls(config, own)?;
     let until_found = async |other: &String| {
-        while !ask(other, (own.into(), (0, 0)), tls.as_ref(), config).await.is_ok_and(|it| it.cluster == config.cluster)
+        while !ask(other, Question::about(own), tls.as_ref(), config).await.is_ok_and(|it| it.cluster == config.cluster)
         {
             sleep(PAUSE).await;
         }
         other.clone()
     };
-    // On a slow link, a founder that accepts the connection in time answers much later.
+    // On a slow link, a member may accept the connection in time but answer much later.
     let ask_once = async |other: &String| {
         let stream = timeout(FOUNDERS_TIME, connect_by_name(other, config.serving.peer_source)).await.ok()?.ok()?;
-        let answer = timeout(2 * ANSWER_TIME, ask_on(stream, other, (own.into(), (0, 0)), tls.as_ref())).await;
+        let answer = timeout(2 * ANSWER_TIME, ask_on(stream, other, Question::about(own), tls.as_ref())).await;
         (answer.ok()?.ok()?.cluster == config.cluster).then(|| other.clone())
     };
     let asked_once = async { tokio::join!(join_all(others.iter().map(ask_once)), sleep(FOUNDERS_TIME)).0 };
     tokio::select! {
-        (found, ..) = select_all(others.iter().map(|other| Box::pin(until_found(other)))) => Ok(Some(found)),
-        why = answer_before_start((own, listeners), config, tls.as_ref()) => Err(why),
-        found = asked_once => Ok(found.into_iter().flatten().next()),
-    }
+            (found, ..) = select_all(others.iter().map(|other| Box::pin(until_found(other)))) => Ok(Some(found)),
+    why = answer_before_start(own, listeners, config, tls.as_ref()) => Err(why),
+            found = asked_once => Ok(found.into_iter().flatten().next()),
+        }
 }
 
-/// Answers questions for a node that has not started, and so knows nothing. It returns only if it
-/// cannot go on, with the reason.
-async fn answer_before_start((own, listeners): (&str, &Listeners), config: &Options, tls: Option<&Tls>) -> String {
+/// Answers join requests with `Unknown`, for a node that has not started. Returns only when it can
+/// no longer accept connections, with the reason.
+async fn answer_before_start(own: &str, listeners: &Listeners, config: &Options, tls: Option<&Tls>) -> String {
     let answer = async |stream: TcpStream| {
         let mut stream = match tls {
             Some(tls) => tls.accept_peer(stream).await.ok()?,
@@ -219,7 +250,7 @@ async fn answer_before_start((own, listeners): (&str, &Listeners), config: &Opti
         write(&mut stream, &postcard::to_stdvec(&answer).ok()?).await.ok()
     };
     let callers = stream::unfold((), async |()| Some((listeners.accept().await.ok()?.0, ())));
-    // A caller that stays silent must not keep its place for ever.
+    // The timeout keeps a silent connection from occupying one of the places for ever.
     callers.for_each_concurrent(CALLERS_MAX, async |stream| _ = timeout(ASKING_TIME / 4, answer(stream)).await).await;
     format!("cannot accept connections at {own}")
 }
@@ -227,21 +258,21 @@ async fn answer_before_start((own, listeners): (&str, &Listeners), config: &Opti
 /// Waits until each of the other initial `members` has answered, and returns whether the cluster
 /// is new to all of them. It returns false as soon as one shows that it is not.
 ///
-/// This node has the address `own`, and the digest and the number in `founder`. It answers the
-/// others on its `listeners` meanwhile. The result only ever withholds a bootstrap that the
+/// This node has the address `own`. `initial_member` is as for [`find_join_info`]. Meanwhile the
+/// node answers the others on its `listeners`. The result can only prevent a bootstrap that the
 /// operator has allowed: the rules of [`paxos_model::identity`] still apply to one that goes ahead.
 pub async fn is_new_to_all(
     members: &[String],
     (own, listeners): (&str, &Listeners),
-    founder: (u64, u64),
+    initial_member: (u64, u64),
     config: &Options,
 ) -> Result<bool, String> {
     let tls = peer_tls(config, own)?;
     let is_new_to = async |member: &String| {
-        // Only a member of a cluster knows a node at its own address.
-        let of_itself = ask(member, (member.clone(), (0, 0)), tls.as_ref(), config).await?.vacancy;
-        Ok(match ask(member, (own.into(), founder), tls.as_ref(), config).await?.vacancy {
-            // The others were quicker, and are waiting for this node.
+        // Ask the member about its own address: only a node that belongs to a cluster knows it.
+        let of_itself = ask(member, Question::about(member), tls.as_ref(), config).await?.vacancy;
+        Ok(match ask(member, Question::new(own, initial_member), tls.as_ref(), config).await?.vacancy {
+            // The others have already bootstrapped, and are waiting for this node.
             JoinAnswer::Unmet { .. } => true,
             JoinAnswer::Unknown => of_itself == JoinAnswer::Unknown,
             JoinAnswer::Taken(_) | JoinAnswer::Open(..) => false,
@@ -265,7 +296,7 @@ pub async fn is_new_to_all(
     };
     let answers = FuturesUnordered::from_iter(members.iter().map(until_answered));
     tokio::select! {
-        is_new = answers.all(std::future::ready) => Ok(is_new),
-        why = answer_before_start((own, listeners), config, tls.as_ref()) => Err(why),
-    }
+            is_new = answers.all(std::future::ready) => Ok(is_new),
+    why = answer_before_start(own, listeners, config, tls.as_ref()) => Err(why),
+        }
 }

@@ -4,7 +4,7 @@
 //! The replica sends again whatever still matters. Sending never blocks the node loop. All queues,
 //! frames and connections are bounded, and nothing from a peer is trusted before it is checked.
 //!
-//! # The way of a message
+//! # The path of a message
 //!
 //! 1. `network.rs` encodes the message, and chooses TCP or UDP.
 //! 2. `peers/peer_queue.rs` writes the message to the peer's connection at once, if it can

@@ -26,19 +26,20 @@ pub struct Network<M: Hosted = Kv> {
     tcp: PeerQueues,
     udp: PeerQueues,
     versions: Arc<PeerVersions>,
-    /// Whether a datagram waits for a handshake over TCP, in which the peer may refuse this node.
+    /// Whether datagrams are sent only after a TCP handshake, in which the peer can refuse this
+    /// node.
     awaits_handshake: bool,
     machine: PhantomData<fn(M)>,
 }
 
 impl<M: Hosted> Network<M> {
-    /// A network that sends by `kind`.
+    /// Creates a network that sends by the transport `kind`.
     pub fn of_machine(kind: Kind, tcp: PeerQueues, udp: PeerQueues) -> Self {
         Network { kind, tcp, udp, versions: Arc::default(), awaits_handshake: false, machine: PhantomData }
     }
 
-    /// Goes by what the peers have said in their handshakes: sends what is new in later versions of
-    /// the protocol to those that know it, and nothing to those that refuse this node.
+    /// Makes the network respect the peers' handshakes. It then sends newer message types only to
+    /// peers that support them, and nothing to peers that refuse this node.
     pub(crate) fn with_pins(self, pins: &Pins) -> Self {
         Network { versions: pins.versions.clone(), awaits_handshake: true, ..self }
     }
@@ -86,20 +87,22 @@ impl<M: Hosted> Network<M> {
                 dropped("too_large", format_args!("a message to a peer has more than {MESSAGE_MAX} bytes"));
                 continue;
             };
-            // A datagram names only the number of its receiver. A late promise could reach the store
-            // that has replaced the candidate, and let it lead in the same ballot.
+            // A promise never goes by UDP. A datagram identifies its receiver only by node number,
+            // so a late promise could reach a disk that has replaced the candidate's, and let it
+            // lead in the same ballot.
             let is_promise = matches!(message, Message::Promise { .. });
             let length = encoded.len();
             let report = report.filter(|_| Report::goes_with::<M>(&message));
-            let whole = Encoded::from(report.iter().fold(encoded, |bytes, report| append_encoded(report, bytes)));
+            let with_report = Encoded::from(report.iter().fold(encoded, |bytes, report| append_encoded(report, bytes)));
             for dst in to.into_iter().filter(|dst| self.versions.can_read(*dst, &message)) {
-                let has_report = self.versions.of(usize::from(dst) as u64).reads_reports && whole.len() <= MESSAGE_MAX;
-                let encoded = whole.slice(..if has_report { whole.len() } else { length });
+                let has_report =
+                    self.versions.of(usize::from(dst) as u64).reads_reports && with_report.len() <= MESSAGE_MAX;
+                let encoded = with_report.slice(..if has_report { with_report.len() } else { length });
                 let fits = !is_promise && encoded.len() <= udp::BODY_MAX;
                 let by_udp = self.kind == Kind::Udp && self.tcp.links.takes_datagram(dst, fits);
-                let reached = by_udp.then(|| self.tcp.reached(dst)).flatten();
-                if by_udp && (reached.is_some() || !self.awaits_handshake) {
-                    self.udp.set_reached(dst, reached);
+                let connected_address = by_udp.then(|| self.tcp.connected_address(dst)).flatten();
+                if by_udp && (connected_address.is_some() || !self.awaits_handshake) {
+                    self.udp.set_connected_address(dst, connected_address);
                     self.udp.push(dst, [&encoded].into_iter());
                 } else {
                     by_tcp.push((dst, encoded));

@@ -1,4 +1,5 @@
-//! Asks whether a peer is alive. An open connection is no sign of life, but a new handshake is.
+//! Checks whether a peer is alive. An open connection does not prove that, but a new handshake
+//! does.
 
 use crate::addresses::Name;
 use crate::identity::address_book::AddressBook;
@@ -18,18 +19,18 @@ const PROBE_TIME: Duration = Duration::from_millis(1500);
 
 async fn probe(node: u64, address: String, book: &AddressBook, pins: &Pins) -> Result<Handshake, String> {
     let call = Call { node, address: &address, is_probe: true };
-    // A probe may be part of a handshake, and must end before that is given up.
+    // A probe may run during another handshake, and must end before that handshake times out.
     let time = pins.timeouts.get().extend(PROBE_TIME).min(2 * PROBE_TIME);
     let reached = reach(call, &mut Name::new(address.clone()), None, time, book, pins).await;
     reached.map(|reached| reached.peer).map_err(|not| not.why)
 }
 
-/// Whether `node` answers at `address`. An error says why not.
+/// Checks that `node` answers at `address`. An error says why it does not.
 pub async fn answers(node: u64, address: String, book: &AddressBook, pins: &Pins) -> Result<(), String> {
     probe(node, address, book, pins).await.map(drop)
 }
 
-/// Whether most voters among `members` answer now, this node included.
+/// Whether a majority of the voters among `members` answers now, counting this node.
 pub async fn has_quorum(members: &[(Id, Role)], book: &AddressBook, pins: &Pins) -> bool {
     let configuration = Configuration { members: members.iter().copied().collect(), ..Configuration::of_voters(0) };
     let mut alive = BTreeSet::from([id(book.me.from)]);
@@ -53,14 +54,15 @@ pub async fn has_quorum(members: &[(Id, Role)], book: &AddressBook, pins: &Pins)
     true
 }
 
-/// Whether the run that the calling `peer` would displace still answers.
+/// Whether the previous run of the dialing `peer` still answers, which proves that one of the two
+/// is a copy.
 pub(crate) async fn rival_answers(peer: &Handshake, book: &AddressBook, pins: &Pins) -> bool {
     let node = peer.hello.from;
     let greeting = peer.greeting();
     let Some(rival) = pins.lock().identity.rival_of(&greeting) else { return false };
     let Some(address) = pins.roster.addresses_of(node, book).into_iter().next() else { return false };
-    // A plain restart has closed its connection, and has the same address.
-    if address == peer.told.address && !pins.versions.is_connected(node) {
+    // After an ordinary restart, the peer has the same address and its old connection is closed.
+    if address == peer.advertised.address && !pins.versions.is_connected(node) {
         return false;
     }
     let answer = probe(node, address, book, pins).await.ok().and_then(|answer| answer.addendum);

@@ -3,7 +3,7 @@
 //! Each node connects to each of its peers, and only sends on the connections that it made. It
 //! receives on those that its peers made.
 //!
-//! A connection begins with an introduction ([`Hello`]). The peer answers with its own, or with the
+//! A connection begins with a handshake ([`Hello`]). The peer answers with its own, or with the
 //! reason why it rejects the node. After that come frames, each with one message.
 
 use super::joining;
@@ -45,16 +45,17 @@ use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The longest time in which a connection must be made and introduced.
+/// The maximum time for connecting and completing the handshake.
 const HELLO_TIME: Duration = Duration::from_secs(5);
-/// The initial timeout for connecting and for the reply to the introduction. It is short, so that a
+/// The initial timeout for connecting and for the reply to the handshake. It is short, so that a
 /// lost reply leads to a quick retry. It doubles after each attempt that times out, up to
 /// [`HELLO_TIME`], so that a slow peer is still reached. Any other outcome resets it.
 const ANSWER_TIME: Duration = Duration::from_millis(500);
-/// So many round trips of the last connection add to that timeout.
+/// This many round trips, as measured on the last connection, are added to that timeout.
 const HANDSHAKE_ROUND_TRIPS: u32 = 3;
-/// The first and the longest pause between two attempts to connect.
-const BACK_OFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+/// The first pause between two attempts to connect. It doubles up to [`BACKOFF_MAX`].
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// After this time without a message, an empty frame shows the peer that the connection is alive.
 const IDLE: Duration = Duration::from_secs(10);
 /// The most incoming connections that may be open before their handshake is complete. When another
@@ -62,15 +63,15 @@ const IDLE: Duration = Duration::from_secs(10);
 pub const STRANGERS_MAX: usize = 32;
 /// About this many bytes are gathered for one write.
 const WRITE_BYTES: usize = 256 << 10;
-/// How the requests of gRPC and of etcd's JSON gateway begin.
+/// The first bytes of a gRPC request and of a request to etcd's JSON gateway.
 const CLIENT_REQUESTS: [&[u8; 8]; 2] = [b"PRI * HT", b"POST /v3"];
 
 /// Starts a queue and a sending task for each peer.
 pub(crate) fn queues(book: &Arc<AddressBook>, pins: &Arc<Pins>, memory: Gauge) -> PeerQueues {
-    let of_book = book.clone();
+    let task_book = book.clone();
     let pins = pins.clone();
     PeerQueues::new(book, memory, move |node, address, end| {
-        tokio::spawn(send_to(node, address, end, of_book.clone(), pins.clone()));
+        tokio::spawn(send_to(node, address, end, task_book.clone(), pins.clone()));
     })
 }
 
@@ -78,11 +79,11 @@ pub(crate) fn queues(book: &Arc<AddressBook>, pins: &Arc<Pins>, memory: Gauge) -
 /// breaks. Ends when the queue is closed.
 async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: Arc<AddressBook>, pins: Arc<Pins>) {
     let mut name = Name::new(address.clone());
-    let mut pause = BACK_OFF.0;
-    let mut patience = ANSWER_TIME;
+    let mut pause = BACKOFF_MIN;
+    let mut answer_timeout = ANSWER_TIME;
     let mut reasons = DisconnectReasons::default();
-    let arrived = pins.arrivals.of(node);
-    pins.roster.started().await;
+    let arrived = pins.arrivals.signal_for(node);
+    pins.roster.until_started().await;
     let mut reached_at = None;
     let links = queue.links.clone();
     let [own, peer] = [book.me.from, node].map(|number| number.to_string());
@@ -91,61 +92,64 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
     failures.increment(0);
     loop {
         let call = Call { node, address: &address, is_probe: false };
-        let time = patience + HANDSHAKE_ROUND_TRIPS * links.round_trip(id(node));
-        let called = Instant::now();
+        let time = answer_timeout + HANDSHAKE_ROUND_TRIPS * links.round_trip(id(node));
+        let dialed_at = Instant::now();
         let (why, moved_to) = match reach(call, &mut name, reached_at, time, &book, &pins).await {
             Ok(Reached { stream, peer, at, failed }) => {
-                patience = ANSWER_TIME;
+                answer_timeout = ANSWER_TIME;
                 reasons.connected();
                 reached_at = Some(at);
-                queue.reached.store(reached_at);
+                queue.connected_address.store(reached_at);
                 if !failed.is_empty() {
                     tracing::info!(node, %address, why = %failed.join("; "), "not every address of this node works");
                 }
                 tracing::info!(node, %address, %at, "connected");
                 let begun = Instant::now();
                 let seal = Seal::of(&Hello { to: node, ..book.me.clone() });
-                let shown = PresentedChain::of(pins.tls.as_ref(), &stream);
+                let presented = PresentedChain::of(pins.tls.as_ref(), &stream);
                 let host = pins.roster.host(node, &book);
                 let names = pins.tls.as_ref().map_or_else(Vec::new, |tls| tls.accepted_names(node, host.as_deref()));
                 let distrusted = async {
-                    match &shown {
-                        Some(shown) => shown.until_refused(|now, chain| now.check_server(chain, &names)).await,
+                    match &presented {
+                        Some(presented) => presented.until_refused(|now, chain| now.check_server(chain, &names)).await,
                         None => std::future::pending().await,
                     }
                 };
                 links.connected(id(node), peer.reads_probes);
                 let stalls = limit_stalls(stream.socket(), id(node), links.clone());
-                // Senders write to the connection while `pump` sleeps, so it cannot do this check.
+                // Other threads write to the connection while `write_queued` sleeps, so that
+                // function cannot check whether the peer is still trusted.
                 let ended = tokio::select! {
                     biased;
                     why = distrusted => Err(io::Error::other(format!("the certificate of the other side: {why}"))),
                     refused = book.until_refused(&peer, &pins) => {
                         Err(io::Error::other(book.explain(&refused, &peer.hello, &pins)))
                     }
-                    ended = pump(stream, seal, &mut queue, peer.reads_delegations) => ended,
+                    ended = write_queued(stream, seal, &mut queue, peer.reads_delegations) => ended,
                     never = stalls => match never {},
                 };
                 links.disconnected(id(node));
-                queue.reached.store(None);
+                queue.connected_address.store(None);
                 drop(queue.take_back());
                 match ended {
                     Ok(()) => return,
                     Err(error) => {
                         // Reset the backoff only after a lasting connection. Otherwise a peer that
                         // accepts and immediately closes would cause a busy loop.
-                        if begun.elapsed() > BACK_OFF.1 {
+                        if begun.elapsed() > BACKOFF_MAX {
                             reasons.mark_connection_stable();
-                            pause = BACK_OFF.0;
+                            pause = BACKOFF_MIN;
                         }
                         (tls::of_io(&error), None)
                     }
                 }
             }
-            Err(NotReached { why, late }) => {
+            Err(NotReached { why, timed_out }) => {
                 failures.increment(1);
-                // A far peer that pauses for this node must hear its next call, too.
-                patience = (2 * if late { patience } else { called.elapsed() }).clamp(ANSWER_TIME, HELLO_TIME);
+                // A distant peer that has paused because of this node must also receive the next
+                // handshake, so allow twice the time that this attempt took.
+                answer_timeout =
+                    (2 * if timed_out { answer_timeout } else { dialed_at.elapsed() }).clamp(ANSWER_TIME, HELLO_TIME);
                 (why, pins.roster.address_after(node, &address, &book))
             }
         };
@@ -161,24 +165,29 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
         }
         // An incoming connection from the peer ends the backoff early. Still wait for the minimum
         // backoff, so that a peer that keeps reconnecting cannot cause a busy loop.
-        sleep(BACK_OFF.0).await;
-        let _ = timeout(pause - BACK_OFF.0, arrived.notified()).await;
+        sleep(BACKOFF_MIN).await;
+        let _ = timeout(pause - BACKOFF_MIN, arrived.notified()).await;
         queue.discard();
-        pause = (pause * 2).min(BACK_OFF.1);
+        pause = (pause * 2).min(BACKOFF_MAX);
     }
 }
 
 /// Sends the messages in `queue` over `stream`. While the queue is empty, the threads that produce
 /// messages may write to the connection directly (see `direct_writer.rs`). Returns `Ok` when the
 /// queue is closed. Fails when the connection breaks.
-async fn pump(stream: Secured<TcpStream>, seal: Seal, queue: &mut PeerQueueEnd, reads_urgent: bool) -> io::Result<()> {
+async fn write_queued(
+    stream: Secured<TcpStream>,
+    seal: Seal,
+    queue: &mut PeerQueueEnd,
+    reads_urgent: bool,
+) -> io::Result<()> {
     let mut urgent = queue.open_urgent(reads_urgent);
     let (mut from_peer, to_peer) = stream.into_halves();
-    let mut mine = Some(to_peer);
+    let mut writing_half = Some(to_peer);
     let mut buffer = Vec::new();
     let sent_bytes = metrics::counter!("paxos_peer_sent_bytes_total", group::labels(&[]));
     loop {
-        queue.lend(&mut mine, seal);
+        queue.lend(&mut writing_half, seal);
         let mut first_urgent = None;
         let received = tokio::select! {
             Some(frame) = urgent.recv() => {
@@ -192,20 +201,20 @@ async fn pump(stream: Secured<TcpStream>, seal: Seal, queue: &mut PeerQueueEnd, 
         };
         buffer.clear();
         if let Some((lent, mut rest)) = queue.take_back() {
-            mine = Some(lent);
+            writing_half = Some(lent);
             buffer.append(&mut rest);
         }
         for frame in first_urgent.into_iter().chain((0..urgent.len()).map_while(|_| urgent.try_recv().ok())) {
             codec::frame(&mut buffer, seal, &frame);
         }
-        // A large message is written from where it is, since the buffer keeps its size.
+        // Do not copy a large message into the buffer, which would keep that capacity for good.
         let mut large = Encoded::default();
         match received {
             Ok(None) => return Ok(()),
             Ok(Some(message)) => {
                 let mut next = Some(message);
                 while let Some(message) = next {
-                    queue.taken(&message);
+                    queue.mark_dequeued(&message);
                     if message.len() > WRITE_BYTES {
                         codec::header_of(&mut buffer, seal, &message);
                         large = message;
@@ -218,29 +227,31 @@ async fn pump(stream: Secured<TcpStream>, seal: Seal, queue: &mut PeerQueueEnd, 
             Err(_) => codec::frame(&mut buffer, seal, &[]),
         }
         sent_bytes.increment((buffer.len() + large.len()) as u64);
-        let to_peer = mine.as_mut().expect("the queue task has the connection back");
+        let to_peer = writing_half.as_mut().expect("the queue task has the connection back");
         for bytes in buffer.chunks(2 * WRITE_BYTES).chain(large.chunks(2 * WRITE_BYTES)) {
             timeout(SILENT, to_peer.write_all(bytes)).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
         }
     }
 }
 
-/// The incoming connections. Each peer has one, and there are at most [`STRANGERS_MAX`]
-/// *strangers*: connections that have not introduced themselves yet.
+/// The incoming connections: one for each peer, and at most [`STRANGERS_MAX`] that have not
+/// completed their handshake.
 #[derive(Default)]
 struct Connections {
     next: u64,
-    /// By the connection's number, so that the oldest comes first.
-    strangers: BTreeMap<u64, JoinHandle<()>>,
+    /// The connections that are still in their handshake, by number, so that the oldest comes
+    /// first.
+    in_handshake: BTreeMap<u64, JoinHandle<()>>,
+    /// The number and the task of each peer's connection.
     peers: BTreeMap<Id, (u64, JoinHandle<()>)>,
 }
 
 impl Connections {
     /// Adds a new incoming connection. If too many connections are still in their handshake, aborts
     /// the task of the oldest of them and returns that task.
-    fn take(&mut self, number: u64, task: JoinHandle<()>) -> Option<JoinHandle<()>> {
-        let oldest = if self.strangers.len() >= STRANGERS_MAX { self.strangers.pop_first() } else { None };
-        self.strangers.insert(number, task);
+    fn add(&mut self, number: u64, task: JoinHandle<()>) -> Option<JoinHandle<()>> {
+        let oldest = if self.in_handshake.len() >= STRANGERS_MAX { self.in_handshake.pop_first() } else { None };
+        self.in_handshake.insert(number, task);
         let (_, oldest) = oldest?;
         oldest.abort();
         Some(oldest)
@@ -248,9 +259,9 @@ impl Connections {
 
     /// Records that connection `number` belongs to `peer`. If the peer now has two connections,
     /// closes the older one, which may be this one. Returns whether one was closed.
-    fn introduced(&mut self, number: u64, peer: Id) -> bool {
-        let Some(task) = self.strangers.remove(&number) else { return false };
-        let given_up = match self.peers.entry(peer) {
+    fn assign_to_peer(&mut self, number: u64, peer: Id) -> bool {
+        let Some(task) = self.in_handshake.remove(&number) else { return false };
+        let closed = match self.peers.entry(peer) {
             Entry::Vacant(none) => {
                 none.insert((number, task));
                 return false;
@@ -258,12 +269,12 @@ impl Connections {
             Entry::Occupied(later) if later.get().0 > number => task,
             Entry::Occupied(mut earlier) => earlier.insert((number, task)).1,
         };
-        given_up.abort();
+        closed.abort();
         true
     }
 
-    fn ended(&mut self, number: u64) {
-        self.strangers.remove(&number);
+    fn remove(&mut self, number: u64) {
+        self.in_handshake.remove(&number);
         self.peers.retain(|_, (of, _)| *of != number);
     }
 }
@@ -271,12 +282,12 @@ impl Connections {
 /// When the listener ends, all its connections are closed.
 impl Drop for Connections {
     fn drop(&mut self) {
-        let tasks = self.strangers.values().chain(self.peers.values().map(|(_, task)| task));
+        let tasks = self.in_handshake.values().chain(self.peers.values().map(|(_, task)| task));
         tasks.for_each(JoinHandle::abort);
     }
 }
 
-/// What the task of each incoming connection uses.
+/// The state that the tasks of all incoming connections share.
 struct Listening<M: Hosted> {
     book: Arc<AddressBook>,
     pins: Arc<Pins>,
@@ -292,21 +303,21 @@ pub async fn listen<M: Hosted>(
     node: NodeHandle<M>,
 ) {
     let listeners = listeners.into();
-    pins.roster.started().await;
+    pins.roster.until_started().await;
     let listening = Arc::new(Listening { book, pins, node, connections: Mutex::default() });
     loop {
         let (stream, from) = match listeners.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
                 dropped("receive", format_args!("cannot accept a connection: {error}"));
-                sleep(BACK_OFF.0).await;
+                sleep(BACKOFF_MIN).await;
                 continue;
             }
         };
         // The tasks hold weak references, so that all connections are closed when this function
         // ends.
         let weak = Arc::downgrade(&listening);
-        let given_up = {
+        let evicted = {
             let mut connections = listening.connections.lock();
             connections.next += 1;
             let number = connections.next;
@@ -316,16 +327,16 @@ pub async fn listen<M: Hosted>(
                     if let Some((reason, why)) = fault {
                         listening.pins.note_dropped(reason, format_args!("a connection from {from}: {why}"));
                     }
-                    listening.connections.lock().ended(number);
+                    listening.connections.lock().remove(number);
                 }
             });
-            connections.take(number, task)
+            connections.add(number, task)
         };
-        if let Some(given_up) = given_up {
+        if let Some(evicted) = evicted {
             // An aborted task keeps its socket open until the runtime drops the task. Wait for the
             // task to end, so that the number of open sockets stays bounded even if many
             // connections arrive at once.
-            let _ = given_up.await;
+            let _ = evicted.await;
             dropped(
                 "strangers",
                 format_args!("one of {STRANGERS_MAX} connections without a handshake was closed for a new one"),
@@ -334,7 +345,7 @@ pub async fn listen<M: Hosted>(
     }
 }
 
-/// Why a connection was given up: a label for metrics, and a sentence for the log.
+/// Why a connection was closed: a label for metrics, and a sentence for the log.
 type Fault = (&'static str, String);
 
 /// Receives the messages of one connection until it ends. Returns the reason if the handshake
@@ -348,14 +359,14 @@ async fn receive<M: Hosted>(
 ) -> Option<Fault> {
     let (peer, stream) = {
         let listening = to.upgrade()?;
-        match timeout(HELLO_TIME, welcome(stream, &listening.book, &listening.pins)).await {
+        match timeout(HELLO_TIME, accept_handshake(stream, &listening.book, &listening.pins)).await {
             Ok(Ok(None)) => return None,
             Ok(Ok(Some((peer, stream)))) => {
                 let node = peer.hello.from;
-                if listening.connections.lock().introduced(number, id(node)) {
+                if listening.connections.lock().assign_to_peer(number, id(node)) {
                     dropped(
                         "replaced",
-                        format_args!("node {node} connected again, from {from}, and may have one connection"),
+                        format_args!("node {node} connected again, from {from}, so its older connection was closed"),
                     );
                 }
                 (peer, stream)
@@ -366,9 +377,9 @@ async fn receive<M: Hosted>(
     };
     let (book, pins) = to.upgrade().map(|listening| (listening.book.clone(), listening.pins.clone()))?;
     let _connected = pins.versions.connected(peer.hello.from);
-    pins.arrivals.of(peer.hello.from).notify_one();
+    pins.arrivals.signal_for(peer.hello.from).notify_one();
     tracing::debug!(peer = peer.hello.from, %from, "a peer connected");
-    // When the peer connects again, it is told why.
+    // A peer that is refused from now on learns the reason in its next handshake.
     let refused = tokio::select! {
         ended = receive_frames(stream, &peer, to) => match ended? {
             Err(refused) => refused,
@@ -389,7 +400,7 @@ async fn receive_frames<M: Hosted>(
     let peer = handshake.hello.from;
     let seal = Seal::of(&handshake.hello);
     let (book, pins, mut log) = to.upgrade().map(|to| (to.book.clone(), to.pins.clone(), to.node.common()))?;
-    let shown = PresentedChain::of(pins.tls.as_ref(), &stream);
+    let presented = PresentedChain::of(pins.tls.as_ref(), &stream);
     let links = to.upgrade()?.node.links.clone();
     let mut body = Vec::new();
     let received_bytes = metrics::counter!("paxos_peer_received_bytes_total", group::labels(&[]));
@@ -401,14 +412,15 @@ async fn receive_frames<M: Hosted>(
             Err(error) if error.kind() == io::ErrorKind::InvalidData => return Some(Ok(("frame", error.to_string()))),
             Err(_) => return None,
         };
-        // No answer to a step that applied new settings may be judged by the old ones.
+        // If the settings have changed, check the peer again before delivering its message. The
+        // message may answer the step that applied the new settings.
         if log.has_changed().unwrap_or(false) {
             log.mark_unchanged();
             if let Err(refused) = book.would_admit(&handshake.greeting(), &pins) {
                 return Some(Err(refused));
             }
         }
-        if let Some(Err(why)) = shown.as_ref().map(|shown| shown.check(Credentials::check_peer)) {
+        if let Some(Err(why)) = presented.as_ref().map(|presented| presented.check(Credentials::check_peer)) {
             return Some(Ok(("certificate", format!("the certificate of node {peer}: {why}"))));
         }
         if body.is_empty() {
@@ -424,20 +436,20 @@ async fn receive_frames<M: Hosted>(
         }
         // A side frame that is damaged or has an unknown tag is not a valid message either.
         let Some(envelope) = codec::decode_envelope::<M>(&body) else {
-            return Some(Ok(("undecodable", format!("{} bytes are no message", body.len()))));
+            return Some(Ok(("undecodable", format!("a frame of {} bytes is not a valid message", body.len()))));
         };
         if compares_unlike::<M>(&envelope.0, || handshake.digests) {
             continue;
         }
         if !to.upgrade()?.node.deliver_envelope(id(peer), envelope, true) {
-            dropped("inputs_full", "too many messages wait for the node");
+            dropped("inputs_full", "the node's queue of incoming messages is full");
         }
     }
 }
 
-/// Performs the handshake on an incoming connection: reads and answers the peer's introduction.
-/// Returns that introduction and the connection, if messages follow.
-async fn welcome(
+/// Performs the handshake on an incoming connection. Returns the peer's handshake and the
+/// connection, or `None` if no messages follow, as after a probe or a join request.
+async fn accept_handshake(
     stream: TcpStream,
     book: &AddressBook,
     pins: &Pins,
@@ -455,24 +467,24 @@ async fn welcome(
         pins.refused.has_refused_client.store(true, Ordering::Relaxed);
         let why = "only the client URLs serve clients, so its request has had no effect";
         log_throttle::warn("a client has called the peer port", "client", why);
-        return Err(("introduction", "it is a client's".into()));
+        return Err(("introduction", "it comes from a client, not from a peer".into()));
     }
     let hello = read(&mut start.as_slice().chain(&mut stream), Seal::NONE, HELLO_MAX).await.map_err(fault)?;
-    let proves = |stream: &Secured<_>, address: &str| match (&pins.tls, stream.certificates()) {
+    let certifies_host = |stream: &Secured<_>, address: &str| match (&pins.tls, stream.certificates()) {
         (Some(tls), Some(chain)) => split(address).is_some_and(|(host, _)| tls.has_host(&chain, host)),
         _ => true,
     };
     let chain = stream.certificates();
-    // Comes after the other checks, so that only a peer that needs it depends on a name server.
+    // Called after the other checks, so that only a peer that needs it depends on a name server.
     let resolves_to_caller = async || match (&pins.tls, &chain) {
         (Some(tls), Some(chain)) => tls.resolves_to_caller(chain, caller).await,
         _ => false,
     };
     if let Some(question) = joining::question_in(&hello) {
-        let (address, _) = &question;
+        let address = &question.address;
         // A node that asks whether this one has a cluster names this node's address.
         let asks_about_this_node = *address == pins.roster.own_address();
-        if !asks_about_this_node && !proves(&stream, address) && !resolves_to_caller().await {
+        if !asks_about_this_node && !certifies_host(&stream, address) && !resolves_to_caller().await {
             return Err((
                 "certificate",
                 format!("it asks to join at {address:?}, which its certificate does not name"),
@@ -480,47 +492,51 @@ async fn welcome(
         }
         return write(&mut stream, &joining::answer(&question, book, pins)).await.map(|()| None).map_err(fault);
     }
-    let peer = Handshake::read(&hello).ok_or_else(|| ("introduction", "it is no handshake".to_owned()))?;
+    let peer =
+        Handshake::read(&hello).ok_or_else(|| ("introduction", "its first frame is not a handshake".to_owned()))?;
     let hello = &peer.hello;
-    // Before anything is remembered of the peer.
-    let is_named = match (&pins.tls, stream.certificates()) {
+    // Check the certificate before anything is recorded about the peer.
+    let is_certified = match (&pins.tls, stream.certificates()) {
         (Some(tls), Some(chain)) => tls.is_node(&chain, hello.from, pins.roster.host(hello.from, book).as_deref()),
         _ => true,
     };
-    let is_named = is_named || resolves_to_caller().await;
-    let mut names = book.check_names(hello, peer.told.cluster_id != 0, pins);
+    let is_certified = is_certified || resolves_to_caller().await;
+    let mut name_check = book.check_names(hello, peer.advertised.cluster_id != 0, pins);
     // The log forgets the host of a removed node, which must still learn of its removal.
-    let is_removed = !is_named
-        && names.is_ok()
-        && proves(&stream, &peer.told.address)
+    let is_removed = !is_certified
+        && name_check.is_ok()
+        && certifies_host(&stream, &peer.advertised.address)
         && matches!(book.would_admit(&peer.greeting(), pins), Err(Refused::Store(Refusal::Removed)));
-    if !is_named {
-        if names.is_ok() && !peer.is_probe() {
+    if !is_certified {
+        if name_check.is_ok() && !peer.is_probe() {
             pins.apply_with_node_count(book.me.nodes, |identity, view| identity.overhear(&peer.greeting(), view));
         }
-        names = Err(Rejection::Certificate(hello.from));
+        name_check = Err(Rejection::Certificate(hello.from));
     }
-    let is_of_this_name = (hello.protocol, &hello.cluster) == (book.me.protocol, &book.me.cluster);
-    let founders = [peer.founders, pins.roster.founders()];
+    let has_same_cluster_name = (hello.protocol, &hello.cluster) == (book.me.protocol, &book.me.cluster);
+    let peer_digest = peer.founders;
+    let own_digest = pins.roster.founders();
+    let has_other_initial_members = peer_digest != 0 && own_digest != 0 && peer_digest != own_digest;
     let is_other_restore = are_different_restores(&hello.cluster, &book.me.cluster);
-    if is_other_restore || is_of_this_name && !founders.contains(&0) && founders[0] != founders[1] {
+    if is_other_restore || (has_same_cluster_name && has_other_initial_members) {
         let why = format_args!(
             "the node at {:?} was first started with another --initial-cluster, or from another snapshot",
-            peer.told.address
+            peer.advertised.address
         );
-        log_throttle::warn("a node of another cluster calls", "founders", why);
-        names = Err(Rejection::Namesake(hello.cluster.clone()));
+        log_throttle::warn("a node of another cluster tries to connect", "founders", why);
+        name_check = Err(Rejection::Namesake(hello.cluster.clone()));
     }
-    // Only founders that `paxos-etcd` has started are named by a token that outlasts their cluster.
-    let is_renamed = founders[1] != 0 && descends_from(&hello.cluster, !peer.predecessors.is_empty(), &book.me.cluster);
-    if (is_of_this_name || is_renamed) && names.is_err() && !peer.is_probe() {
-        let is_proven = proves(&stream, &peer.told.address);
+    // Only initial members that `paxos-etcd` started have a digest. Their cluster is named after a
+    // token, which stays in their flags after a restore or a recovery has renamed the cluster.
+    let is_renamed = own_digest != 0 && descends_from(&hello.cluster, !peer.predecessors.is_empty(), &book.me.cluster);
+    if (has_same_cluster_name || is_renamed) && name_check.is_err() && !peer.is_probe() {
+        let is_proven = certifies_host(&stream, &peer.advertised.address);
         pins.apply_with_node_count(book.me.nodes, |identity, view| {
             identity.handle_misdirected_dial(&peer.greeting(), is_proven, view)
         });
     }
-    let mut contact = Contact::new(pins.roster.is_address_of(hello.from, &peer.told.address, book), false);
-    let checked = match names {
+    let mut contact = Contact::new(pins.roster.is_address_of(hello.from, &peer.advertised.address, book), false);
+    let checked = match name_check {
         Err(_) if is_removed => Err(Refused::Store(Refusal::Removed)),
         Err(rejection) => Err(Refused::Outright(rejection)),
         Ok(()) if peer.is_probe() => book.would_admit(&peer.greeting(), pins),
@@ -540,8 +556,8 @@ async fn welcome(
         }
         rejection => rejection,
     });
-    let is_relative =
-        are_related(&hello.cluster, &book.me.cluster) && (is_named || proves(&stream, &peer.told.address));
+    let is_relative = are_related(&hello.cluster, &book.me.cluster)
+        && (is_certified || certifies_host(&stream, &peer.advertised.address));
     if is_relative && checked.is_err() {
         pins.note_if_foreign(&peer);
     }

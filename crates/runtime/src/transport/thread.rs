@@ -1,7 +1,7 @@
 //! The thread that talks to peers.
 //!
-//! It is not one of those that serve clients. Encoding a large answer keeps such a thread for
-//! longer than an election timeout, and heartbeats would wait unread.
+//! It is separate from the threads that serve clients. Encoding a large answer can occupy one of
+//! those for longer than an election timeout, and heartbeats would stay unread.
 
 use crate::node::no_thread;
 use crate::telemetry::group;
@@ -12,9 +12,9 @@ use tokio::net::UdpSocket;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
-/// The thread ends, with all its tasks, when this is dropped.
+/// The handle of the peer thread. Dropping it ends the thread and all its tasks.
 pub(crate) struct PeerThread {
-    /// Spawns tasks on it.
+    /// Spawns tasks on the thread.
     pub(crate) runtime: Handle,
     alive: oneshot::Sender<()>,
     closed: oneshot::Receiver<()>,
@@ -24,19 +24,19 @@ impl PeerThread {
     pub(crate) fn start() -> Result<PeerThread, String> {
         let (alive, ended) = oneshot::channel();
         let (open, closed) = oneshot::channel();
-        let (tell, told) = std::sync::mpsc::sync_channel(1);
+        let (handle_sender, handle_receiver) = std::sync::mpsc::sync_channel(1);
         let work = move || match Builder::new_current_thread().enable_io().enable_time().build() {
             Ok(runtime) => {
-                let _ = tell.send(Ok(runtime.handle().clone()));
+                let _ = handle_sender.send(Ok(runtime.handle().clone()));
                 let _ = runtime.block_on(ended);
-                // The look-up of a peer's name cannot be cancelled.
+                // Do not wait for blocking tasks: the lookup of a peer's name cannot be cancelled.
                 runtime.shutdown_background();
                 drop(open);
             }
-            Err(error) => drop(tell.send(Err(format!("cannot start: {error}")))),
+            Err(error) => drop(handle_sender.send(Err(format!("cannot start: {error}")))),
         };
         group::spawn("peers", work).map_err(|error| no_thread(&error))?;
-        let runtime = told.recv().map_err(|_| "the thread for peers has panicked")??;
+        let runtime = handle_receiver.recv().map_err(|_| "the thread for peers has panicked")??;
         Ok(PeerThread { runtime, alive, closed })
     }
 
@@ -46,7 +46,7 @@ impl PeerThread {
         let _ = self.closed.await;
     }
 
-    /// The same socket, for which this thread waits.
+    /// Returns a duplicate of `socket` that is registered with this thread's runtime.
     pub(crate) fn adopt(&self, socket: &UdpSocket) -> io::Result<Arc<UdpSocket>> {
         let _entered = self.runtime.enter();
         UdpSocket::from_std(socket.as_fd().try_clone_to_owned()?.into()).map(Arc::new)

@@ -1,4 +1,4 @@
-//! Messages over UDP: each datagram holds an introduction and one message.
+//! Messages over UDP: each datagram holds a [`Hello`] and one message.
 
 use super::peers::peer_queue::{PeerQueueEnd, PeerQueues};
 use crate::addresses::Name;
@@ -24,16 +24,16 @@ use tokio::time::{Instant, sleep};
 /// drop fragments. With its IP and UDP headers, a datagram of this size fits in 1280 bytes, the
 /// minimum MTU of IPv6.
 const SENT_MAX: usize = 1200;
-/// The largest datagram that is received, in bytes. Nodes of the first release send such ones.
+/// The largest datagram that is received, in bytes. The first release sends datagrams of this size.
 const RECEIVED_MAX: usize = 65_507;
 /// The time between two look-ups of a peer's name, until the peer is reached over TCP.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 /// How long a look-up may hold up the messages for the peer.
 const LOOK_UP_TIME: Duration = Duration::from_secs(1);
-/// The pause after the socket could not receive.
+/// The pause after a receive error.
 const PAUSE: Duration = Duration::from_millis(20);
-/// The largest introduction (`Hello`) in a datagram, in bytes. The cluster's name takes up to 64
-/// bytes, and the numeric fields take up to 56.
+/// The largest `Hello` in a datagram, in bytes. The cluster's name takes up to 64 bytes, and the
+/// numeric fields take up to 56.
 const HELLO_MAX: usize = 128;
 /// The largest message that is sent in a datagram, in bytes.
 #[doc(hidden)]
@@ -56,14 +56,14 @@ impl From<&Vec<Arc<UdpSocket>>> for UdpSockets {
 }
 
 impl UdpSockets {
-    /// Sends a datagram from the first socket whose address has a way to `to`.
+    /// Sends a datagram from the first socket that has a route to `to`.
     async fn send_to(&self, datagram: &[u8], to: SocketAddr) -> io::Result<usize> {
         for socket in &self.0 {
             if let Ok(length) = socket.send_to(datagram, to).await {
                 return Ok(length);
             }
         }
-        // The node may listen at addresses of another family only.
+        // All of the node's sockets may be of the other IP version, so use a temporary one.
         let any: IpAddr = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
         UdpSocket::bind((any, 0)).await?.send_to(datagram, to).await
     }
@@ -79,24 +79,24 @@ pub(crate) fn queues(book: &Arc<AddressBook>, sockets: UdpSockets, memory: Gauge
 
 /// Sends what is queued for one peer, until the queue is closed.
 async fn send_to(address: String, mut queue: PeerQueueEnd, hello: Hello, sockets: UdpSockets) {
-    let hello = postcard::to_stdvec(&hello).expect("a hello has a form in bytes");
+    let hello = postcard::to_stdvec(&hello).expect("a hello can be serialized");
     let mut name = Name::new(address.clone());
     let sent_bytes = metrics::counter!("paxos_peer_sent_bytes_total", group::labels(&[]));
     // Use the first resolved address until a TCP connection shows which one works.
     let mut first: Option<SocketAddr> = None;
     let mut looked_up: Option<Instant> = None;
     while let Some(message) = queue.receiver.recv().await {
-        queue.taken(&message);
-        let reached = queue.reached.load();
-        if reached.is_none() && looked_up.is_none_or(|at| at.elapsed() > LOOK_AGAIN) {
+        queue.mark_dequeued(&message);
+        let connected_address = queue.connected_address.load();
+        if connected_address.is_none() && looked_up.is_none_or(|at| at.elapsed() > LOOK_AGAIN) {
             first = name.addresses(LOOK_UP_TIME).await.ok().and_then(|found| found.first().copied());
             looked_up = Some(Instant::now());
         }
         let mut framed = Vec::with_capacity(HEADER + hello.len() + message.len());
         codec::frame(&mut framed, Seal::NONE, &[hello.as_slice(), &message].concat());
-        let sent = match reached.or(first) {
+        let sent = match connected_address.or(first) {
             Some(to) => sockets.send_to(&framed, to).await,
-            None => Err(io::Error::other("its name has no address yet")),
+            None => Err(io::Error::other("its host name does not resolve yet")),
         };
         match sent {
             Ok(length) => sent_bytes.increment(length as u64),
@@ -118,7 +118,7 @@ pub async fn listen<M: Hosted>(socket: Arc<UdpSocket>, book: Arc<AddressBook>, p
                 continue;
             }
         };
-        if let Err((reason, why)) = take(&buffer[..length], &book, &pins, &node, &received) {
+        if let Err((reason, why)) = deliver_datagram(&buffer[..length], &book, &pins, &node, &received) {
             pins.note_dropped(reason, format_args!("a datagram from {from}: {why}"));
         }
     }
@@ -131,7 +131,8 @@ fn fault(reason: &'static str, why: &str) -> impl FnOnce() -> Fault {
     move || (reason, why.to_owned())
 }
 
-fn take<M: Hosted>(
+/// Checks a datagram, and passes its message to the node loop.
+fn deliver_datagram<M: Hosted>(
     datagram: &[u8],
     book: &AddressBook,
     pins: &Pins,
@@ -156,6 +157,6 @@ fn take<M: Hosted>(
     if is_ignored || node.deliver_envelope(src, envelope, true) {
         Ok(())
     } else {
-        Err(fault("inputs_full", "too many messages wait for the node")())
+        Err(fault("inputs_full", "the node's queue of incoming messages is full")())
     }
 }

@@ -1,10 +1,11 @@
-//! Helpers that know nothing of a node.
+//! General helpers that do not depend on the rest of the runtime.
 
 pub(crate) mod mutex;
 pub mod private_files;
 pub mod strict_json;
 
-/// This crate's `src`. Its unit tests are also compiled as a part of the package `paxos-tests`.
+/// Returns this crate's `src` directory. It must be searched for, because the unit tests are also
+/// compiled as a part of the package `paxos-tests`.
 #[cfg(test)]
 pub(crate) fn source_directory() -> std::path::PathBuf {
     let above = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();

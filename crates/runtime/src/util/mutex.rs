@@ -2,7 +2,8 @@
 
 use std::sync::{MutexGuard, PoisonError};
 
-/// Unlike that of `parking_lot`, it keeps the released types that contain it `RefUnwindSafe`.
+/// Wraps the standard mutex. Unlike that of `parking_lot`, it is `RefUnwindSafe`, which the
+/// released types that contain it must remain.
 #[derive(Debug, Default)]
 pub(crate) struct Mutex<T>(std::sync::Mutex<T>);
 

@@ -20,23 +20,23 @@ use tempfile::NamedTempFile;
 
 const FILE_MODE: u32 = 0o600;
 const DIRECTORY_MODE: u32 = 0o700;
-/// The permissions of everybody but the owner.
+/// The permission bits of the group and of others.
 const OTHERS: u32 = 0o077;
 /// The permission bit of directories that everybody uses, such as `/tmp`.
 const STICKY: u32 = 0o1000;
 
-/// The beginning and the end of the temporary name of a [`NewFile`].
-const UNFINISHED: [&str; 2] = [".new-", ".part"];
+/// The prefix of the temporary name of a [`NewFile`].
+const TEMPORARY_PREFIX: &str = ".new-";
+const TEMPORARY_SUFFIX: &str = ".part";
 
 /// Whether `name` is that of a [`NewFile`] before its rename. A killed process leaves such a file
 /// behind, and nothing depends on it.
 #[doc(hidden)]
 pub fn is_unfinished(name: &OsStr) -> bool {
-    name.to_str().is_some_and(|name| name.starts_with(UNFINISHED[0]) && name.ends_with(UNFINISHED[1]))
+    name.to_str().is_some_and(|name| name.starts_with(TEMPORARY_PREFIX) && name.ends_with(TEMPORARY_SUFFIX))
 }
 
-/// Creates the directory `path` with its missing parents. Each belongs to the owner of the
-/// directory above it.
+/// Creates the directory `path` with its missing parents. Each gets the owner of its parent.
 pub fn create_directory(path: &Path) -> io::Result<()> {
     if path.as_os_str().is_empty() || path.is_dir() {
         return Ok(());
@@ -45,7 +45,7 @@ pub fn create_directory(path: &Path) -> io::Result<()> {
     create_directory(parent)?;
     match DirBuilder::new().mode(DIRECTORY_MODE).create(path) {
         Ok(()) => {
-            give_to(&File::open(path)?, &fs::metadata(parent)?);
+            copy_owner(&File::open(path)?, &fs::metadata(parent)?);
             Ok(())
         }
         Err(error) if error.kind() == ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
@@ -68,11 +68,11 @@ pub fn open(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
 /// This repairs files that an earlier release or another user created. Files that this process may
 /// not change stay as they are.
 pub fn adopt(path: &Path, ours: impl Fn(&str) -> bool) -> io::Result<()> {
-    let mut is_alone = true;
+    let mut has_only_our_files = true;
     for entry in fs::read_dir(path)? {
         let entry = entry?;
         if !entry.file_name().to_str().is_some_and(&ours) {
-            is_alone = false;
+            has_only_our_files = false;
         } else if entry.file_type()?.is_file()
             && let Ok(file) = File::open(entry.path())
         {
@@ -85,14 +85,14 @@ pub fn adopt(path: &Path, ours: impl Fn(&str) -> bool) -> io::Result<()> {
     }
     let directory = File::open(path)?;
     let mode = directory.metadata()?.mode();
-    if is_alone && mode & OTHERS != 0 && mode & STICKY == 0 {
+    if has_only_our_files && mode & OTHERS != 0 && mode & STICKY == 0 {
         // Only the owner may do this.
         let _ = directory.set_permissions(Permissions::from_mode(DIRECTORY_MODE));
     }
     Ok(())
 }
 
-/// The name of a file in the directory `path` that does not belong to the owner of the directory.
+/// Returns the name of a file in the directory `path` whose owner differs from the directory's.
 pub fn file_of_another_owner(path: &Path) -> Option<String> {
     let owner = fs::metadata(path).ok()?.uid();
     let foreign = |entry: DirEntry| {
@@ -115,19 +115,19 @@ fn make_private(file: &File, path: &Path) -> io::Result<()> {
         // Only the owner may do this, and not on every file system.
         let _ = file.set_permissions(Permissions::from_mode(FILE_MODE));
     }
-    give_to(file, &fs::metadata(directory_of(path))?);
+    copy_owner(file, &fs::metadata(directory_of(path))?);
     Ok(())
 }
 
-/// Changes the owner of `file` to that of `like`. Does nothing unless the process is root and the
+/// Changes the owner of `file` to that of `source`. Does nothing unless the process is root and the
 /// file system supports ownership.
-fn give_to(file: &File, like: &Metadata) {
-    if file.metadata().is_ok_and(|metadata| metadata.uid() != like.uid()) {
-        let _ = fchown(file, Some(like.uid()), Some(like.gid()));
+fn copy_owner(file: &File, source: &Metadata) {
+    if file.metadata().is_ok_and(|metadata| metadata.uid() != source.uid()) {
+        let _ = fchown(file, Some(source.uid()), Some(source.gid()));
     }
 }
 
-/// The directory that holds `path`.
+/// Returns the directory that contains `path`.
 fn directory_of(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
@@ -141,32 +141,35 @@ pub struct NewFile {
 }
 
 impl NewFile {
-    /// Begins a file of a data directory.
+    /// Creates a temporary file that will become `path` in a data directory.
     pub fn in_data_directory(path: &Path) -> io::Result<NewFile> {
         let file = NewFile::beside(path)?;
-        give_to(file.as_file(), &fs::metadata(directory_of(path))?);
+        copy_owner(file.as_file(), &fs::metadata(directory_of(path))?);
         Ok(file)
     }
 
-    /// Begins a file that a user named. If it replaces another one, it keeps the owner of that.
+    /// Creates a temporary file that will become `path`, which a user has named. If it replaces a
+    /// file, it gets the owner of that file.
     #[doc(hidden)]
     pub fn at_user_path(path: &Path) -> io::Result<NewFile> {
-        // A link stays, and the file that it leads to is replaced.
+        // Keep a symbolic link, and replace the file that it points to.
         let path = fs::canonicalize(path).unwrap_or_else(|_| path.into());
         let file = NewFile::beside(&path)?;
         if let Ok(replaced) = path.symlink_metadata() {
-            give_to(file.as_file(), &replaced);
+            copy_owner(file.as_file(), &replaced);
         }
         Ok(file)
     }
 
     fn beside(path: &Path) -> io::Result<NewFile> {
-        let temporary =
-            tempfile::Builder::new().prefix(UNFINISHED[0]).suffix(UNFINISHED[1]).tempfile_in(directory_of(path))?;
+        let temporary = tempfile::Builder::new()
+            .prefix(TEMPORARY_PREFIX)
+            .suffix(TEMPORARY_SUFFIX)
+            .tempfile_in(directory_of(path))?;
         Ok(NewFile { temporary, path: path.into() })
     }
 
-    /// The file, to write it, and to read it again.
+    /// Returns the underlying file, which is open for reading and writing.
     pub fn as_file(&self) -> &File {
         self.temporary.as_file()
     }
@@ -176,7 +179,7 @@ impl NewFile {
         let NewFile { temporary, path } = self;
         temporary.as_file().sync_all()?;
         if may_replace { temporary.persist(&path) } else { temporary.persist_noclobber(&path) }?;
-        // The name must survive a loss of power, too.
+        // Sync the directory, so that the new name survives a power cut too.
         File::open(directory_of(&path))?.sync_all()
     }
 }
@@ -191,7 +194,7 @@ impl Write for NewFile {
     }
 }
 
-/// Where a program writes what a user asked for.
+/// The destination of a command's output.
 pub enum Output {
     /// The standard output, a pipe, a FIFO or a device. It gets the bytes as they come.
     Stream(Box<dyn Write + Send>),
@@ -213,9 +216,9 @@ impl Output {
         NewFile::at_user_path(path).map(Output::File)
     }
 
-    /// Whether `path` names something that is written to, and not replaced.
+    /// Whether `path` is written to directly, instead of being replaced by a new file.
     pub fn is_stream(path: &Path) -> bool {
-        // These lead to open files of this process. Such a file may be a regular one.
+        // These paths refer to open descriptors of this process, which may be regular files.
         let descriptors = ["/dev/stdout", "/dev/stderr", "/dev/fd", "/proc"];
         path == Path::new("-")
             || descriptors.iter().any(|descriptor| path.starts_with(descriptor))
@@ -237,12 +240,12 @@ mod tests {
     }
 
     #[test]
-    fn everything_is_private_whatever_it_was_before() {
-        let place = tempfile::tempdir().unwrap();
-        let directory = place.path().join("a/b");
+    fn files_and_directories_are_made_private_whatever_their_mode_was() {
+        let root = tempfile::tempdir().unwrap();
+        let directory = root.path().join("a/b");
         create_directory(&directory).unwrap();
         create_directory(&directory).unwrap();
-        assert_eq!((mode(&place.path().join("a")), mode(&directory)), (0o700, 0o700));
+        assert_eq!((mode(&root.path().join("a")), mode(&directory)), (0o700, 0o700));
         let file = directory.join("file");
         fs::write(&file, "x").unwrap();
         for path in [&file, &directory] {
@@ -264,13 +267,13 @@ mod tests {
 
     #[test]
     fn files_of_root_belong_to_the_owner_of_the_directory_and_links_are_left_alone() {
-        let place = tempfile::tempdir().unwrap();
-        if chown(place.path(), Some(OTHER_USER), Some(OTHER_USER)).is_err() {
+        let root = tempfile::tempdir().unwrap();
+        if chown(root.path(), Some(OTHER_USER), Some(OTHER_USER)).is_err() {
             let _ = writeln!(io::stderr(), "SKIPPED: only root can give files away");
             return;
         }
         let owner = |path: &Path| fs::symlink_metadata(path).unwrap().uid();
-        let [directory, elsewhere] = ["data", "elsewhere"].map(|name| place.path().join(name));
+        let [directory, elsewhere] = ["data", "elsewhere"].map(|name| root.path().join(name));
         create_directory(&directory).unwrap();
         fs::write(&elsewhere, "of root").unwrap();
         symlink(&elsewhere, directory.join("link")).unwrap();
@@ -286,8 +289,8 @@ mod tests {
 
     #[test]
     fn a_regular_file_appears_when_it_is_complete_and_a_fifo_is_written_to() {
-        let place = tempfile::tempdir().unwrap();
-        let [file, link, fifo] = ["file", "link", "fifo"].map(|name| place.path().join(name));
+        let root = tempfile::tempdir().unwrap();
+        let [file, link, fifo] = ["file", "link", "fifo"].map(|name| root.path().join(name));
         symlink(&file, &link).unwrap();
         fs::write(&file, "old").unwrap();
         let Output::File(mut new) = Output::open(&link).unwrap() else { panic!("it is a file") };

@@ -39,7 +39,7 @@ pub fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) 
     T::deserialize(deserializer).map(Some)
 }
 
-/// A map that has each name once. serde would take the last value of a name.
+/// A map that refuses duplicate keys. serde by itself would keep the last value of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Once<T>(pub BTreeMap<String, T>);
 

@@ -19,9 +19,13 @@ pub(crate) fn lets_in<M: Hosted>(message: &MessageOf<M>) -> bool {
     between_nodes
         && match payload {
             Payload::Numbers => true,
-            Payload::Operations(operations) => operations.iter().all(operation::<M>),
-            Payload::Entries(entries) => entries.iter().flat_map(|entry| entry.operations()).all(operation::<M>),
-            Payload::Votes(votes) => votes.iter().flat_map(|vote| vote.entry.operations()).all(operation::<M>),
+            Payload::Operations(operations) => operations.iter().all(is_operation_allowed::<M>),
+            Payload::Entries(entries) => {
+                entries.iter().flat_map(|entry| entry.operations()).all(is_operation_allowed::<M>)
+            }
+            Payload::Votes(votes) => {
+                votes.iter().flat_map(|vote| vote.entry.operations()).all(is_operation_allowed::<M>)
+            }
             Payload::Key(key) => key.is_none_or(snapshot_key::<M>),
             Payload::Chunk(after, pieces) => {
                 after.is_none_or(snapshot_key::<M>)
@@ -31,8 +35,9 @@ pub(crate) fn lets_in<M: Hosted>(message: &MessageOf<M>) -> bool {
         }
 }
 
-/// The most members of a cluster, and the most settings that one operation changes.
+/// The maximum number of members in a cluster.
 const MEMBERS_MAX: usize = 64;
+/// The maximum number of settings that one operation changes.
 const CHANGES_MAX: usize = 16;
 
 fn members_fit(settings: &Settings) -> bool {
@@ -42,12 +47,13 @@ fn members_fit(settings: &Settings) -> bool {
         && settings.registered.iter().all(is_short)
 }
 
-fn operation<M: Hosted>(operation: &Operation<M::Command>) -> bool {
+fn is_operation_allowed<M: Hosted>(operation: &Operation<M::Command>) -> bool {
     match operation {
         Operation::Open { .. } => true,
         Operation::InSession { act, .. } => match act {
             Act::OpenSession | Act::ExpireSession(_) | Act::ExpireUnused(_) => true,
-            // A replica judges these when it applies them.
+            // The replica validates the contents of these operations when it applies them. Only
+            // their size is checked here.
             Act::RaiseLevel(settings) => members_fit(settings),
             Act::ChangeSettings(changes) => changes.len() <= CHANGES_MAX,
             Act::ChangeMembers { members, .. } => members.len() <= MEMBERS_MAX,

@@ -1,9 +1,10 @@
-//! Why a node refuses the handshake of a peer. The reason is sent to that peer.
+//! The reasons for which a node refuses a peer's handshake. The reason is sent to that peer.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Why an introduction was rejected.
+/// Why a handshake was rejected. The *sender* is the node that sent the `Hello`, and the *receiver*
+/// is the node that rejects it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rejection {
     /// The sender speaks another version of the protocol, which is given here.
@@ -14,9 +15,9 @@ pub enum Rejection {
     Members(u64, u64),
     /// The sender wants to talk to another node, with this number.
     Recipient(u64),
-    /// The sender gives this number, which is no peer of the receiver.
+    /// The sender claims this node number, which is not a peer of the receiver.
     Sender(u64),
-    /// The sender, which has this number, has another store than at first contact.
+    /// The sender, which has this number, has a different disk ID than at first contact.
     Store(u64),
     /// The two nodes share no protocol version. The flag is true if the sender of the `Hello`
     /// speaks the older versions. The string is the program version of the receiver, which rejects
@@ -29,12 +30,12 @@ pub enum Rejection {
     Removed(u64),
     /// The sender belongs to another cluster that has the same name.
     Namesake(String),
-    /// The certificate of the sender does not name this node.
+    /// The sender claims this node number, but its certificate does not name that node.
     Certificate(u64),
 }
 
 impl Rejection {
-    /// The reason's name, as a label of metrics.
+    /// Returns the reason's name, for use as a metric label.
     pub fn name(&self) -> &'static str {
         match self {
             Rejection::Protocol(_) => "protocol",
@@ -59,21 +60,22 @@ impl fmt::Display for Rejection {
                 write!(f, "the sender speaks version {version} of the protocol, and the receiver does not")
             }
             Rejection::Cluster(name) => {
-                write!(f, "the sender belongs to cluster {name:?}, and the receiver to another one")
+                write!(f, "the sender belongs to cluster {name:?}, but the receiver belongs to a different cluster")
             }
             Rejection::Members(theirs, ours) => {
                 write!(f, "the sender's configuration has {theirs} nodes, and the receiver's has {ours}")
             }
             Rejection::Recipient(node) => {
-                write!(f, "the sender wants to talk to node {node}, and the receiver is another one")
+                write!(f, "the sender wants to talk to node {node}, but the receiver is a different node")
             }
             Rejection::Sender(node) => {
-                write!(f, "the sender says that it is node {node}, which is no peer of the receiver")
+                write!(f, "the sender says that it is node {node}, which is not a peer of the receiver")
             }
             Rejection::Versions(true, version) => {
                 write!(
                     f,
-                    "the binary of the sender is too old for the receiver: install version {version} or later there"
+                    "the binary of the sender is too old for the receiver: install version {version} or later on \
+                     the sender"
                 )
             }
             Rejection::Versions(false, version) => {
@@ -84,29 +86,31 @@ impl fmt::Display for Rejection {
             }
             Rejection::Level(level, version) => write!(
                 f,
-                "the cluster has feature level {level}, which the binary of the sender does not support: install version {version} or later there"
+                "the cluster has feature level {level}, which the binary of the sender does not support: install \
+                version {version} or later on the sender"
             ),
             Rejection::Namesake(name) => {
-                write!(f, "the sender belongs to another cluster, which is called {name:?}, too")
+                write!(f, "the sender belongs to another cluster that is also called {name:?}")
             }
             Rejection::Certificate(node) => {
                 write!(
                     f,
-                    "the sender says that it is node {node}, and its certificate names neither that nor its host. If the node \
-                     has moved, run `kv member set-address {node} HOST:PORT`. If the receiver joins, or was down while node {node} was \
-                     added, start it with `--peer-host {node}=HOST`"
+                    "the sender says that it is node {node}, but its certificate names neither that node nor its \
+                    host. If the node has moved, run `kv member set-address {node} HOST:PORT`. If the receiver is \
+                    joining, or was down while node {node} was added, start it with `--peer-host {node}=HOST`"
                 )
             }
             Rejection::Removed(node) => write!(
                 f,
-                "node {node} was removed from the cluster, and can be switched off. To come back it needs a new number and a new data \
-                 directory: see `kv member add`"
+                "node {node} was removed from the cluster, and can be switched off. To rejoin, it needs a new number \
+                and a new data directory: see `kv member add`"
             ),
             Rejection::Store(node) => write!(
                 f,
-                "node {node} has another store than before: its disk was wiped, swapped or not mounted. If it was replaced, \
-                 `kv member replace {node} HOST:PORT` gives it a new number. Or stop the node that \
-                 refuses it, run `node replace` there, and start that node again. It then admits the store as soon as nothing can be lost"
+                "node {node} has another store than before: its disk was wiped, swapped or not mounted. If it was \
+                replaced, `kv member replace {node} HOST:PORT` gives it a new number. Or stop the node that refuses \
+                it, run `node replace` there, and start that node again. That node then accepts the new store as soon \
+                as no data can be lost"
             ),
         }
     }

@@ -9,16 +9,18 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// A connection on which no byte moves for this long is closed.
+/// A connection that transfers no data for this long is closed.
 pub(crate) const SILENT: Duration = Duration::from_secs(60);
-/// The largest introduction, in bytes.
+/// The maximum size of a handshake message, in bytes.
 pub(crate) const HELLO_MAX: usize = 4096;
-/// A header alone reserves at most this many bytes. That is room for a full batch.
+/// The most memory that is reserved for a body on the strength of its header alone, in bytes. This
+/// is enough for a full batch.
 const TRUSTED_BYTES: usize = 2 << 20;
-/// Beyond them, so many times the bytes that have arrived. Each growth may copy them.
+/// Beyond that, the buffer grows by this multiple of the bytes that have arrived. The factor is
+/// large because each growth may copy them.
 const GROWTH: usize = 7;
 
-/// Writes a frame of an introduction.
+/// Writes a handshake frame.
 pub(crate) async fn write<W: AsyncWrite + Unpin>(stream: &mut W, body: &[u8]) -> io::Result<()> {
     let mut bytes = Vec::with_capacity(HEADER + body.len());
     codec::frame(&mut bytes, Seal::NONE, body);
@@ -31,8 +33,9 @@ pub(crate) async fn read<R: AsyncRead + Unpin>(stream: &mut R, seal: Seal, lengt
     read_observed(stream, seal, length_max, Vec::new(), |_, _, _| {}).await
 }
 
-/// The same. Tells `observe` of each piece of the body: its size and that of the body, how long it
-/// was awaited, and when it arrived.
+/// Like [`read`], but reuses the buffer `body`, and calls `observe` for each piece of the body. Its
+/// arguments are the sizes of the piece and of the whole body, how long the piece was awaited, and
+/// when it arrived.
 pub(crate) async fn read_observed<R: AsyncRead + Unpin>(
     stream: &mut R,
     seal: Seal,
@@ -40,18 +43,18 @@ pub(crate) async fn read_observed<R: AsyncRead + Unpin>(
     mut body: Vec<u8>,
     observe: impl Fn((usize, usize), Duration, std::time::Instant),
 ) -> io::Result<Vec<u8>> {
-    // Only the buffer of a small frame is used again.
+    // Keep only a small buffer between frames.
     body.clear();
     body.shrink_to(4 << 10);
     let mut header = [0; HEADER];
     timeout(SILENT, stream.read_exact(&mut header)).await??;
     let mut arrived = Instant::now();
-    let altered = || io::Error::new(io::ErrorKind::InvalidData, "a header with a wrong checksum");
-    let (length, checksum) = codec::header(seal, header).ok_or_else(altered)?;
+    let bad_header = || io::Error::new(io::ErrorKind::InvalidData, "a header with a wrong checksum");
+    let (length, checksum) = codec::header(seal, header).ok_or_else(bad_header)?;
     if length > length_max {
         return Err(io::Error::new(
             io::ErrorKind::InvalidData,
-            format!("a frame of {length} bytes, and at most {length_max} are accepted"),
+            format!("a frame of {length} bytes exceeds the limit of {length_max} bytes"),
         ));
     }
     body.reserve_exact(length.min(TRUSTED_BYTES));

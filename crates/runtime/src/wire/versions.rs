@@ -1,10 +1,10 @@
 //! Negotiates the version of the wire protocol with each peer, so that nodes of different releases
 //! can work together.
 //!
-//! A connection begins with a handshake message from each side, the *introduction*. Its version
-//! field is always [`PROTOCOL`], because nodes of the first release refuse any other value. Newer
-//! nodes append the range of versions that they really speak ([`Versions`]). Nodes of the first
-//! release ignore these extra bytes.
+//! A connection begins with a handshake message from each side. Its version field is always
+//! [`PROTOCOL`], because nodes of the first release refuse any other value. Newer nodes append the
+//! range of versions that they really speak ([`Versions`]). Nodes of the first release ignore these
+//! extra bytes.
 //!
 //! Two nodes use their highest common version. A new version only adds message types, and a node
 //! sends those only to peers that can read them.
@@ -29,7 +29,7 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// The newest protocol version that this program speaks.
+/// The newest protocol version that this binary speaks.
 pub const NEWEST: u16 = 4;
 /// The protocol version that added the messages for feature levels, leadership transfer and state
 /// comparison. It stays fixed when [`NEWEST`] is raised.
@@ -38,31 +38,32 @@ const WITH_FEATURE_LEVELS: u16 = 4;
 /// levels belong to the state machine, and add no kind of message.
 const OF_LEVEL: [u16; LEVEL as usize + 1] = [PROTOCOL, WITH_FEATURE_LEVELS];
 
-/// What a node says about its versions.
+/// The versions that a node advertises in its handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Versions {
     /// The oldest version of the protocol that it speaks.
     pub oldest: u16,
-    /// The newest one.
+    /// The newest version of the protocol that it speaks.
     pub newest: u16,
     /// The highest feature level that it supports.
     pub level: u32,
 }
 
 impl Versions {
-    /// What this program supports with a state machine that has no feature levels of its own.
+    /// The versions that this binary supports with a state machine that has no feature levels of
+    /// its own.
     pub const OWN: Versions = Versions { oldest: PROTOCOL, newest: NEWEST, level: LEVEL };
-    /// What the programs of the first release support. They say nothing about it.
+    /// The versions that the first release supports. Its nodes do not advertise any.
     pub const RELEASED: Versions = Versions { oldest: PROTOCOL, newest: PROTOCOL, level: 0 };
 
-    /// The version that this program and a peer speak with each other.
+    /// Returns the highest protocol version that both this binary and the peer speak, if any.
     fn in_common(self) -> Option<u16> {
         let newest = self.newest.min(Versions::OWN.newest);
         (newest >= self.oldest.max(Versions::OWN.oldest)).then_some(newest)
     }
 }
 
-/// What the peers have said about their versions, and the feature level of the cluster.
+/// The versions that the peers have advertised, and the feature level of the cluster.
 #[derive(Debug, Default)]
 pub struct PeerVersions {
     level: AtomicU32,
@@ -71,17 +72,19 @@ pub struct PeerVersions {
     peers: Mutex<BTreeMap<u64, Peer>>,
 }
 
+/// What a peer has advertised in its handshake, and whether it is connected.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Peer {
     versions: Option<Versions>,
-    /// The draft of its highest feature level.
+    /// The draft number of the peer's highest feature level.
     pub(crate) draft: u32,
-    /// Whether it reads a report after a message. Older releases close the connection instead.
+    /// Whether the peer accepts a free-space report after a message. Older releases close the
+    /// connection instead.
     pub(crate) reads_reports: bool,
     pub(crate) digests: DigestKind,
-    /// How many connections it has to this node.
+    /// How many connections the peer has to this node.
     connections: usize,
-    /// The most slots between snapshots for which its store has space.
+    /// The most slots between snapshots for which the peer's store has space.
     pub(crate) snapshot_every_max: Option<u64>,
 }
 
@@ -89,12 +92,16 @@ pub(crate) fn digests_of<M: Hosted>() -> DigestKind {
     DigestKind { form: M::FORM, version: M::VERSION }
 }
 
-/// Whether `message` compares states with a peer whose digests differ even for equal states.
-pub(crate) fn compares_unlike<M: Hosted>(message: &MessageOf<M>, of_peer: impl FnOnce() -> DigestKind) -> bool {
-    matches!(message, Message::Compare { .. } | Message::Compared { .. }) && of_peer() != digests_of::<M>()
+/// Whether `message` is part of a state comparison with a peer that computes digests differently.
+/// Such digests differ even for equal states.
+pub(crate) fn compares_unlike<M: Hosted>(
+    message: &MessageOf<M>,
+    peer_digest_kind: impl FnOnce() -> DigestKind,
+) -> bool {
+    matches!(message, Message::Compare { .. } | Message::Compared { .. }) && peer_digest_kind() != digests_of::<M>()
 }
 
-/// Counts a peer as connected as long as it lives.
+/// A guard that counts one connection of a peer until it is dropped.
 pub(crate) struct Connected<'a>(&'a PeerVersions, u64);
 
 impl Drop for Connected<'_> {
@@ -112,22 +119,22 @@ impl PeerVersions {
         change(self.peers.lock().entry(peer).or_default());
     }
 
-    /// Notes the highest feature level of this node's state machine and its draft, before the node
-    /// starts.
+    /// Records the highest feature level of this node's state machine, and its draft. Call this
+    /// before the node starts.
     pub(crate) fn set_supported(&self, level: u32, draft: u32) {
         self.supported.get_or_init(|| (level, draft));
     }
 
-    /// The draft of this node's highest level; 0 if that is released.
+    /// Returns the draft of this node's highest feature level, or 0 if that level is released.
     pub(crate) fn own_draft(&self) -> u32 {
         self.supported.get().map_or(0, |(_, draft)| *draft)
     }
 
-    /// Refuses a peer that means something else by a level which both nodes support.
+    /// Refuses a peer that has a different draft of a feature level that both nodes support.
     fn check_draft(&self, peer: u64, level: u32) -> Result<(), Rejection> {
         let own = (self.own().level, self.own_draft());
         let theirs = (level, self.of(peer).draft);
-        // A release comes after its drafts.
+        // Draft 0 is the released level, which must sort after all its drafts.
         let order = |(level, draft): (u32, u32)| (level, draft.wrapping_sub(1));
         let is_older = order(theirs) < order(own);
         let (level, draft) = if is_older { theirs } else { own };
@@ -139,7 +146,7 @@ impl PeerVersions {
         Err(Rejection::Versions(is_older, version))
     }
 
-    /// What this node supports.
+    /// Returns the versions that this node supports.
     pub fn own(&self) -> Versions {
         Versions { level: self.supported.get().map_or(LEVEL, |(level, _)| *level), ..Versions::OWN }
     }
@@ -160,7 +167,7 @@ impl PeerVersions {
         self.check_level(versions)
     }
 
-    /// Refuses a peer with these `versions` if it does not support the feature level of the cluster.
+    /// Refuses a peer with these `versions` if it does not support the cluster's feature level.
     pub(crate) fn check_level(&self, versions: Versions) -> Result<(), Rejection> {
         let level = self.level.load(Ordering::Relaxed);
         if versions.level < level {
@@ -170,7 +177,7 @@ impl PeerVersions {
     }
 
     /// Like [`Self::admit`], for a datagram. Datagrams carry no versions, so this uses those from
-    /// the peer's last TCP introduction.
+    /// the peer's last TCP handshake.
     pub(crate) fn admit_datagram(&self, peer: u64) -> Result<(), Rejection> {
         self.admit(peer, self.of(peer).versions.unwrap_or(Versions::RELEASED))
     }
@@ -186,14 +193,14 @@ impl PeerVersions {
         needed == PROTOCOL || self.of(usize::from(peer) as u64).versions.is_some_and(spoken)
     }
 
-    /// The most slots between two snapshots for which the stores of all `nodes` have room. Nodes
-    /// that have reported no limit are ignored.
+    /// Returns the most slots between two snapshots for which the stores of all `nodes` have space.
+    /// Nodes that have reported no limit are ignored.
     #[doc(hidden)]
     pub fn snapshot_every_max(&self, nodes: impl Iterator<Item = u64>) -> u64 {
         nodes.filter_map(|node| self.of(node).snapshot_every_max).min().unwrap_or(u64::MAX)
     }
 
-    /// Notes that `peer` has one more connection to this node, until the result is dropped.
+    /// Counts one more connection from `peer` to this node, until the returned guard is dropped.
     pub(crate) fn connected(&self, peer: u64) -> Connected<'_> {
         self.note(peer, |it| it.connections += 1);
         Connected(self, peer)
@@ -204,7 +211,7 @@ impl PeerVersions {
         self.of(peer).connections > 0
     }
 
-    /// The highest feature level that each peer supports which is connected at present.
+    /// Returns the highest feature level that each connected peer supports.
     pub fn levels(&self) -> BTreeMap<u64, u32> {
         let peers = self.peers.lock();
         peers.iter().filter_map(|(peer, it)| Some((*peer, it.versions.filter(|_| it.connections > 0)?.level))).collect()

@@ -1,22 +1,27 @@
-//! Writes the fields of a trace line that contain a machine's values, in the machine's [`Form`].
+//! Serde adapters for the fields of a trace line that contain values of the state machine. The
+//! machine's [`Form`] selects the encoding: plain JSON, or an array of `postcard` bytes.
 
 use super::Form;
 use crate::machine::StateMachine;
 use serde::de::{self, DeserializeOwned};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 
-pub(crate) fn write<M: StateMachine, T: Serialize, S: Serializer>(value: &T, to: S) -> Result<S::Ok, S::Error> {
+/// Serializes `value` in the encoding that the state machine `M` uses in traces.
+pub(crate) fn write<M: StateMachine, T: Serialize, S: Serializer>(value: &T, serializer: S) -> Result<S::Ok, S::Error> {
     if const { matches!(M::FORM, Form::Json) } {
-        value.serialize(to)
+        value.serialize(serializer)
     } else {
-        postcard::to_stdvec(value).map_err(ser::Error::custom)?.serialize(to)
+        postcard::to_stdvec(value).map_err(ser::Error::custom)?.serialize(serializer)
     }
 }
 
-pub(crate) fn read<'de, M: StateMachine, T: DeserializeOwned, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
+/// Deserializes a value that [`write()`] has serialized.
+pub(crate) fn read<'de, M: StateMachine, T: DeserializeOwned, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<T, D::Error> {
     if const { matches!(M::FORM, Form::Json) } {
-        T::deserialize(from)
+        T::deserialize(deserializer)
     } else {
-        postcard::from_bytes(&Vec::deserialize(from)?).map_err(de::Error::custom)
+        postcard::from_bytes(&Vec::deserialize(deserializer)?).map_err(de::Error::custom)
     }
 }

@@ -121,7 +121,9 @@ impl Identity {
     /// [`Contact::rival_answers`].
     pub fn rival_of(&self, peer: &Greeting) -> Option<u64> {
         let pin = self.record.pins.get(&peer.node).filter(|pin| pin.holder.store() == Some(peer.store))?;
-        pin.runs.latest().filter(|run| peer.testimony.as_ref().is_some_and(|evidence| evidence.runs.latest() != Some(*run)))
+        pin.runs
+            .latest()
+            .filter(|run| peer.testimony.as_ref().is_some_and(|evidence| evidence.runs.latest() != Some(*run)))
     }
 
     /// Decides whether to accept a connection with `peer`. Records the peer's disk ID at first
@@ -180,7 +182,8 @@ impl Identity {
     fn has_other_log(&self, peer: &Greeting) -> bool {
         let is_awaited =
             |pin: &Pin| pin.holder.store().is_none() && pin.lost.and_then(Holder::store) != Some(peer.store);
-        let has_log = |evidence: &Testimony| evidence.history != History::Blank && !self.was_admitted_without_id(evidence);
+        let has_log =
+            |evidence: &Testimony| evidence.history != History::Blank && !self.was_admitted_without_id(evidence);
         self.record.pins.get(&peer.node).is_some_and(is_awaited)
             && peer.testimony.as_ref().is_some_and(has_log)
             && !self.is_of_same_cluster(peer)
@@ -229,7 +232,8 @@ impl Identity {
         let pin = self.record.pins.entry(node).or_insert_with(|| Pin::new(registered));
         if pin.holder.store() == Some(store) {
             if pin.holder.registered() == 0 {
-                pin.holder = registered; pin.lost = None;
+                pin.holder = registered;
+                pin.lost = None;
             }
             return;
         }

@@ -120,7 +120,8 @@ impl Identity {
     /// dialer has shown that it is at the address that it claims, or needs no certificate.
     #[doc(hidden)]
     pub fn handle_misdirected_dial(&mut self, peer: &Greeting, is_proven: bool, view: &View) {
-        let claims_address = |evidence: &Testimony| evidence.is_at_its_address && evidence.of_receiver != Known::Removed;
+        let claims_address =
+            |evidence: &Testimony| evidence.is_at_its_address && evidence.of_receiver != Known::Removed;
         if self.record.origin == Origin::Implicit
             && peer.testimony.as_ref().is_some_and(claims_address)
             && !self.is_of_same_cluster(peer)

@@ -54,7 +54,9 @@ impl Pin {
 impl Identity {
     pub(super) fn apply_legacy_rule(&mut self, legacy: LegacyEvidence<'_>, view: &View) {
         match legacy {
-            LegacyEvidence::Witness(peer, evidence, dial) => self.handle_witness_at_level_0((peer, evidence), dial, view),
+            LegacyEvidence::Witness(peer, evidence, dial) => {
+                self.handle_witness_at_level_0((peer, evidence), dial, view)
+            }
             LegacyEvidence::Verdict(peer, verdict) => self.handle_legacy_verdict(peer, verdict, view),
             LegacyEvidence::Successor(peer, evidence) => {
                 let Some(pin) = self.record.pins.get_mut(&peer.node) else { return };

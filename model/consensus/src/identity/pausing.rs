@@ -21,7 +21,8 @@ use stateright::actor::Id;
 impl Identity {
     pub(super) fn wait_for(&mut self, witness: Id) {
         LaterPoint::RestoredDiskWaits.hit();
-        self.waits_for = Some(witness); self.was_called = true;
+        self.waits_for = Some(witness);
+        self.was_called = true;
     }
 
     /// The peer whose evidence makes this restored disk wait, if there is one.

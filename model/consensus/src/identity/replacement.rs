@@ -88,7 +88,8 @@ impl Pin {
         if self.lost.and_then(Holder::store) != holder.store() {
             (self.runs, self.created) = Default::default();
         }
-        self.holder = holder; self.floor = floor;
+        self.holder = holder;
+        self.floor = floor;
     }
 }
 
@@ -145,7 +146,9 @@ impl Identity {
             (Some(_), _) => false,
         };
         if is_admitted {
-            record.fence = None; record.origin = Origin::Existing; record.is_replacement = true;
+            record.fence = None;
+            record.origin = Origin::Existing;
+            record.is_replacement = true;
             record.floor = floor.max(holder.registered());
             record.registered = holder.registered();
         }

@@ -73,7 +73,8 @@ impl Identity {
         // The configuration file may still have an address that the member has left, and a disaster
         // drill may be using that address.
         let in_log = view.settings.as_ref().and_then(|settings| settings.registration(dialed));
-        let is_current_address = in_log.is_none_or(|registration| registration.rpc.is_empty() || *registration.rpc == *address);
+        let is_current_address =
+            in_log.is_none_or(|registration| registration.rpc.is_empty() || *registration.rpc == *address);
         let has_run = view.standing(dialed, false) == Standing::Member && record.pins.contains_key(&dialed);
         if has_run && is_current_address && predecessors.0.iter().any(is_own) {
             self.record.fence = record.fence.or(Some(Fence::Succeeded { witness: dialed }));

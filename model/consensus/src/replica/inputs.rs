@@ -212,7 +212,8 @@ impl<S: StateMachine> Replica<S> {
         let mut flow = Flow { requests_below: u64::MAX, ..Flow::default() };
         if let Role::Leading(leader) = &state.role {
             flow.proposals = leader.proposals.first_key_value().and_then(|(slot, oldest)| {
-                let voter = configurations.at(*slot).voters().find(|node| is_peer(node) && !oldest.votes.contains(node))?;
+                let voter =
+                    configurations.at(*slot).voters().find(|node| is_peer(node) && !oldest.votes.contains(node))?;
                 Some(Proposals { voter, from: *slot, below: leader.next })
             });
         } else {

@@ -379,7 +379,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 CoveragePoint::NotAMember.hit();
                 joining::may_bring_settings::<S>(message)
             }
-            Message::PreVote { ballot, promised } => self.may_be_voter(src) && is_owned_by_sender(ballot) && is_in_range(promised),
+            Message::PreVote { ballot, promised } => {
+                self.may_be_voter(src) && is_owned_by_sender(ballot) && is_in_range(promised)
+            }
             Message::Prepare { ballot } => self.may_be_voter(src) && is_owned_by_sender(ballot),
             Message::Accept { ballot, .. } => self.may_be_voter(src) && is_owned_by_sender(ballot),
             Message::Promise { .. } | Message::Accepted { .. } | Message::PreVoted { .. } => self.may_be_voter(src),

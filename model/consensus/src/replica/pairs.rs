@@ -1,10 +1,10 @@
-//! Writes a map as a sequence of pairs. JSON allows only text as the key of a map, and the keys
-//! here are structures.
+//! Serializes a map as a sequence of key-value pairs. This is needed for maps whose keys are
+//! structs, because JSON allows only strings as the keys of an object.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
 
-/// Writes the pairs in the order of their keys.
+/// Serializes the entries of `map` as pairs, in key order.
 pub(crate) fn serialize<K: Serialize, V: Serialize, S: Serializer>(
     map: &BTreeMap<K, V>,
     serializer: S,
@@ -12,7 +12,7 @@ pub(crate) fn serialize<K: Serialize, V: Serialize, S: Serializer>(
     serializer.collect_seq(map)
 }
 
-/// Reads a sequence of pairs into a map.
+/// Deserializes a sequence of pairs into a map.
 pub(crate) fn deserialize<'de, K: Deserialize<'de> + Ord, V: Deserialize<'de>, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<BTreeMap<K, V>, D::Error> {

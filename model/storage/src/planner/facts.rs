@@ -1,4 +1,4 @@
-//! What the planner is asked, and what it is told about the files.
+//! The planner's inputs: the operator's request, and the state of the files on the host.
 
 use paxos_consensus::identity::StoreNumber;
 use paxos_consensus::machine::StateMachine;
@@ -6,119 +6,122 @@ use paxos_consensus::replica::ballot::{Ballot, Slot};
 use paxos_consensus::replica::durable::Durable;
 use serde::{Deserialize, Serialize};
 
-/// What the operator has typed.
+/// The command that the operator has run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Request {
     /// `node recover`, which builds a new store in another directory.
     Recover {
-        /// Whether it has `--accept-lost-writes`.
+        /// Whether `--accept-lost-writes` was given.
         accepts_loss: bool,
     },
-    /// A start on that directory, at the address of the survivor.
+    /// A start of the store that `node recover` has built, at the address of the surviving node.
     Succeed,
     /// A start of `paxos-etcd`.
     Start {
-        /// Whether it has `--force-new-cluster`.
+        /// Whether `--force-new-cluster` was given.
         forces: bool,
     },
 }
 
-/// The files of a host.
+/// The state of the files on a host.
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
     /// Whether the node's data directory has a store.
     pub has_store: bool,
-    /// Whether a process runs on that store.
+    /// Whether a running process uses that store.
     pub is_in_use: bool,
-    /// Whether a recovered node has taken its place.
+    /// Whether a recovered node has replaced that store.
     pub is_retired: bool,
-    /// What that store holds, if [`Request::reads_store`] says so.
+    /// A summary of that store's contents. It is set only if [`Request::reads_store`] is true.
     pub survivor: Option<Survivor>,
-    /// The directory of the new store: `--into`, or `member/paxos.new`.
+    /// The contents of the new store's directory: `--into`, or `member/paxos.new`.
     pub new: NewStore,
-    /// The stores that `--force-new-cluster` has set aside. They matter only without a store.
+    /// The stores that `--force-new-cluster` has moved aside. They matter only if the data
+    /// directory has no store.
     pub set_aside: Vec<Source>,
-    /// etcd's `db` and WAL.
+    /// The state of etcd's `db` and WAL.
     pub etcd: EtcdFiles,
-    /// Whether `member/restore` has the *seed*: etcd's `db`, from which the log gets its data.
+    /// Whether `member/restore` contains the *seed*: a copy of etcd's `db` whose data is imported
+    /// through the log.
     pub has_seed: bool,
-    /// Whether the store was made for a seed.
+    /// Whether the store was created to import a seed.
     pub uses_seed: bool,
     /// Whether the previous start had `--force-new-cluster`.
     pub had_flag: bool,
 }
 
-/// A store from which a new cluster may be made.
+/// A surviving store from which a new cluster may be built.
 #[derive(Clone, Debug)]
 pub struct Survivor {
-    /// Which disk it is, and how far its log goes.
+    /// The store's disk ID and log position.
     pub source: Source,
-    /// The disks from which it was recovered itself.
+    /// The IDs of the disks from which this store was itself recovered.
     pub ancestors: Vec<StoreNumber>,
-    /// Whether it has voted, decided or imported anything.
+    /// Whether the store has any votes, decided entries or imported data.
     pub has_data: bool,
     /// Whether its cluster has another member, or needs one to complete a change of members.
     pub has_peers: bool,
-    /// Whether it has all the data of its seed.
+    /// Whether the store has imported all the data of its seed.
     pub is_seeded: bool,
 }
 
-/// What a new store is made from. It changes with each write, but not with a start without a
-/// quorum.
+/// Identifies the exact state from which a new store is built. It changes with each write, but not
+/// when the node merely starts without a quorum.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Source {
     /// The disk ID.
     pub disk: StoreNumber,
     /// The first slot that is not stored as decided.
     pub decided: Slot,
-    /// The votes from there on.
+    /// The votes in the undecided slots.
     pub votes: Vec<(Slot, Ballot)>,
-    /// A digest of the command of the recovered node that has taken this store's place.
+    /// If a recovered node has replaced this store, a digest of the command that starts that node.
     pub retired_for: Option<u32>,
 }
 
 impl Source {
-    /// The `disk` that holds `stored`.
+    /// Describes the `disk` whose durable state is `stored`.
     pub fn of<S: StateMachine>(disk: StoreNumber, stored: &Durable<S>, retired_for: Option<u32>) -> Source {
         let votes = stored.accepted.iter().map(|(slot, ballot)| (*slot, *ballot)).collect();
         Source { disk, decided: stored.decided, votes, retired_for }
     }
 }
 
-/// What is in the directory of a new store.
+/// The contents of a new store's directory.
 #[derive(Clone, Debug, Default)]
 pub enum NewStore {
-    /// No file of a store.
+    /// The directory has no files of a store.
     #[default]
     Absent,
     /// The files of an attempt that was interrupted before it had data.
     Unfinished,
-    /// A whole store that names what it was made from.
+    /// A complete store that records what it was built from.
     Built {
-        /// What it was made from.
+        /// The state from which it was built.
         from: Source,
         /// The digest of the command that starts it: see [`Source::retired_for`].
         command: u32,
-        /// Whether its revisions are those that this request would give it.
+        /// Whether this request's options would give the store the same revisions.
         has_same_options: bool,
-        /// Whether a node has run on it, as in a drill.
+        /// Whether a node has already run on the store, for example in a recovery drill.
         has_run: bool,
     },
     /// Any other store, or files that no recovery has made.
     Used {
-        /// The disk from which it was recovered, if it was.
+        /// The ID of the disk from which the store was recovered, if any.
         from: Option<StoreNumber>,
     },
 }
 
-/// What is in the place of etcd's files.
+/// The state of etcd's files in the data directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum EtcdFiles {
-    /// Nothing.
+    /// There are no such files.
     #[default]
     Absent,
     /// The data of a stopped etcd, or of `etcdutl snapshot restore`.
     Data,
-    /// Files on which etcd cannot start, because this program has taken the directory over.
+    /// Placeholder files that keep etcd from starting, because `paxos-etcd` has taken over the
+    /// directory.
     Blocked,
 }

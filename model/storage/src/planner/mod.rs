@@ -1,16 +1,17 @@
 //! Plans the operations that replace a store: `node recover`, `--force-new-cluster`, the swap of
 //! etcd's binary, and the start on a restored snapshot.
 //!
-//! People run these twice, halfway, or with a flag left over. So a node first reads the [`Facts`].
-//! [`plan`] turns them into a [`Refusal`] or a list of steps, which the node then carries out.
+//! Operators may run these operations twice, interrupt them, or leave a flag set by mistake. A node
+//! therefore first gathers the [`Facts`]. [`plan`] turns them into a [`Refusal`] or a list of
+//! steps, which the node then carries out.
 //!
 //! Invariants:
 //!
 //! - Every check comes before the first change.
-//! - One atomic step decides an operation. Before it, the old files are untouched, and may serve
-//!   again. After it, any later start finishes the operation.
-//! - A new store names its [`Source`], and is used only if that has not changed.
-//! - An ordinary start has no check, and does not read the store a second time.
+//! - Each operation has one atomic step that commits it. Before that step, the old files are
+//!   untouched and can be used again. After it, any later start finishes the operation.
+//! - A new store records its [`Source`], and is used only if that source has not changed.
+//! - An ordinary start runs no check, and does not read the store a second time.
 
 mod facts;
 mod steps;
@@ -25,9 +26,11 @@ use Step::{
 use paxos_consensus::coverage::LaterPoint;
 
 impl Request {
-    /// Whether the plan depends on what the store holds. A flag that the previous start had, too,
-    /// was forgotten, and the cluster may have grown since. The store then stays closed, so that a
-    /// damaged one still gets its repair.
+    /// Whether the plan depends on the store's contents.
+    ///
+    /// If the previous start also had `--force-new-cluster`, the operator has forgotten to remove
+    /// the flag, and the cluster may have grown since. The flag is then ignored and the store is
+    /// not opened, so that a damaged store can still be repaired as usual.
     pub fn reads_store(self, had_flag: bool) -> bool {
         let Request::Start { forces } = self else { return true };
         LaterPoint::ForceFlagForgotten.hit_if(forces && had_flag);
@@ -35,7 +38,7 @@ impl Request {
     }
 }
 
-/// What to do about `request`.
+/// Returns the steps that carry out `request`, or the reason to refuse it.
 pub fn plan(request: Request, facts: &Facts) -> Result<Plan, Refusal> {
     match request {
         Request::Recover { accepts_loss } => recover(accepts_loss, facts),
@@ -63,7 +66,8 @@ fn recover(accepts_loss: bool, facts: &Facts) -> Result<Plan, Refusal> {
     Ok(Plan { result: Outcome::Recovered, steps })
 }
 
-/// Until the new node takes the survivor's address, the old cluster may serve on.
+/// Plans the start of a recovered store. Until it takes over the survivor's address, the old
+/// cluster may keep serving, so the new store may have become outdated.
 fn succeed(facts: &Facts) -> Result<Plan, Refusal> {
     let disk = match &facts.new {
         NewStore::Absent | NewStore::Unfinished => return Err(Refusal::NewIsUnfinished),
@@ -76,13 +80,14 @@ fn succeed(facts: &Facts) -> Result<Plan, Refusal> {
         }
         NewStore::Used { from } => *from,
     };
-    // The directory may have been emptied, or given to another node.
-    let is_there = facts.survivor.as_ref().is_some_and(|survivor| Some(survivor.source.disk) == disk);
-    let steps = vec![Check(Need::Start), Check(Need::Permission), if is_there { Retire } else { ForgetSurvivor }];
+    // The survivor's directory may have been emptied, or reused for another node.
+    let has_survivor = facts.survivor.as_ref().is_some_and(|survivor| Some(survivor.source.disk) == disk);
+    let steps = vec![Check(Need::Start), Check(Need::Permission), if has_survivor { Retire } else { ForgetSurvivor }];
     Ok(Plan { result: Outcome::Resumed, steps })
 }
 
-/// Whether the store that `command` starts, which was made `from` the survivor, may lack writes.
+/// Whether the new store may lack writes that were made after it was built `from` the survivor.
+/// `command` is the digest of the command that starts it.
 fn may_lack_writes(facts: &Facts, from: &Source, command: u32) -> bool {
     let Some(survivor) = &facts.survivor else { return facts.set_aside.iter().any(|old| old.disk == from.disk) };
     let now = &survivor.source;
@@ -98,7 +103,8 @@ fn start(forces: bool, facts: &Facts) -> Result<Plan, Refusal> {
         return Err(Refusal::Retired);
     }
     if facts.is_in_use {
-        // The other process may be about to end, so an ordinary start goes on to the store's lock.
+        // The other process may be about to exit, so an ordinary start proceeds and tries the
+        // store's lock.
         let unchanged = Plan { result: Outcome::Unchanged, steps: Vec::new() };
         return if forces == facts.had_flag { Ok(unchanged) } else { Err(Refusal::InUse) };
     }
@@ -114,11 +120,13 @@ fn start(forces: bool, facts: &Facts) -> Result<Plan, Refusal> {
         changes.push(DiscardSeed);
     }
     let needs = [
-        // A start that fails must not count as the one before a start with the flag.
+        // Check that the node can start before recording the flag, or a failed start would count as
+        // the previous start.
         (Need::Start, !changes.is_empty() || forces != facts.had_flag),
         (Need::Permission, result != Outcome::Unchanged),
         (Need::Space, changes.contains(&FillNew) || changes.contains(&LinkSeed)),
-        // A restore erases the note of the previous start, so the flag may be a forgotten one.
+        // A restore erases the record of the previous start's flag, so `--force-new-cluster` may be
+        // a leftover.
         (Need::NoOtherFounder, result == Outcome::Seeded { is_alone: true }),
     ];
     let checks = needs.into_iter().filter(|(_, is_needed)| *is_needed).map(|(need, _)| Check(need));
@@ -143,12 +151,12 @@ fn with_store(facts: &Facts) -> Result<(Outcome, Vec<Step>), Refusal> {
 
 fn without_store(forces: bool, facts: &Facts) -> Result<(Outcome, Vec<Step>), Refusal> {
     let seeded = Outcome::Seeded { is_alone: forces };
-    let is_decided = match &facts.new {
+    let is_committed = match &facts.new {
         NewStore::Built { from, .. } => Some(facts.set_aside.contains(from)),
         NewStore::Used { from } => Some(facts.set_aside.iter().any(|old| Some(old.disk) == *from)),
         NewStore::Absent | NewStore::Unfinished => None,
     };
-    match (facts.etcd, is_decided) {
+    match (facts.etcd, is_committed) {
         (EtcdFiles::Data, Some(true)) => Err(Refusal::TwoStores),
         (EtcdFiles::Data, _) => Ok((seeded, vec![LinkSeed, BlockEtcd, ClearEtcd])),
         (_, Some(true)) => {

@@ -1,9 +1,9 @@
-//! What the planner answers.
+//! The planner's output: a plan of steps, or a refusal.
 
-/// What to do.
+/// The steps of an operation, and their result.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Plan {
-    /// The store that the node has afterwards.
+    /// The origin of the store that the node has afterwards.
     pub result: Outcome,
     /// The steps, in order. A failure ends the operation, unless [`Plan::may_fail`].
     pub steps: Vec<Step>,
@@ -12,20 +12,21 @@ pub struct Plan {
 /// Where the node's store comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Outcome {
-    /// It stays as it is. Without a store, the flags say which member this is.
+    /// The store is unchanged. If there is none, the command-line flags determine which member this
+    /// is.
     Unchanged,
-    /// It is built from the survivor.
+    /// The store is built from the surviving store.
     Recovered,
-    /// An earlier attempt has built it.
+    /// An earlier attempt has already built the store.
     Resumed,
-    /// It is empty, and gets the data of the seed through the log.
+    /// The store starts empty, and imports the seed's data through the log.
     Seeded {
         /// Whether the other members that etcd's files name are left out.
         is_alone: bool,
     },
 }
 
-/// Something that an operation needs. Finding out changes nothing.
+/// A precondition of an operation. Checking it changes nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Need {
     /// The flags, the certificates and the ports allow the node to start.
@@ -34,49 +35,50 @@ pub enum Need {
     Permission,
     /// The file system has free space for the new store.
     Space,
-    /// No other member of the same restore answers.
+    /// No other initial member of the same restore is reachable.
     NoOtherFounder,
 }
 
-/// A step is durable when it ends. The three that *decide* an operation are atomic.
+/// One step of a plan. Each step is durable once it ends. The three steps that *commit* an
+/// operation are atomic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Step {
-    /// Fails unless this need is met.
+    /// Fails unless this precondition holds.
     Check(Need),
     /// Deletes a new store that has no data.
     DiscardNew,
     /// Moves the files of an earlier attempt aside.
     SetNewAside,
-    /// Creates the new store without data, and notes what it is made from.
+    /// Creates the new store without data, and records its source.
     BeginNew,
     /// Commits the recovered state to the new store.
     FillNew,
-    /// Moves the old store aside. This decides `--force-new-cluster`.
+    /// Moves the old store aside. This step commits `--force-new-cluster`.
     SetStoreAside,
     /// Moves the new store to where the old one was.
     ActivateNew,
-    /// Marks the survivor's directory, so that no node starts on it. This decides `node recover`.
-    /// Then does [`Step::ForgetSurvivor`].
+    /// Marks the survivor's directory, so that no node starts on it, and then does
+    /// [`Step::ForgetSurvivor`]. This step commits `node recover`.
     Retire,
-    /// Deletes the note in which the new store names the survivor's directory.
+    /// Deletes the new store's reference to the survivor's directory.
     ForgetSurvivor,
-    /// Gives etcd's files second names: the seed, and the copy that is kept.
+    /// Creates hard links to etcd's files: the seed, and the copy that is kept.
     LinkSeed,
-    /// Replaces etcd's `db` with a placeholder. This decides a swap or a restore.
+    /// Replaces etcd's `db` with a placeholder. This step commits a swap or a restore.
     BlockEtcd,
-    /// Deletes the first names of etcd's other files.
+    /// Deletes etcd's other files from their original paths.
     ClearEtcd,
     /// Deletes a seed that no store needs.
     DiscardSeed,
-    /// Notes which member this is, and keeps etcd from starting on the directory.
+    /// Records which member this is, and keeps etcd from starting on the directory.
     RecordMember,
-    /// Notes whether this start has `--force-new-cluster`.
+    /// Records whether this start has `--force-new-cluster`.
     RecordFlag(bool),
 }
 
 impl Plan {
-    /// Whether the operation goes on if `step` fails. A node must start although it cannot tidy up,
-    /// or although the survivor's disk has become read-only.
+    /// Whether the operation continues if `step` fails. A node must start even if it cannot clean
+    /// up, or if the survivor's disk has become read-only.
     pub fn may_fail(&self, step: Step) -> bool {
         match step {
             Step::DiscardNew | Step::SetNewAside => self.result == Outcome::Unchanged,
@@ -85,24 +87,25 @@ impl Plan {
     }
 }
 
-/// Why nothing is done.
+/// The reason why an operation is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Refusal {
-    /// A process runs on the store.
+    /// A running process uses the store.
     InUse,
     /// There is no data from which to make a cluster.
     NoData,
     /// The operator has not accepted the loss of writes.
     LossNotAccepted,
-    /// A recovered node has taken the place of this store.
+    /// A recovered node has replaced this store.
     Retired,
-    /// The directory of the new store holds something else.
+    /// The new store's directory holds a store that has been used, or unrelated files.
     NewIsUsed,
     /// The new store has no data yet.
     NewIsUnfinished,
-    /// The new store may lack later writes.
+    /// The new store may lack writes that were made after it was built.
     NewIsOutdated,
-    /// The seed is left from a takeover that was never decided, so etcd may have served since.
+    /// The seed is left over from a swap or a restore that was never committed, so etcd may have
+    /// accepted writes since.
     SeedIsOutdated,
     /// The directory has both a store and etcd's data.
     TwoStores,

@@ -1,5 +1,5 @@
-//! The bounds of a user-defined scope. [`ScopeOf::own`](crate::scopes::ScopeOf::own) makes the
-//! scope.
+//! The bounds of a user-defined scope. [`ScopeOf::own`](crate::scopes::ScopeOf::own) builds the
+//! scope from them.
 
 #[cfg(feature = "clap")]
 mod parse;
@@ -7,7 +7,7 @@ mod parse;
 /// The name of a scope whose bounds were given on the command line or in a file.
 pub const OWN: &str = "own";
 
-/// The bounds. Each bound has a default.
+/// The limits of a user-defined scope. A field that is `None` takes its default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "clap", derive(clap::Args))]
 pub struct Bounds {
@@ -57,7 +57,7 @@ pub struct Bounds {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ballots(pub Vec<u8>);
 
-/// The names of the timers that run out.
+/// The names of the timers that may fire.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TimerNames(pub Vec<String>);
 

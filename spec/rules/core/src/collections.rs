@@ -10,7 +10,8 @@ use std::borrow::Borrow;
 use std::fmt::{self, Debug, Formatter};
 use std::ops::Index;
 
-/// Like `collect()`, which for a B-tree compiles a sort for each type of iterator.
+/// Collects `items` one by one. For a B-tree, the standard `collect()` would compile a separate
+/// sort for each type of iterator.
 pub(crate) fn collect<C: Default + Extend<T>, T>(items: impl IntoIterator<Item = T>) -> C {
     let mut all = C::default();
     for item in items {
@@ -20,6 +21,7 @@ pub(crate) fn collect<C: Default + Extend<T>, T>(items: impl IntoIterator<Item =
     all
 }
 
+/// A map that is stored as a `Vec` sorted by key.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct VecMap<K, V>(Vec<(K, V)>);
 
@@ -168,7 +170,7 @@ impl<'a, K, V> IntoIterator for &'a VecMap<K, V> {
     }
 }
 
-/// It is read as a sorted slice.
+/// A set that is stored as a sorted `Vec`. It dereferences to a slice.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct VecSet<T>(Vec<T>);
 

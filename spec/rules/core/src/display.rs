@@ -23,28 +23,28 @@ pub type Fields = Vec<(String, String)>;
 
 /// A state machine whose commands and state can be shown.
 pub trait Words: StateMachine {
-    /// A command: `put k=v`.
+    /// Formats a command: `put k=v`.
     fn command(command: &Self::Command) -> String;
 
-    /// The place of an item in a snapshot: `key k`.
+    /// Formats the key of an item in a snapshot: `key k`.
     fn place(place: &Self::Place) -> String;
 
-    /// A query, after the word "read": `k`.
+    /// Formats a query, as it appears after the word "read": `k`.
     fn tell_query(query: &Self::Query) -> String {
         format!("{query:?}")
     }
 
-    /// The reply to a command: `applied k=v v1`.
+    /// Formats the reply to a command: `applied k=v v1`.
     fn tell_reply(reply: &Self::Reply) -> String {
         format!("{reply:?}")
     }
 
-    /// The answer to a query: `k=v v1`.
+    /// Formats the answer to a query: `k=v v1`.
     fn tell_answer(answer: &Self::Answer) -> String {
         format!("{answer:?}")
     }
 
-    /// The state of the machine.
+    /// Formats the state of the machine as named fields.
     fn fields(&self) -> Fields;
 }
 
@@ -80,7 +80,7 @@ impl Words for Kv {
 /// Stands for an empty list and for a value that is absent.
 pub const NOTHING: &str = "nothing";
 
-/// The items with commas between them, or [`NOTHING`].
+/// Formats the items as a comma-separated list, or as [`NOTHING`] if there are none.
 pub fn listed<T>(items: impl IntoIterator<Item = T>, show: impl Fn(T) -> String) -> String {
     let mut items = items.into_iter();
     join(&mut || Some(show(items.next()?)))
@@ -91,8 +91,8 @@ fn join(next: &mut dyn FnMut() -> Option<String>) -> String {
     if all.is_empty() { NOTHING.into() } else { all.join(", ") }
 }
 
-/// Two unequal values in the words of `brief`. If these are the same, each is followed by the part
-/// of its full form in which the two first differ.
+/// Formats two unequal values with `brief`. If both texts are the same, appends to each an excerpt
+/// of its `Debug` output around the first difference.
 #[doc(hidden)]
 pub fn contrast<T: Debug>(values: [&T; 2], brief: impl Fn(&T) -> String) -> [String; 2] {
     tell_apart([values[0], values[1]], brief(values[0]), brief(values[1]))
@@ -108,8 +108,8 @@ fn tell_apart(values: [&dyn Debug; 2], one: String, other: String) -> [String; 2
     full.map(|full| format!("{one} (with …{}…)", String::from_iter(full.chars().skip(from).take(2 * CONTEXT))))
 }
 
-/// The pieces of `text`, each with the id that follows it: ` as s3.0#1` or ` in incarnation 2`. The
-/// last id is empty.
+/// Splits `text` after each ID, such as ` as s3.0#1` or ` in incarnation 2`. Returns each piece
+/// with the ID that follows it. The ID of the last piece is empty.
 #[doc(hidden)]
 pub fn split_at_ids(text: &str) -> Vec<(&str, &str)> {
     let mut pieces = Vec::new();
@@ -129,12 +129,12 @@ pub fn split_at_ids(text: &str) -> Vec<(&str, &str)> {
     pieces
 }
 
-/// A node: `node 1`.
+/// Formats a node: `node 1`.
 pub fn node(id: Id) -> String {
     format!("node {}", usize::from(id))
 }
 
-/// Several nodes: `nodes 0, 2`.
+/// Formats several nodes: `nodes 0, 2`.
 pub fn nodes<'a>(ids: impl IntoIterator<Item = &'a Id>) -> String {
     let all: Vec<String> = ids.into_iter().map(|id| usize::from(*id).to_string()).collect();
     match all.len() {
@@ -144,7 +144,8 @@ pub fn nodes<'a>(ids: impl IntoIterator<Item = &'a Id>) -> String {
     }
 }
 
-/// The name of an enum's variant in lower-case words: `SessionExpired` is `session expired`.
+/// Converts the name of an enum variant to lower-case words: `SessionExpired` becomes `session
+/// expired`.
 pub(crate) fn lower(value: &impl Debug) -> String {
     let mut text = String::new();
     for c in format!("{value:?}").chars() {
@@ -156,7 +157,7 @@ pub(crate) fn lower(value: &impl Debug) -> String {
     text
 }
 
-/// A message: `accept(2.1, slot 0, put k=v)`.
+/// Formats a message: `accept(2.1, slot 0, put k=v)`.
 pub fn message<S: Words>(message: &MessageOf<S>) -> String {
     let relayed = |relayed: &bool| if *relayed { ", relayed" } else { "" };
     let round = |round: &u64| if *round == 0 { String::new() } else { format!(", round {round}") };
@@ -210,7 +211,7 @@ pub fn message<S: Words>(message: &MessageOf<S>) -> String {
     }
 }
 
-/// A timer: `election`.
+/// Formats a timer: `election`.
 pub fn timer(timer: &Timer) -> String {
     match timer {
         Timer::Election => "election".into(),
@@ -220,12 +221,12 @@ pub fn timer(timer: &Timer) -> String {
     }
 }
 
-/// A read, by the node that numbered it: `read 1 of node 0 in life 2`.
+/// Formats the ID of a read: `read 1 of node 0 in incarnation 2`.
 pub fn read_id(read: &ReadId) -> String {
     format!("read {} of node {} in incarnation {}", read.number, usize::from(read.origin), read.incarnation)
 }
 
-/// The entry of a slot of the log: its operations, or `no-op`.
+/// Formats the entry of a slot of the log: its operations, or `no-op`.
 pub fn entry<S: Words>(entry: &Entry<S::Command>) -> String {
     match entry {
         Entry::Noop => "no-op".into(),
@@ -233,7 +234,8 @@ pub fn entry<S: Words>(entry: &Entry<S::Command>) -> String {
     }
 }
 
-/// An operation, with the name that tells it from others that do the same: `put k=v as s3.0#1`.
+/// Formats an operation with its ID, which distinguishes it from others that do the same:
+/// `put k=v as s3.0#1`.
 pub fn operation<S: Words>(operation: &Operation<S::Command>) -> String {
     match operation {
         Operation::Open { node, incarnation } => {
@@ -243,7 +245,7 @@ pub fn operation<S: Words>(operation: &Operation<S::Command>) -> String {
     }
 }
 
-/// The name by which a leader knows an operation that it has queued or proposed.
+/// Formats the key by which a leader identifies an operation that it has queued or proposed.
 pub fn operation_key(key: &OperationKey) -> String {
     match key {
         OperationKey::Open { node, incarnation } => {
@@ -253,7 +255,7 @@ pub fn operation_key(key: &OperationKey) -> String {
     }
 }
 
-/// The action of an operation, without its name: `put k=v`.
+/// Formats the action of an operation, without its ID: `put k=v`.
 pub fn act<S: Words>(act: &Act<S::Command>) -> String {
     match act {
         Act::OpenSession => "open a session".into(),
@@ -269,7 +271,7 @@ pub fn act<S: Words>(act: &Act<S::Command>) -> String {
     }
 }
 
-/// A member that an operation names: `node 1`, `learner 2`.
+/// Formats a member with its role: `node 1`, `learner 2`.
 fn member((member, role): &(Id, MemberRole)) -> String {
     match role {
         MemberRole::Voter => node(*member),
@@ -277,7 +279,7 @@ fn member((member, role): &(Id, MemberRole)) -> String {
     }
 }
 
-/// A change of a setting: `window 5`.
+/// Formats a change of a setting: `window 5`.
 fn change(change: &Change) -> String {
     let name = match change {
         Change::Window(_) => "window",
@@ -288,12 +290,12 @@ fn change(change: &Change) -> String {
     format!("{name} {}", change.value())
 }
 
-/// The settings in the log: `level 1 from slot 3 on, window 5, …`.
+/// Formats the settings in the log: `level 1 from slot 3 on, window 5, …`.
 pub fn settings(settings: &Settings) -> String {
     format!("level {} from slot {} on, {}", settings.level, settings.since, listed(&settings.values(), change))
 }
 
-/// A command of the key-value store: `put k=v`, `delete k`.
+/// Formats a command of the key-value store: `put k=v`, `delete k`.
 pub fn command(command: &Command) -> String {
     match command {
         Command::Write { puts, atomic } => format!("{}{}", if *atomic { "all of " } else { "" }, listed(puts, put)),
@@ -307,7 +309,7 @@ fn put(put: &Put) -> String {
     if put.val.is_empty() { format!("delete {}{ver}", put.key) } else { format!("put {}={}{ver}", put.key, put.val) }
 }
 
-/// A query: the key, or the keys that it asks for.
+/// Formats a query as the key or the range of keys that it asks for.
 pub fn query(query: &Query) -> String {
     match query {
         Query::Get(key) => key.to_string(),
@@ -315,7 +317,7 @@ pub fn query(query: &Query) -> String {
     }
 }
 
-/// A client's request: `put k=v`, `read k`.
+/// Formats a client's request: `put k=v`, `read k`.
 pub fn request<S: Words>(request: &Request<S::Command, S::Query>) -> String {
     match request {
         Request::Write { session, act: what } => {
@@ -327,13 +329,13 @@ pub fn request<S: Words>(request: &Request<S::Command, S::Query>) -> String {
     }
 }
 
-/// A key with its value and version: `k=v v1`.
+/// Formats a key with its value and version: `k=v v1`.
 pub fn stored_entry(entry: &KvEntry) -> String {
     let val = if entry.val.is_empty() { NOTHING } else { &entry.val };
     format!("{}={val} v{}", entry.key, entry.ver)
 }
 
-/// The keys of a store that have a value, and the floor once it is above 0.
+/// Formats the keys of a store that have a value, and the version floor if it is above 0.
 pub fn store(machine: &Kv) -> String {
     let every = Query::Keys { prefix: "".into(), start: "".into(), limit: u64::MAX };
     let keys = match machine.query(&every) {
@@ -344,7 +346,7 @@ pub fn store(machine: &Kv) -> String {
     format!("{}{floor}", listed(&keys, |key| stored_entry(&machine.get(key))))
 }
 
-/// The reply to a command: `applied k=v v1`.
+/// Formats the reply to a command: `applied k=v v1`.
 pub fn reply(reply: &Reply) -> String {
     match reply {
         Reply::Written(all) => listed(all, |written| match written {
@@ -355,7 +357,7 @@ pub fn reply(reply: &Reply) -> String {
     }
 }
 
-/// The answer to a query: `k=v v1`.
+/// Formats the answer to a query: `k=v v1`.
 pub fn answer(answer: &Answer) -> String {
     match answer {
         Answer::Entry(entry) => stored_entry(entry),
@@ -363,7 +365,7 @@ pub fn answer(answer: &Answer) -> String {
     }
 }
 
-/// The result of an operation that was done.
+/// Formats the result of an executed operation.
 pub fn done_of<S: Words>(done: &Done<S::Reply>) -> String {
     match done {
         Done::Opened(session) => format!("opened {session:?}"),
@@ -376,7 +378,7 @@ pub fn done_of<S: Words>(done: &Done<S::Reply>) -> String {
     }
 }
 
-/// How a request ended: `applied k=v v1`, `refused: deadline`.
+/// Formats the outcome of a request: `applied k=v v1`, `refused: deadline`.
 pub fn outcome_of<S: Words>(outcome: &OutcomeOf<S>) -> String {
     match outcome {
         Outcome::Done(what) => done_of::<S>(what),
@@ -386,7 +388,7 @@ pub fn outcome_of<S: Words>(outcome: &OutcomeOf<S>) -> String {
     }
 }
 
-/// A place in a snapshot, or [`NOTHING`] for its beginning.
+/// Formats a position in a snapshot. The start of the snapshot is shown as [`NOTHING`].
 pub fn place<S: Words>(place: Option<&SnapshotKey<S::Place>>) -> String {
     match place {
         None => NOTHING.into(),

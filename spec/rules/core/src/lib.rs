@@ -1,12 +1,12 @@
-//! The part of `paxos-rules` in which a check spends its time: the properties, the systems that are
-//! searched, and the verdict. Programs use it through that crate, whose paths are promised.
+//! The performance-critical part of `paxos-rules`: the properties, the systems that are searched,
+//! and the verdict. Programs use it through `paxos-rules`, whose paths are the stable API.
 //!
 //! This crate is optimised, and takes half the time of a first build. Code that runs only briefly
 //! belongs in `paxos-rules`, and tests in `spec/tests/rules/`.
 //!
-//! The crates above this one are not optimised. A generic function that they call could be compiled
-//! there a second time, and run slowly. So the large ones are `#[inline(never)]`: rustc then reuses
-//! the code that this crate has compiled.
+//! The crates that depend on this one are not optimised. A generic function that they call could be
+//! compiled again in the calling crate, and run slowly. Large generic functions are therefore
+//! `#[inline(never)]`, which makes rustc reuse the code compiled for this crate.
 
 #![forbid(unsafe_code)]
 

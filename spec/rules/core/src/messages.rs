@@ -1,14 +1,14 @@
-//! What the rules and the scopes know of each kind of message, stated once.
+//! A table that classifies each kind of message, for use by all rules and scopes.
 //!
-//! The model has a table of its own. The rules do not judge by that one, so that a mistake in it
-//! cannot hide itself.
+//! The model has a similar table. The rules do not use it, because a mistake in that table would
+//! then affect the check in the same way and go unnoticed.
 
 use paxos_model::machine::Value;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::message::{Entry, Message, Operation, Vote};
 use paxos_model::replica::snapshot_items::{SnapshotItem, SnapshotKey};
 
-/// A message's row of the table.
+/// The classification of one message: its row in the table.
 pub(crate) struct Row<'a, C: Value, R: Value, P: Value, I: Value> {
     pub(crate) stance: Stance,
     slots: Slots,
@@ -16,31 +16,31 @@ pub(crate) struct Row<'a, C: Value, R: Value, P: Value, I: Value> {
     pub(crate) fate: Fate,
 }
 
-/// What a message has to do with a ballot.
+/// How a message relates to a ballot.
 #[derive(Clone, Copy)]
 pub(crate) enum Stance {
-    /// It names no ballot.
+    /// The message contains no ballot.
     Neutral,
-    /// Its sender asks for pre-votes, and has promised this ballot.
+    /// The sender asks for pre-votes, and has promised this ballot.
     Polls(Ballot),
-    /// Its sender prepares this ballot, or leads in it.
+    /// The sender is the candidate or the leader of this ballot.
     Owns(Ballot),
-    /// It answers a node that asks for pre-votes for this ballot.
+    /// A reply to a node that asks for pre-votes for this ballot.
     ToPoller(Ballot),
-    /// It answers the candidate of this ballot.
+    /// A reply to the candidate of this ballot.
     ToCandidate(Ballot),
-    /// It answers the leader of this ballot.
+    /// A reply to the leader of this ballot.
     ToLeader(Ballot),
 }
 
-/// The slots about which a message says something in the abstract protocol.
+/// The slots that a message refers to in the abstract protocol.
 #[derive(Clone, Copy)]
 enum Slots {
     Nowhere,
     At(Slot),
     /// The slots of its votes or entries, from this one on.
     Since(Slot),
-    /// It only counts the slots below this one as decided.
+    /// The message only implies that the slots below this one are decided.
     Below(Slot),
 }
 
@@ -59,23 +59,24 @@ pub(crate) enum Load<'a, C: Value, R: Value, P: Value, I: Value> {
 /// property `dead-stays-dead` checks.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// It comes over the connection of a client or an operator, so it is delivered at most once.
-    /// Replies use a connection too, but a scope may repeat them: an over-approximation.
+    /// The message travels over the connection of a client or an operator, so it is delivered at
+    /// most once. Replies use a connection too, but a scope may repeat them: an over-approximation.
     Once,
-    /// It stays in flight, since it may do something later even if it is dead now. For example, a
-    /// forwarded request may reach a node that leads by then.
+    /// The message is never removed, since it may have an effect later even if it is dead now. For
+    /// example, a forwarded request may reach a node that leads by then.
     Stays,
-    /// Once dead, it stays dead.
+    /// Once the message is dead, it stays dead.
     Dies,
-    /// It dies unless leaders may step down. Such a leader forgets which nodes it has heard from
-    /// and which feature levels they reported, and a duplicate may restore that knowledge.
+    /// The message stays dead unless leaders may step down. Such a leader forgets which nodes it
+    /// has heard from and which feature levels they reported, and a duplicate may restore that
+    /// knowledge.
     Contact,
-    /// It dies unless a replica may be too far behind to vote or to count a promise. Such a replica
-    /// may heed it once it has caught up.
+    /// The message stays dead unless a replica may be too far behind to vote or to count a promise.
+    /// Such a replica may handle the message once it has caught up.
     Horizon,
 }
 
-/// The row of `message`.
+/// Returns the row of the table for `message`.
 #[inline]
 pub(crate) fn row<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
     message: &Message<C, R, Q, A, P, I>,
@@ -112,7 +113,8 @@ pub(crate) fn row<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
 }
 
 impl<'a, C: Value, R: Value, P: Value, I: Value> Row<'a, C, R, P, I> {
-    /// The first slot that the message mentions. Slots that it only counts as decided are left out.
+    /// Returns the first slot that the message mentions, ignoring slots that it only implies to be
+    /// decided.
     pub(crate) fn first(&self) -> Option<Slot> {
         match self.slots {
             Slots::At(slot) | Slots::Since(slot) => Some(slot),
@@ -120,7 +122,7 @@ impl<'a, C: Value, R: Value, P: Value, I: Value> Row<'a, C, R, P, I> {
         }
     }
 
-    /// The end of the slots that the message mentions.
+    /// Returns the exclusive end of the slots that the message mentions.
     pub(crate) fn end(&self) -> Slot {
         match (self.slots, &self.load) {
             (Slots::Nowhere, _) => 0,
@@ -131,7 +133,7 @@ impl<'a, C: Value, R: Value, P: Value, I: Value> Row<'a, C, R, P, I> {
         }
     }
 
-    /// The operations that the message brings to a leader.
+    /// Returns the operations that the message forwards to a leader.
     pub(crate) fn forwarded(&self) -> &'a [Operation<C>] {
         if let Load::Forwarded(operations) = self.load { operations } else { &[] }
     }

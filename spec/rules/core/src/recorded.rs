@@ -1,7 +1,7 @@
-//! Takes a step that a node of the key-value store has recorded, and judges it.
+//! Replays a step that a deployed node has recorded in its trace, and checks it against the rules.
 //!
-//! A provided method of [`Recorded`] is compiled by its caller. That suffices for `Kv`, which only
-//! traces of format 1 have.
+//! The default methods of [`Recorded`] are compiled in the calling crate, without optimisation.
+//! That is fast enough for `Kv`, which occurs only in traces of format 1.
 
 use crate::properties::judged::Judged;
 use crate::properties::rule::Rule;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// A state machine that deployed nodes run.
 pub trait Recorded: Judged {
-    /// [`paxos_model::trace::step`] for this machine.
+    /// Calls [`paxos_model::trace::step`] for this machine.
     fn step(
         replica: &Replica<Self>,
         node: Id,
@@ -27,8 +27,8 @@ pub trait Recorded: Judged {
         trace::step(replica, node, state, stored, input)
     }
 
-    /// The rules that a step breaks, each with a sentence that says how. Only the slots that the
-    /// step touches are looked at, since a real log is long.
+    /// Returns the rules that a step breaks, each with an explanation. Checks only the slots that
+    /// the step touches, because a real log is long.
     fn broken(replica: &Replica<Self>, seen: &Seen<'_, Self>) -> Vec<(Rule, String)> {
         broken_anyway(replica, replica.configurations.at(0), seen, Extent::AtWhatChanges)
     }

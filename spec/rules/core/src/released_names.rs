@@ -19,12 +19,13 @@ pub(crate) mod display {
     use paxos_model::kv::{Answer, Kv, Reply};
     use paxos_model::replica::message::{Done, Outcome};
 
-    /// The result of an operation of the key-value store that was done.
+    /// Formats the result of an executed operation of the key-value store.
     pub fn done(done: &Done<Reply>) -> String {
         done_of::<Kv>(done)
     }
 
-    /// How a request to the key-value store ended: `applied k=v v1`, `refused: deadline`.
+    /// Formats the outcome of a request to the key-value store: `applied k=v v1`, `refused:
+    /// deadline`.
     pub fn outcome(outcome: &Outcome<Reply, Answer>) -> String {
         outcome_of::<Kv>(outcome)
     }
@@ -105,7 +106,7 @@ pub(crate) mod explore {
         }
 
         /// See [`Instance::within`].
-        #[allow(clippy::disallowed_types, reason = "the order of a set of states is not looked at")]
+        #[allow(clippy::disallowed_types, reason = "the order of a set of states does not matter")]
         pub fn within(&self, steps: usize) -> std::collections::HashSet<Protocol<u8>> {
             self.instance().within(steps)
         }

@@ -57,7 +57,7 @@ pub enum Verdict {
     Holds,
     /// A reachable state or step breaks the property.
     Violated,
-    /// A `sometimes` property was seen: a reachable state has what the property asks for.
+    /// A `sometimes` property holds in at least one reachable state.
     Witnessed,
     /// A `sometimes` property, which must hold in at least one reachable state, held in none. So
     /// the scope never reaches the situation that it was written to test, and its other results
@@ -70,7 +70,7 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// The verdict as JSON has it.
+    /// Returns the verdict's name in JSON output.
     pub fn as_str(self) -> &'static str {
         match self {
             Verdict::Holds => "holds",
@@ -120,7 +120,7 @@ pub struct ScopeReport {
     /// The probability that two distinct states have the same 64-bit fingerprint. In that case the
     /// search would have skipped one of them.
     pub collision_odds: f64,
-    /// The verdict on every property that was judged.
+    /// The verdict on every property that was checked.
     pub properties: Vec<PropertyReport>,
 }
 
@@ -184,7 +184,7 @@ pub struct Counterexample {
     pub scope: String,
     /// The property that the run breaks.
     pub property: String,
-    /// Why the property does not hold, in words.
+    /// An explanation of why the property does not hold.
     pub explanation: String,
     /// The scripted beginning of the scope, one line for each event. The steps follow it.
     #[serde(default)]
@@ -228,7 +228,7 @@ pub fn coverage_points() -> Vec<(String, String, bool)> {
     all
 }
 
-/// The coverage of `points`, which are given as [`coverage_points`] gives them.
+/// Summarises the coverage of `points`, which have the format of [`coverage_points`].
 pub fn coverage(points: Vec<(String, String, bool)>) -> MarksReport {
     let total = points.len();
     let unreached = points.into_iter().filter(|(_, _, reached)| !reached);

@@ -1,5 +1,5 @@
-//! The catalogue: every scope of replicas, by name. The scopes are defined in the files below, by
-//! topic, and most of them start from the same base scope.
+//! The catalogue of all scopes that run replicas. The submodules define the scopes by topic, and
+//! most scopes start from the same base scope.
 
 mod absences;
 pub(super) mod any_machine;
@@ -39,7 +39,7 @@ fn read(key: &str) -> Want {
     Want::Read(Query::Get(key.into()))
 }
 
-/// A script's item that writes `val` to key `k` without naming a version.
+/// Returns a step of a client script that writes `val` to key `k` without a version condition.
 fn command(tag: u8, val: &str, nodes: &[usize]) -> Item {
     item(Want::Command(put(tag, "k", val, None)), nodes)
 }
@@ -61,12 +61,13 @@ fn one_operation_each(nodes: &[usize]) -> Client {
     Client::Source(nodes.iter().map(|node| for_leader(*node, &[*node as u8 + 1])).collect())
 }
 
+/// Returns the working links of each majority of three nodes.
 fn majorities() -> Vec<Links> {
     vec![Links::among(&[0, 1]), Links::among(&[0, 2]), Links::among(&[1, 2]), Links::among(&[0, 1, 2])]
 }
 
-/// The scopes that take the longest. The default run should answer within minutes, so
-/// these are visited with `--full` only. So are those for which `short.rs` has a smaller version.
+/// The scopes that take the longest. The default run should finish within minutes, so these run
+/// only with `--full`. The same holds for scopes that have a smaller version in `short.rs`.
 const LONG: &[&str] = &[
     "batches",
     "deposed-read",
@@ -104,12 +105,13 @@ const LONG: &[&str] = &[
     "two-slots-three-ballots",
 ];
 
-/// Every scope, in the order in which `check` visits them, without the mode that it has there.
+/// Returns every scope in the order in which `check` visits them, without the mode in which `check`
+/// runs it.
 pub fn scopes() -> Vec<Scope> {
     in_modes().into_iter().map(|paired| paired.scope).collect()
 }
 
-/// Every scope as `check` runs it.
+/// Returns every scope with the mode in which `check` runs it.
 #[doc(hidden)]
 pub fn in_modes() -> Vec<ScopeInMode> {
     let mut all = ballots::scopes();

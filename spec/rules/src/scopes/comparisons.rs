@@ -30,10 +30,10 @@ use stateright::actor::Id;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// The scope.
+/// The scope `states-that-differ`.
 pub const SCOPE: Alone = Alone {
     name: "states-that-differ",
-    description: "Of replicas with different states, exactly those stop that differ from a majority.",
+    description: "When states diverge, exactly the replicas that differ from a majority stop.",
     bounds: "3 and 5 replicas, each with one of two states or with none yet, and one comparison in any order; \
              then a fault in each of 3 ranges of a state, with successive comparisons and late messages",
     default: true,
@@ -50,13 +50,27 @@ enum Held {
     Nothing,
 }
 
+/// A message in flight.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct Envelope {
+    src: Id,
+    dst: Id,
+    msg: Msg,
+}
+
+/// A step of the search: a message arrives or is lost.
+struct Delivery {
+    sent: Envelope,
+    is_lost: bool,
+}
+
 /// The replicas, and the messages of the comparison that are in flight.
 #[derive(Clone, Debug, Hash)]
 struct Now {
     held: Vec<Held>,
     states: Vec<State<Audit>>,
-    network: Vec<(Id, Id, Msg)>,
-    /// Whether a message was lost on the way here.
+    network: Vec<Envelope>,
+    /// Whether any message was lost on the path to this state.
     has_lost: bool,
 }
 
@@ -72,7 +86,7 @@ fn snapshot(held: Held, settings: &Settings) -> Executor<Audit> {
     snapshot
 }
 
-fn elects(message: &Msg) -> bool {
+fn is_election_message(message: &Msg) -> bool {
     matches!(message, Message::Prepare { .. } | Message::Promise { .. })
 }
 
@@ -81,15 +95,16 @@ fn compares(message: &Msg) -> bool {
 }
 
 impl Now {
-    /// Takes a step. Of its messages, those for which `is_sent` go into the network.
+    /// Gives `node` an input, and puts the messages that satisfy `is_sent` into the network.
     fn take(&mut self, replica: &Replica<Audit>, node: usize, input: Input<Msg, Timer>, is_sent: fn(&Msg) -> bool) {
         let stepped = cluster::step(replica, node.into(), Cow::Borrowed(&self.states[node]), input);
         let sent = stepped.sends.into_iter().filter(|(_, message)| is_sent(message));
-        self.network.extend(sent.map(|(dst, message)| (node.into(), dst, message)));
+        self.network.extend(sent.map(|(dst, msg)| Envelope { src: node.into(), dst, msg }));
         self.states[node] = stepped.state.into_owned();
     }
 
-    /// The replicas hold these states, and node 0 leads.
+    /// Returns the initial state in which the replicas hold the states in `held`, node 0 leads, and
+    /// a comparison has begun.
     fn begin(replica: &Replica<Audit>, held: &[Held]) -> Start<Now> {
         let settings = &Settings::of_file(replica.configurations.at(0), &replica.options);
         let start = |(node, held): (usize, &Held)| started(replica, node, snapshot(*held, settings));
@@ -99,13 +114,15 @@ impl Now {
             Held::Another => format!("node {node} holds k=b"),
             Held::Nothing => format!("node {node} has no snapshot"),
         });
-        let mut now = Now { states, network: Vec::new(), has_lost: false, held: held.into() };
+        let mut current = Now { states, network: Vec::new(), has_lost: false, held: held.into() };
         cluster::exchange(0, Input::Timeout(Timer::Election), |network, node, input| {
-            now.take(replica, node, input, elects);
-            network.messages.extend(now.network.drain(..).map(|(src, dst, msg)| (src.into(), dst.into(), msg)));
+            current.take(replica, node, input, is_election_message);
+            network
+                .messages
+                .extend(current.network.drain(..).map(|Envelope { src, dst, msg }| (src.into(), dst.into(), msg)));
         });
-        now.take(replica, 0, Input::Timeout(Timer::Resend), compares);
-        (vec![holdings], Ok(now))
+        current.take(replica, 0, Input::Timeout(Timer::Resend), compares);
+        (vec![holdings], Ok(current))
     }
 
     /// Checks that the right replicas stop when the leader compares their states, and describes any
@@ -119,11 +136,11 @@ impl Now {
         let agreed = [Held::One, Held::Another].into_iter().find(|state| 2 * count(*state) > held.len());
         let all_arrived = self.network.is_empty() && !self.has_lost;
         self.states.iter().zip(held).enumerate().find_map(|(node, (state, held))| {
-            let must = *held != Held::Nothing && agreed.is_some_and(|agreed| agreed != *held);
-            match (state.differs.is_some(), must) {
-                (true, false) => Some(format!("node {node} stops, and does not differ from a majority")),
+            let must_stop = *held != Held::Nothing && agreed.is_some_and(|agreed| agreed != *held);
+            match (state.differs.is_some(), must_stop) {
+                (true, false) => Some(format!("node {node} stops although it does not differ from a majority")),
                 (false, true) if all_arrived && (node == 0 || self.states[0].differs.is_none()) => {
-                    Some(format!("node {node} goes on, and differs from a majority"))
+                    Some(format!("node {node} keeps running although it differs from a majority"))
                 }
                 _ => None,
             }
@@ -138,44 +155,48 @@ fn replica(nodes: usize) -> Replica<Audit> {
     )
 }
 
+/// The state space of one comparison.
 struct Comparisons;
 
 impl Space for Comparisons {
     type State = Now;
-    /// A message in flight, and whether it is lost.
-    type Action = ((Id, Id, Msg), bool);
+    type Action = Delivery;
 
-    fn actions(&self, now: &Now) -> Vec<Self::Action> {
-        now.network.iter().flat_map(|sent| [(sent.clone(), false), (sent.clone(), true)]).collect()
+    fn actions(&self, current: &Now) -> Vec<Self::Action> {
+        current
+            .network
+            .iter()
+            .flat_map(|sent| [false, true].map(|is_lost| Delivery { sent: sent.clone(), is_lost }))
+            .collect()
     }
 
-    fn take(&self, now: &Now, (sent, is_lost): &Self::Action, _: &mut Findings) -> Check<Next<Now>> {
-        let mut next = Now { has_lost: now.has_lost || *is_lost, ..now.clone() };
-        let (src, dst, msg) = sent.clone();
-        next.network.remove(now.network.iter().position(|other| other == sent).expect("it is in flight"));
+    fn take(&self, current: &Now, Delivery { sent, is_lost }: &Delivery, _: &mut Findings) -> Check<Next<Now>> {
+        let mut next = Now { has_lost: current.has_lost || *is_lost, ..current.clone() };
+        let Envelope { src, dst, msg } = sent.clone();
+        next.network.remove(current.network.iter().position(|other| other == sent).expect("it is in flight"));
         if !is_lost {
             fields::note("Message", || &msg);
-            next.take(&replica(now.held.len()), dst.into(), Input::Deliver { src, msg }, compares);
+            next.take(&replica(current.held.len()), dst.into(), Input::Deliver { src, msg }, compares);
         }
         next.network.sort();
         Ok(Next::To(next))
     }
 
-    fn inspect(&self, _: &Now, now: &Now, _: &mut Findings) -> Check {
-        now.broken().map_or(Ok(()), Err)
+    fn inspect(&self, _: &Now, current: &Now, _: &mut Findings) -> Check {
+        current.broken().map_or(Ok(()), Err)
     }
 
-    fn fingerprint(&self, now: &Now, salt: u64) -> u64 {
-        salted(salt, now)
+    fn fingerprint(&self, current: &Now, salt: u64) -> u64 {
+        salted(salt, current)
     }
 
-    fn tell(&self, ((src, dst, msg), is_lost): &Self::Action) -> String {
+    fn tell(&self, Delivery { sent: Envelope { src, dst, msg }, is_lost }: &Delivery) -> String {
         let fate = if *is_lost { "is lost" } else { "arrives" };
         format!("{} from {} to {} {fate}", display::message::<Audit>(msg), display::node(*src), display::node(*dst))
     }
 
-    fn show(&self, now: &Now) -> String {
-        format!("{now:#?}")
+    fn show(&self, current: &Now) -> String {
+        format!("{current:#?}")
     }
 }
 

@@ -1,8 +1,8 @@
 //! Scopes about members, settings and feature levels that need no network.
 //!
-//! A scope of replicas can afford one or two changes of members, because each multiplies its
-//! states. These scopes try every small input instead, and compare the outcome with a reference. So
-//! they also find a replica that refuses or omits what it should do.
+//! A scope of replicas can afford only one or two membership changes, because each multiplies its
+//! states. These scopes try every small input instead, and compare the outcome with a reference
+//! model. They therefore also detect a replica that refuses or omits something that it should do.
 
 mod reports;
 mod roles;
@@ -10,7 +10,7 @@ mod settings;
 
 use super::standalone::{ListedScope, Method};
 
-/// The scopes.
+/// The scopes of this module, each with the method by which it is checked.
 pub(super) const SCOPES: [ListedScope; 4] = [
     ListedScope { method: Method::SingleSteps, scope: settings::SCOPE },
     ListedScope { method: Method::Cases, scope: roles::SCOPE },

@@ -5,7 +5,7 @@
 //! - [`prefix`] plays the script that leads to the state where a scope's search starts.
 //! - [`referee`] connects the rules ([`crate::properties`]) with the engine, and [`run`] runs a
 //!   scope.
-//! - [`identity`] has the scopes of founding, admission and fencing.
+//! - [`identity`] has the scopes of bootstrap, admission and fencing.
 //! - [`level_2`] has those of the store on replicas. Both are [`coarse`].
 //! - [`standalone`] has the scopes that are not systems of replicas.
 

@@ -1,5 +1,6 @@
-//! Checks the [planner](paxos_model::storage::planner) in single calls, on files that the scopes
-//! `storage-operator-*` do not reach or do not tell apart: mostly those of another node's disk.
+//! Checks the [planner](paxos_model::storage::planner) in single calls. The cases cover sets of
+//! files that the scopes `storage-operator-*` do not reach or do not distinguish, mostly files from
+//! another node's disk.
 
 use super::probe::{Broken, Tally};
 use super::standalone::Alone;
@@ -9,7 +10,7 @@ use std::fmt::Debug;
 
 pub(crate) const SCOPE: Alone = Alone {
     name: "storage-plan-cases",
-    description: "A recovery or a forced start tells its own files from others, and skips only steps that tidy up.",
+    description: "A recovery or a forced start distinguishes its own files from others, and skips only steps that tidy up.",
     bounds: "no replicas; fixed cases of single calls",
     default: true,
     property: "storage-as-specified",
@@ -28,31 +29,37 @@ fn survivor(source: Source, ancestors: &[StoreNumber]) -> Option<Survivor> {
     Some(Survivor { source, ancestors: ancestors.into(), has_data: true, has_peers: true, is_seeded: false })
 }
 
-fn expect<T: PartialEq + Debug>(tally: &Tally, situation: &dyn Debug, is: T, should: T) -> Result<(), Broken> {
+fn expect<T: PartialEq + Debug>(tally: &Tally, situation: &dyn Debug, actual: T, expected: T) -> Result<(), Broken> {
     tally.situation();
     tally.step(1);
-    if is == should {
+    if actual == expected {
         return Ok(());
     }
-    Err((vec![format!("{situation:?}")], format!("the planner says {is:?}, but it should say {should:?}")))
+    Err((vec![format!("{situation:?}")], format!("the planner says {actual:?}, but it should say {expected:?}")))
 }
 
-fn outcome(tally: &Tally, request: Request, facts: &Facts, should: Result<Outcome, Refusal>) -> Result<(), Broken> {
-    expect(tally, &(request, facts), plan(request, facts).map(|plan| plan.result), should)
+fn outcome(tally: &Tally, request: Request, facts: &Facts, expected: Result<Outcome, Refusal>) -> Result<(), Broken> {
+    expect(tally, &(request, facts), plan(request, facts).map(|plan| plan.result), expected)
 }
 
-/// A recovered store is outdated only by what has become of its own survivor.
+/// Checks that a recovered store counts as outdated only because of changes to the disk that it was
+/// built from.
 fn successors(tally: &Tally) -> Result<(), Broken> {
     let new = NewStore::Built { from: source(OLD), command: 1, has_same_options: true, has_run: false };
     let starts = Ok(Outcome::Resumed);
     let is_outdated = Err(Refusal::NewIsOutdated);
-    for (survivor, set_aside, should) in [
+    for (survivor, set_aside, expected) in [
         (None, vec![source(OTHER)], starts),
         (None, vec![source(OTHER), source(OLD)], is_outdated),
         (survivor(Source { decided: 9, ..source(OTHER) }, &[]), Vec::new(), starts),
         (survivor(source(OTHER), &[OLD]), Vec::new(), is_outdated),
     ] {
-        outcome(tally, Request::Succeed, &Facts { survivor, set_aside, new: new.clone(), ..Facts::default() }, should)?;
+        outcome(
+            tally,
+            Request::Succeed,
+            &Facts { survivor, set_aside, new: new.clone(), ..Facts::default() },
+            expected,
+        )?;
     }
     Ok(())
 }
@@ -60,30 +67,32 @@ fn successors(tally: &Tally) -> Result<(), Broken> {
 fn starts(tally: &Tally) -> Result<(), Broken> {
     let plain = Request::Start { forces: false };
     let forced = Request::Start { forces: true };
-    // Only a start that would change the note of the flag is refused while a process runs.
-    for (had_flag, should) in [(false, Ok(Outcome::Unchanged)), (true, Err(Refusal::InUse))] {
-        outcome(tally, plain, &Facts { has_store: true, is_in_use: true, had_flag, ..Facts::default() }, should)?;
+    // While a process runs, a start is refused only if it would change the record of whether
+    // `--force-new-cluster` was given.
+    for (had_flag, expected) in [(false, Ok(Outcome::Unchanged)), (true, Err(Refusal::InUse))] {
+        outcome(tally, plain, &Facts { has_store: true, is_in_use: true, had_flag, ..Facts::default() }, expected)?;
     }
     // A forced start is finished only if it has set aside the source of the new store.
-    for (disks, should) in [([OTHER, OLD], Ok(Outcome::Resumed)), ([OTHER, OTHER], Err(Refusal::NewIsOutdated))] {
+    for (disks, expected) in [([OTHER, OLD], Ok(Outcome::Resumed)), ([OTHER, OTHER], Err(Refusal::NewIsOutdated))] {
         let new = NewStore::Used { from: Some(OLD) };
         let set_aside = disks.map(source).into();
-        outcome(tally, plain, &Facts { new, set_aside, ..Facts::default() }, should)?;
+        outcome(tally, plain, &Facts { new, set_aside, ..Facts::default() }, expected)?;
     }
     // A seed takes the place of a store's data only if that store was made for it.
     for (has_seed, uses_seed) in [(true, true), (true, false), (false, true)] {
         let facts = Facts { has_store: true, has_seed, uses_seed, ..Facts::default() };
         let discards = plan(plain, &facts).map(|plan| plan.steps.contains(&Step::DiscardSeed));
         expect(tally, &("whether it deletes the seed", &facts), discards, Ok(has_seed && !uses_seed))?;
-        let should = if has_seed && uses_seed { Outcome::Seeded { is_alone: true } } else { Outcome::Recovered };
-        outcome(tally, forced, &Facts { survivor: survivor(source(OLD), &[]), ..facts }, Ok(should))?;
+        let expected = if has_seed && uses_seed { Outcome::Seeded { is_alone: true } } else { Outcome::Recovered };
+        outcome(tally, forced, &Facts { survivor: survivor(source(OLD), &[]), ..facts }, Ok(expected))?;
     }
     Ok(())
 }
 
-/// An earlier attempt may stay where it is only if no new store needs its directory.
+/// Checks which steps may fail. The files of an earlier attempt may stay in place only if no new
+/// store needs their directory.
 fn failures(tally: &Tally) -> Result<(), Broken> {
-    for (result, step, should) in [
+    for (result, step, expected) in [
         (Outcome::Unchanged, Step::DiscardNew, true),
         (Outcome::Unchanged, Step::SetNewAside, true),
         (Outcome::Recovered, Step::SetNewAside, false),
@@ -92,7 +101,7 @@ fn failures(tally: &Tally) -> Result<(), Broken> {
         (Outcome::Resumed, Step::Retire, true),
     ] {
         let plan = Plan { result, steps: vec![step] };
-        expect(tally, &("whether its step may fail", &plan), plan.may_fail(step), should)?;
+        expect(tally, &("whether its step may fail", &plan), plan.may_fail(step), expected)?;
     }
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! Drives one replica by hand, for scopes that list their situations and compare what the replica
-//! does in each with what it should do.
+//! Drives a single replica step by step. Scopes that list fixed cases use this to compare the
+//! replica's actual behaviour in each case with the expected one.
 
 use super::standalone::scope::{Found, time_is_up};
 use super::{cluster, fields};
@@ -31,11 +31,11 @@ pub(super) type Sends = Vec<(usize, Msg)>;
 /// A set of node numbers.
 pub(super) type Nodes = BTreeSet<usize>;
 
-/// A scope with a time limit looks at the clock after so many steps. Smaller scopes always run
-/// whole.
+/// The number of steps between two checks of the time limit. A scope with fewer steps always runs
+/// to its end.
 const STEPS_UNTIMED: usize = 512;
 
-/// Unwinds a scope whose time is up.
+/// The panic payload that aborts a scope when its time limit is reached.
 struct TimeIsUp;
 
 /// Counts the situations and steps of a scope.
@@ -50,9 +50,9 @@ impl Tally {
     /// Runs a scope. A panic of the replica is a violation.
     pub(super) fn run(scope: fn(&Tally) -> Result<(), Broken>) -> Found {
         let tally = Tally::default();
-        let broken = catch_unwind(AssertUnwindSafe(|| scope(&tally).err())).unwrap_or_else(|said| {
+        let broken = catch_unwind(AssertUnwindSafe(|| scope(&tally).err())).unwrap_or_else(|payload| {
             let step = format!("step {} of the scope is taken", tally.steps.get());
-            (!said.is::<TimeIsUp>()).then(|| (vec![step], format!("a handler panicked: {}", panic_text(&*said))))
+            (!payload.is::<TimeIsUp>()).then(|| (vec![step], format!("a handler panicked: {}", panic_text(&*payload))))
         });
         Found { unique: tally.situations.get(), generated: tally.steps.get(), depth: tally.depth.get(), broken }
     }
@@ -77,10 +77,10 @@ pub(super) struct Probe<'a> {
     tally: &'a Tally,
     pub(super) replica: &'a Replica<Audit>,
     node: usize,
-    /// Where the replica began, in words.
+    /// A description of the replica's initial state.
     situation: &'a str,
     inputs: Vec<Input<Msg, Timer>>,
-    /// What its next steps may do.
+    /// The measurements that the replica receives in its next steps.
     pub(super) measured: Measurements,
     pub(super) mode: Mode,
     pub(super) will_flush: bool,
@@ -179,14 +179,14 @@ impl<'a> Probe<'a> {
         matches!(self.state.role, Role::Leading(_))
     }
 
-    /// Fails unless `what` is as it should be.
-    pub(super) fn expect<T: PartialEq + Debug>(&self, what: &str, is: T, should: T) -> Result<(), Broken> {
-        if is == should {
+    /// Fails unless `actual` equals `expected`. `what` names the value in the error.
+    pub(super) fn expect<T: PartialEq + Debug>(&self, what: &str, actual: T, expected: T) -> Result<(), Broken> {
+        if actual == expected {
             return Ok(());
         }
         let node = self.node;
         let path = [self.situation.to_owned()].into_iter().chain(self.inputs.iter().map(|it| tell(node, it))).collect();
-        Err((path, format!("node {node}: {what}: {is:?}, but it should be {should:?}")))
+        Err((path, format!("node {node}: {what}: {actual:?}, but it should be {expected:?}")))
     }
 }
 
@@ -232,12 +232,12 @@ pub(super) fn configuration(voters: &[usize], learners: &[usize]) -> Configurati
     Configuration { members, sessions_max: 4, replies_max: 4 }
 }
 
-/// The act that asks for the members of `configuration`.
+/// Returns the operation that changes the membership to that of `configuration`.
 pub(crate) fn naming(based_on: Slot, configuration: &Configuration) -> Act<Tagged> {
     Act::ChangeMembers { based_on, members: configuration.members.iter().map(|(node, role)| (*node, *role)).collect() }
 }
 
-/// The operations that open `count` sessions, for nodes that take no part.
+/// Returns the operations that open `count` sessions, for nodes outside the cluster.
 pub(super) fn openings(count: usize) -> impl Iterator<Item = Operation<Tagged>> {
     (100..).take(count).map(|node: usize| Operation::Open { node: node.into(), incarnation: 1 })
 }

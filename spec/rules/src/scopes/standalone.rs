@@ -1,5 +1,6 @@
-//! Scopes with one property that the engine does not run. Stateright's checker searches each of
-//! them, unless it is a list of cases or of seeded runs.
+//! Lists the standalone scopes: those that check one property and don't run on the engine.
+//! Stateright's checker searches each of them, unless the scope is a list of fixed cases or of
+//! seeded runs.
 
 #[doc(inline)]
 pub use paxos_rules_core::scopes::standalone::{Alone, Found, scope};
@@ -11,7 +12,7 @@ use super::{
     replica_cases, widths,
 };
 
-/// The scopes of this kind that release 0.2.0 has. [`all`] lists every one.
+/// The standalone scopes of release 0.2.0. [`all`] lists the current ones.
 pub const ALL: [Alone; 7] = [
     machine::SCOPE,
     comparisons::SCOPE,
@@ -22,16 +23,16 @@ pub const ALL: [Alone; 7] = [
     anywhere::SCOPE_TRUNCATED,
 ];
 
-/// So many scopes at the front of [`all`] are plain models of stateright.
+/// The number of scopes at the front of [`all`] that use stateright's plain `ActorModel`.
 #[doc(hidden)]
 pub const PLAIN_COUNT: usize = super::plain::SCOPES.len();
 
-/// All scopes of this kind.
+/// Returns all standalone scopes.
 pub fn all() -> Vec<Alone> {
     listed().into_iter().map(|listed| listed.scope).collect()
 }
 
-/// All scopes of this kind, each with its method.
+/// Returns all standalone scopes, each with the method by which it is checked.
 #[doc(hidden)]
 pub fn listed() -> Vec<ListedScope> {
     checked_by(Method::SingleSteps, super::plain::SCOPES)

@@ -1,4 +1,4 @@
-//! The scopes of the store, `paxos_model::mvcc`.
+//! The scopes that check the key-value store of deployed nodes, `paxos_model::mvcc`.
 
 pub mod standalone;
 

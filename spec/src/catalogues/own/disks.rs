@@ -1,7 +1,8 @@
 //! User-defined scopes in which a node loses its disk.
 //!
-//! A voter loses it at the worst moment: a bare majority has voted for a write, and the voter is
-//! one of them. With an odd number of voters, it and those that missed the write are a majority.
+//! A voter loses its disk at the worst moment: a bare majority that includes this voter has just
+//! voted for a write. With an odd number of voters, the wiped voter and the voters that missed the
+//! write then form a majority that knows nothing of the write.
 
 use super::{described, item, source};
 use crate::cli::{Ballots, Bounds, Crashes, Rejoin};
@@ -16,14 +17,14 @@ use paxos_rules::scopes::identity::{self, Action, Founding, IdentityScope, Seat}
 use paxos_rules::scopes::prefix::Play;
 use paxos_rules::scopes::witness::Witness;
 
-/// The number of the new store. It differs from that of the first one, which is 0.
+/// The disk ID of the replacement disk. It differs from the ID of the first disk, which is 0.
 const NEW_STORE: u64 = 1 << 4;
-/// The slots that the scripts fill, with sessions and writes.
+/// The number of slots that the scripts fill with sessions and writes.
 const SLOTS: u64 = 3;
 
-/// The voters but the wiped one, by whether they have voted for the last write.
+/// The voters other than the wiped one, split by whether they voted for the last write.
 struct Sides {
-    /// The first of these leads.
+    /// The voters that voted for the write. The first of them is the leader.
     voted: Vec<usize>,
     missed: Vec<usize>,
 }
@@ -36,23 +37,25 @@ impl Sides {
     }
 }
 
-/// Sample command `number`. Its tag is none of those that `clients` and `values` use.
+/// Returns sample command `number`, with a tag that the options `clients` and `values` never use.
 fn command<M: Specified>(number: u8) -> Tagged<M::Command> {
     Tagged { tag: 201 + number, command: M::sample(number) }
 }
 
-/// The scope of `bounds`, by default with the slots of a script and no clients of its own.
+/// Builds the scope for `bounds`. By default it has just enough slots for the script, and no other
+/// clients.
 fn scripted<M: Specified>(bounds: Bounds) -> Result<ScopeOf<M>, String> {
     let slots = bounds.slots.or(Some(SLOTS));
     let clients = bounds.clients.or(Some(0));
     let scope = ScopeOf::own(&Bounds { slots, clients, ..bounds })?;
     if scope.slots < SLOTS {
-        return Err(format!("the writes around the wiped disk need at least {SLOTS} `slots`"));
+        return Err(format!("`wipe` needs at least {SLOTS} `slots`, for the writes before and after the disk is lost"));
     }
     Ok(scope)
 }
 
-/// A learner comes back under its number, and serves a read of what it has forgotten.
+/// Builds a scope in which a wiped learner rejoins under its old number, and then serves a read of
+/// data that it has lost.
 pub(super) fn of_learner<M: Specified>(bounds: &Bounds, node: usize) -> Result<ScopeOf<M>, String> {
     let mut scope = scripted(Bounds { ballots: bounds.ballots.clone().or(Some(Ballots(vec![0]))), ..bounds.clone() })?;
     let client = scope.replicas + scope.clients.len();
@@ -72,13 +75,14 @@ pub(super) fn of_learner<M: Specified>(bounds: &Bounds, node: usize) -> Result<S
     Ok(scope)
 }
 
-/// The replicas alone, without the handshakes that keep a wiped voter out.
+/// Builds a scope with only the replicas, without the handshakes that keep a wiped voter out.
 pub(super) fn unchecked<M: Specified>(bounds: &Bounds, node: usize) -> Result<ScopeOf<M>, String> {
     let mut scope = scripted(bounds.clone())?;
     let voters = scope.replicas - scope.learners.len();
     if voters.is_multiple_of(2) {
         return Err(format!(
-            "majorities of {voters} voters share two, so one may forget: give an odd number of voters"
+            "any two majorities of {voters} voters share two nodes, so one wiped disk does no harm: give an odd number \
+             of voters"
         ));
     }
     let Sides { voted, missed } = Sides::of(voters, node);
@@ -111,7 +115,8 @@ pub(super) fn unchecked<M: Specified>(bounds: &Bounds, node: usize) -> Result<Sc
     Ok(scope)
 }
 
-/// The hosts with their handshakes, as they are deployed.
+/// Builds a scope with a wiped voter in which the hosts verify each other in handshakes, as
+/// deployed nodes do.
 pub(super) fn of_voter(bounds: &Bounds, node: usize, rejoin: Rejoin) -> Result<IdentityScope, String> {
     let hosts = bounds.replicas.unwrap_or(3);
     let crashes = bounds.crashes;
@@ -160,7 +165,7 @@ pub(super) fn of_voter(bounds: &Bounds, node: usize, rejoin: Rejoin) -> Result<I
     if crashes > 0 {
         moves.push((crashes, (0..seats.len()).map(Action::Restart).collect()));
     }
-    // The listed scope has the witness of this way to come back.
+    // Start from the built-in scope for this way of rejoining, because it has the right witness.
     let mut scope = identity::find(listed).ok_or_else(|| format!("there is no scope `{listed}`"))?;
     scope.description = described(format!(
         "Node {node} votes for a write that node {} misses, loses its disk, and starts again {how}.",

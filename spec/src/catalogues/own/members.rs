@@ -1,7 +1,7 @@
-//! A user-defined scope in which the members change.
+//! Builds a user-defined scope in which the membership changes.
 //!
-//! Its script elects node 0, opens a session and raises the feature level. The request for the
-//! change is then in flight, so the search has every step of the change.
+//! The scope's script elects node 0, opens a session and raises the feature level. The request for
+//! the change is then in flight, so the search covers every step of the change.
 
 use super::{described, exists, item, source};
 use crate::cli::{Ballots, Bounds, Events};
@@ -58,20 +58,21 @@ pub(super) fn scope<M: Specified>(bounds: &Bounds, events: &Events) -> Result<Sc
     if !scope.progress.is_empty() {
         scope.progress = vec![Links::among(&(0..scope.replicas).collect::<Vec<_>>())];
     }
-    // Four nodes that all talk have millions of states.
-    let is_third_cut_off =
+    // Four fully connected nodes have millions of states, so cut off node 2 if no quorum needs it.
+    let is_node_2_cut_off =
         bounds.lose.is_none() && scope.replicas > 3 && [&before, &after].into_iter().all(spares_third);
-    if is_third_cut_off {
+    if is_node_2_cut_off {
         scope.losses = Losses::Third;
     }
     ask_for_change(&mut scope, horizon, before, after);
     scope.witnesses = vec![Witness::NamedRule];
-    let note = if is_third_cut_off { " Node 2 is cut off, for fewer states; `--lose none` connects it." } else { "" };
+    let note = if is_node_2_cut_off { " Node 2 is cut off, for fewer states; `--lose none` connects it." } else { "" };
     scope.description = described(format!("Node 0 leads, and is asked to {}.{note}", in_words(events)));
     Ok(scope)
 }
 
-/// Gives `scope` the script and the clients with which node 0 is asked to change the members.
+/// Adds to `scope` the script and the clients that ask node 0 to change the members from `before`
+/// to `after`.
 pub(crate) fn ask_for_change<M: Specified>(scope: &mut ScopeOf<M>, horizon: u64, before: Members, after: Members) {
     scope.options.horizon = horizon;
     let (sessions_max, replies_max) = scope.sessions;
@@ -105,7 +106,7 @@ fn in_words(events: &Events) -> String {
     by_option(events).map(|(option, node)| format!("{option} node {node}")).collect::<Vec<_>>().join(" and ")
 }
 
-/// The members after the change.
+/// Returns the members after the changes in `events`. Fails if a change is not possible.
 fn changed(before: &Members, events: &Events) -> Result<Members, String> {
     let replicas = before.len();
     let mut after = before.clone();

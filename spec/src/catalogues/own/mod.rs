@@ -1,4 +1,5 @@
-//! User-defined scopes in which the members change or a disk is wiped.
+//! Builds the user-defined scopes of `check run`, including those in which the membership changes
+//! or a disk is wiped.
 
 mod disks;
 pub(crate) mod members;
@@ -13,14 +14,15 @@ use paxos_rules::properties::specified::Specified;
 use paxos_rules::scopes::ScopeOf;
 use paxos_rules::scopes::identity::IdentityScope;
 
-/// A user-defined scope. Who may vote after a lost disk is decided in the handshakes, which only
-/// the scopes of identity have.
+/// A user-defined scope. Only identity scopes model the handshakes, which decide whether a node may
+/// vote after it has lost its disk.
 pub(super) enum Own<M: Specified> {
     Replicas(Box<ScopeOf<M>>),
     Identity(IdentityScope),
 }
 
-/// The scope with these bounds and events. An error says in one line what does not fit together.
+/// Builds the scope with these bounds and events. If the options conflict, returns a one-line
+/// error.
 pub(super) fn scope<M: Specified>(bounds: &Bounds, events: &Events) -> Result<Own<M>, String> {
     let of_replicas = |scope| Own::Replicas(Box::new(ScopeOf { default: false, ..scope }));
     let Some(node) = events.wipe else {
@@ -31,7 +33,9 @@ pub(super) fn scope<M: Specified>(bounds: &Bounds, events: &Events) -> Result<Ow
         };
     };
     if events.changes_members() {
-        return Err("`wipe` does not go with a change of members; `--rejoin new-number` replaces a wiped node".into());
+        return Err(
+            "`wipe` cannot be combined with a change of members; `--rejoin new-number` replaces a wiped node".into()
+        );
     }
     let plain = ScopeOf::<M>::own(bounds)?;
     exists("wipe", node, plain.replicas)?;
@@ -55,7 +59,7 @@ fn exists(option: &str, node: usize, replicas: usize) -> Result<(), String> {
     Err(format!("`{option}` names node {node}, but the last of {replicas} replicas is node {}", replicas - 1))
 }
 
-/// A client that hands `node` an operation to propose, whenever it leads.
+/// Returns a client that offers `node` an operation to propose whenever that node leads.
 pub(crate) fn source<M: Specified>(node: usize, id: OperationId, act: Act<Tagged<M::Command>>) -> ClientOf<M> {
     let operation = Operation::InSession { id, by_node: false, acknowledged_below: 1, act };
     ClientOf::Source(vec![(node.into(), Message::Forward { operations: [operation].into(), relayed: true })])
@@ -65,7 +69,8 @@ pub(crate) fn item<M: Specified>(want: WantOf<M>, node: usize) -> ItemOf<M> {
     ItemOf { want, nodes: vec![node.into()] }
 }
 
-/// A scope's description lives as long as the process, which makes one such scope.
+/// Leaks `text`, because a scope's description must be `'static`. A process builds only one such
+/// scope.
 fn described(text: String) -> &'static str {
     text.leak()
 }

@@ -1,3 +1,5 @@
+//! Tests user-defined scopes with membership changes and wiped disks, and their option errors.
+
 use crate::cli::{Catalogue, RunOptions, bounds::Line};
 use crate::report::{OWN, ScopeReport, Verdict};
 use crate::scopes::run::Scopes;
@@ -54,7 +56,7 @@ fn a_wiped_voter_that_votes_unchecked_breaks_agreement() {
 }
 
 #[test]
-fn what_does_not_fit_together_is_refused_in_one_line() {
+fn conflicting_options_are_refused_in_one_line() {
     for (options, why) in [
         ("--add 1", "numbered from 3 on"),
         ("--add 4", "numbered from 3 on"),

@@ -1,4 +1,4 @@
-//! What a run prints, and on which stream.
+//! Tests what a run prints, and on which stream.
 
 use super::{Fake, check};
 use crate::report::{RunReport, Verdict};

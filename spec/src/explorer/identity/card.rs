@@ -1,4 +1,5 @@
-//! A host in words: one line, and the fields of its state.
+//! Describes a host of an identity scope for the Explorer: a summary line, and the fields of its
+//! state.
 
 use crate::display::{self, listed};
 use paxos_model::identity::{Fence, Holder, Origin, Participation, Pin};
@@ -8,12 +9,12 @@ use paxos_rules::scopes::identity::{Seat, Seen, World};
 use serde_json::{Value, json};
 use stateright::actor::Id;
 
-/// Why a node is fenced, after "because".
+/// Returns why a node is fenced, as a clause that follows "because".
 pub(super) fn why_fenced(fence: Fence) -> String {
     match fence {
         Fence::OtherStore { witness, .. } => format!("{} knows another store under its number", display::node(witness)),
         Fence::SecondCluster { witness } => format!("{} of another cluster claims its address", display::node(witness)),
-        Fence::Copy { witness } => format!("it runs on a copy, and {} has met the original", display::node(witness)),
+        Fence::Copy { witness } => format!("it runs on a copy, and {} has seen the original", display::node(witness)),
         Fence::Damaged { .. } => "its store is damaged, and it asks for a repair".into(),
         Fence::Removed => "it was removed from the cluster".into(),
         other => format!("{other:?}"),
@@ -50,7 +51,7 @@ fn store(seen: &Seen<'_>) -> String {
     format!("{kind}store {}", seen.store)
 }
 
-/// The members as the host knows them: by its log, or else by its file.
+/// Returns the members as the host knows them: from its log, or else from its configuration file.
 pub(super) fn members(seen: &Seen<'_>, seat: &Seat) -> Vec<(Id, Member)> {
     match seen.running.and_then(|(state, _)| state.executor.settings.as_ref()) {
         Some(settings) => settings.latest().members.iter().map(|(node, role)| (*node, *role)).collect(),
@@ -69,14 +70,14 @@ fn pin((node, pin): (&Id, &Pin)) -> String {
     format!("{} {holder}", display::node(*node))
 }
 
-/// The fields of a host. A step lists those that it changes.
+/// Returns the name and value of each field of a host. A step lists the fields that it changes.
 pub(super) fn fields(world: &World, host: usize, seat: &Seat) -> Vec<(String, String)> {
     let Some(seen) = world.seen(host) else { return vec![("status".into(), "no disk".into())] };
     let durable = seen.running.map_or(seen.durable, |(state, _)| &state.durable);
     let origin = match seen.record.origin {
         Origin::Implicit => "an empty directory",
         Origin::Explicit => "`node init`",
-        Origin::Awaiting => "an empty directory, and must not found",
+        Origin::Awaiting => "an empty directory, and must not bootstrap",
         _ => "a join, or an earlier release",
     };
     let member = |(node, role): (Id, Member)| {
@@ -96,7 +97,7 @@ pub(super) fn fields(world: &World, host: usize, seat: &Seat) -> Vec<(String, St
     fields.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
 }
 
-/// A node of the page.
+/// Returns the data for the card that shows `host` on the page.
 pub(super) fn of(world: &World, host: usize, seat: &Seat) -> Value {
     let node = seat.node;
     let fields = fields(world, host, seat);

@@ -1,4 +1,5 @@
-//! The scopes of identity in the Explorer.
+//! Shows the identity scopes in the Explorer. These scopes check what happens when disks are lost,
+//! copied or replaced.
 //!
 //! A step is a whole [`Action`], in which several hosts may shake hands and exchange messages.
 //! `card.rs` describes a host, and `step.rs` describes an action.

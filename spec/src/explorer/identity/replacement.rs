@@ -1,4 +1,4 @@
-//! The scopes of replacement in the Explorer.
+//! Shows the scopes that check the replacement of a node's disk in the Explorer.
 
 use super::{card, step};
 use crate::display;

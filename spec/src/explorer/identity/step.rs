@@ -1,4 +1,5 @@
-//! An action in words: its label, who has met whom, what has changed, and why that matters.
+//! Describes an action of an identity scope for the Explorer: its label, which hosts communicated,
+//! what changed, and why that matters.
 
 use super::card;
 use crate::display::{self, listed};
@@ -16,14 +17,15 @@ fn hosts(group: &[usize]) -> String {
     }
 }
 
-/// The host in whose lane an action stands, and what it does there.
+/// Returns the host in whose lane of the sequence diagram an action appears, and the action's
+/// label.
 pub(super) fn headline(action: &Action) -> (usize, String) {
     let in_group = |group: &[usize], what: &str| match group {
         [first, others @ ..] if !others.is_empty() => (*first, format!("with {}: {what}", hosts(others))),
         _ => (group.first().copied().unwrap_or_default(), format!("alone: {what}")),
     };
     match action {
-        Action::Empty(host, Founding::RequireInit) => (*host, "empty disk, must not found".into()),
+        Action::Empty(host, Founding::RequireInit) => (*host, "empty disk, must not bootstrap".into()),
         Action::Empty(host, Founding::Restore) => (*host, "restored snapshot".into()),
         Action::Empty(host, Founding::Init) => (*host, "empty disk, `node init`".into()),
         Action::Empty(host, _) => (*host, "empty disk".into()),
@@ -33,19 +35,19 @@ pub(super) fn headline(action: &Action) -> (usize, String) {
         Action::Restore(from, host) => (*host, format!("starts on the image of host {from}")),
         Action::Upgrade(host) => (*host, "is upgraded".into()),
         Action::Listen => (0, "all hosts stop listening".into()),
-        Action::Call(caller, callee) => (*caller, format!("calls host {callee}")),
+        Action::Call(caller, callee) => (*caller, format!("dials host {callee}")),
         Action::Meet(group) => in_group(group, "handshakes"),
         Action::Run(group) => in_group(group, "tries to lead"),
         Action::Write(host, group) => in_group(group, &format!("a write at host {host}")),
         Action::WriteAndBreak(group) => in_group(group, "a write, then a partition"),
         Action::Read(host, group) => in_group(group, &format!("a read at host {host}")),
         Action::Hold(group) => in_group(group, "a write, other messages held"),
-        Action::Chore(group) => in_group(group, "one chore"),
-        Action::ChoreAndBreak(group) => in_group(group, "one chore, then a partition"),
-        Action::Chores(group) => in_group(group, "all chores"),
+        Action::Chore(group) => in_group(group, "one background task"),
+        Action::ChoreAndBreak(group) => in_group(group, "one background task, then a partition"),
+        Action::Chores(group) => in_group(group, "all background tasks"),
         Action::Replace(host, lost) => (*host, format!("`node replace` for host {lost}")),
         Action::ForceReplace(host, lost) => (*host, format!("forced `node replace` for host {lost}")),
-        Action::Damage(host) => (*host, "calls its store damaged".into()),
+        Action::Damage(host) => (*host, "reports its store as damaged".into()),
         Action::Raise(group) | Action::RaiseAgain(group) => in_group(group, "raises the feature level"),
         Action::Add(host, group) => in_group(group, &format!("adds host {host}")),
         Action::Remove(host, group) => in_group(group, &format!("removes host {host}")),
@@ -53,9 +55,9 @@ pub(super) fn headline(action: &Action) -> (usize, String) {
     }
 }
 
-/// All that has passed between two hosts in one action.
+/// The handshakes and messages between two hosts in one action.
 struct Contact {
-    /// The host that began it, and the other.
+    /// The host that initiated the contact, then its peer.
     pair: [usize; 2],
     /// Why the last handshake failed, if it did.
     refused: Option<String>,
@@ -74,18 +76,18 @@ impl Contact {
     }
 }
 
-/// Why `host` does not talk with `peer`.
+/// Returns why `host` refuses a connection with `peer`.
 fn reason(host: usize, peer: usize, refusal: Refusal) -> String {
     match refusal {
         Refusal::OtherCluster => "they belong to different clusters".into(),
-        Refusal::Stranger => format!("host {peer} is no member"),
+        Refusal::Stranger => format!("host {peer} is not a member"),
         Refusal::Removed => format!("host {peer} was removed"),
         Refusal::OtherStore => format!("host {peer} has an unknown store"),
         Refusal::NotAdmittedYet => format!("host {peer} is not admitted yet"),
         Refusal::Copy => format!("host {peer} runs on a copy"),
         Refusal::Displaced => format!("a copy has displaced host {peer}"),
-        Refusal::PeerExcluded => format!("host {peer} takes no part"),
-        Refusal::Excluded => format!("host {host} takes no part"),
+        Refusal::PeerExcluded => format!("host {peer} does not participate"),
+        Refusal::Excluded => format!("host {host} does not participate"),
         Refusal::BelowFloor => format!("host {peer} lacks what the lost store voted on"),
         other => format!("{other:?}"),
     }
@@ -109,14 +111,14 @@ fn contacts(events: &[Event]) -> Vec<Contact> {
         };
         let refusals = [(from, to, caller), (to, from, callee)];
         let refusals = refusals.into_iter().filter_map(|(host, peer, verdict)| Some((host, peer, verdict.err()?)));
-        // Of two reasons, that a host takes no part says less.
+        // If both sides refuse, prefer the more specific reason to "does not participate".
         let best = refusals.min_by_key(|(.., refusal)| matches!(refusal, Refusal::Excluded | Refusal::PeerExcluded));
         contacts[index].refused = best.map(|(host, peer, refusal)| reason(host, peer, refusal));
     }
     contacts
 }
 
-/// The parts of the page's moment that describe the step: `step`, `meets` and `say`.
+/// Returns the fields of the page's data that describe the step: `step`, `meets` and `say`.
 pub(super) fn of(scope: &IdentityScope, taken: &Taken<World>, after: &World) -> Value {
     let contacts = contacts(&taken.findings.events);
     let met = |contact: &Contact| format!("{}: {}", hosts(&contact.pair), contact.label());
@@ -128,7 +130,7 @@ pub(super) fn of(scope: &IdentityScope, taken: &Taken<World>, after: &World) -> 
     taken.told(changes, contacts.iter().map(meet).collect(), &(lesson(taken, after) + &outcome))
 }
 
-/// What the client of an action gets, if it has one.
+/// Describes the answer to the action's client. Returns `None` if the action has no client.
 fn answer(taken: &Taken<World>) -> Option<String> {
     let answered = taken.findings.events.iter().find_map(|event| match event {
         Event::Written(tag) => Some(format!("write {tag} is answered")),
@@ -140,7 +142,7 @@ fn answer(taken: &Taken<World>) -> Option<String> {
     asks.then(|| answered.unwrap_or_else(|| "the client gets no answer".into()))
 }
 
-/// What an action means, whatever comes of it.
+/// Explains what an action does, regardless of its outcome.
 fn lesson(taken: &Taken<World>, after: &World) -> String {
     let among = |group: &[usize]| match group {
         [only] => format!("host {only} reaches nobody"),
@@ -161,7 +163,7 @@ fn lesson(taken: &Taken<World>, after: &World) -> String {
             format!("host {host} starts on an earlier disk of host {from}, which lacks all that happened since")
         }
         Action::Listen => "new nodes stop waiting for a peer to say that their disk was lost, and may vote".into(),
-        Action::Call(caller, callee) => format!("host {caller} calls host {callee}, and they compare their stores"),
+        Action::Call(caller, callee) => format!("host {caller} dials host {callee}, and they compare their stores"),
         Action::Meet(group) => format!("{} compare their stores in handshakes", hosts(group)),
         Action::Run(group) => format!("{}, and {} tries to lead", among(group), hosts(&group[..group.len().min(1)])),
         Action::Write(host, group) => format!("a client writes at host {host} while {}", among(group)),
@@ -192,7 +194,7 @@ fn lesson(taken: &Taken<World>, after: &World) -> String {
     }
 }
 
-/// A change of the members, as the host that acts sees it.
+/// Describes a membership change as the acting host sees it, if there is one.
 fn change_of_members(scope: &IdentityScope, taken: &Taken<World>, after: &World) -> Option<String> {
     let (host, _) = headline(&taken.action);
     let members = |world: &World| {
@@ -206,8 +208,8 @@ fn change_of_members(scope: &IdentityScope, taken: &Taken<World>, after: &World)
     Some(format!("{} becomes {role}", display::node(node)))
 }
 
-/// The assumption on disks that an action breaks. The judge says only that one is broken, so this
-/// names each that the hosts of the action could break.
+/// Describes the assumption about disks that an action breaks. The checker reports only that some
+/// assumption is broken, so this lists every one that the hosts of the action could have broken.
 fn broken_assumption(scope: &IdentityScope, contacts: &[Contact], after: &World) -> String {
     let takes_part = |host: &usize| contacts.is_empty() || contacts.iter().any(|contact| contact.pair.contains(host));
     let suspects = (0..scope.seats.len()).filter(takes_part).filter_map(|host| match after.seen(host)? {
@@ -226,7 +228,7 @@ fn broken_assumption(scope: &IdentityScope, contacts: &[Contact], after: &World)
     format!("this breaks the assumption that {}", all.join(", or that "))
 }
 
-/// What has come of an action: the answer to its client, and the news that matters most.
+/// Describes the outcome of an action: the answer to its client, and its most important effect.
 fn outcome(scope: &IdentityScope, taken: &Taken<World>, contacts: &[Contact], after: &World) -> Option<String> {
     if let Some((property, why)) = taken.findings.violated.first_key_value() {
         return Some(format!("{why}, which violates {property}"));
@@ -245,7 +247,7 @@ fn outcome(scope: &IdentityScope, taken: &Taken<World>, contacts: &[Contact], af
     let voter = taken.findings.voters.iter().find(|host| replaces(**host));
     let votes = voter.map(|host| format!("host {host} votes with its new store"));
     let refused = contacts.iter().find_map(|contact| {
-        Some(format!("{} do not talk because {}", hosts(&contact.pair), contact.refused.as_ref()?))
+        Some(format!("{} do not connect because {}", hosts(&contact.pair), contact.refused.as_ref()?))
     });
     let is_assumed = taken.findings.seen.contains("sometimes an assumption is broken");
     let assumption = is_assumed.then(|| broken_assumption(scope, contacts, after));

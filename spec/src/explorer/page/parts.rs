@@ -1,4 +1,4 @@
-// The page in one piece, so that a copy of it works as a file.
+// Concatenates the page into one document, so that a saved copy works without a server.
 concat!(
     include_str!("head.html"),
     "<style>\n",

@@ -111,12 +111,12 @@ impl Cluster {
     }
 
     fn replayed(&self, for_page: bool) -> Replayed {
-        let replayed = self.judged(for_page);
+        let replayed = self.replay_allowing_violations(for_page);
         assert_eq!(replayed.broken, []);
         replayed
     }
 
-    fn judged(&self, for_page: bool) -> Replayed {
+    fn replay_allowing_violations(&self, for_page: bool) -> Replayed {
         let directory = tempfile::tempdir().unwrap();
         for (number, node) in self.nodes.iter().enumerate() {
             for (life, text) in node.files.iter().enumerate() {
@@ -182,7 +182,7 @@ fn a_full_node_may_keep_the_chunks_of_a_snapshot_in_memory() {
         cluster.start(0);
         cluster.loses_later_chunks = true;
         tick(&mut cluster, true);
-        // A node tells only some of its steps that it is full.
+        // A node passes `is_full` to only some of its steps.
         tick(&mut cluster, false);
         let Node { state: Some(state), stored: Some(stored), .. } = &cluster.nodes[0] else { panic!("it runs") };
         assert!(state.durable.arriving.is_some() && stored.arriving.is_none());
@@ -206,7 +206,7 @@ fn a_node_may_start_empty_only_with_another_store() {
         cluster.elect(0, 1);
         cluster.nodes[2].stored = next;
         cluster.start(2);
-        assert_eq!(cluster.judged(false).broken.is_empty(), is_new);
+        assert_eq!(cluster.replay_allowing_violations(false).broken.is_empty(), is_new);
     }
 }
 

@@ -1,3 +1,5 @@
+//! Tests the summary of a run: its size, its counts, and which guarantees it states.
+
 use super::{Context, GUARANTEES, summary};
 use crate::cli::Catalogue;
 use crate::report::{MarksReport, PropertyReport, ScopeReport, Verdict, samples, samples::run};
@@ -49,7 +51,7 @@ fn a_pass_of_all_scopes_fits_into_45_lines_of_a_hundred_columns() {
 }
 
 #[test]
-fn every_sentence_leaves_room_for_its_numbers() {
+fn every_sentence_fits_in_one_line_with_its_numbers() {
     for guarantee in GUARANTEES {
         let scopes = vec![scope("one", 9_999_999, &[(guarantee.property, Verdict::Holds)]); 999];
         let text = summary(&run(scopes, 0), &Context::default());

@@ -19,7 +19,7 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> BytesMut {
     frame
 }
 
-/// A POST to `http://authority/` with `more` encoded fields, and no body.
+/// Builds a POST to `http://authority/` with the additional encoded fields `more`, and no body.
 fn request(stream: u32, authority: &[u8], more: &[u8]) -> BytesMut {
     let mut fields = vec![0x83, 0x86, 0x84];
     put_literal(&mut fields, b":authority", authority);
@@ -34,7 +34,7 @@ fn literal(name: &str, value: &[u8]) -> Vec<u8> {
     field
 }
 
-/// A field that enters the table with 4,033 bytes, and `count` references to it.
+/// Encodes a field that takes 4,033 bytes in the HPACK table, followed by `count` references to it.
 fn expanding(count: usize) -> Vec<u8> {
     [&[0x40], &literal("a", &[b'a'; 4000])[1..], &vec![0xbe; count]].concat()
 }
@@ -46,7 +46,8 @@ struct Served {
     replies: Vec<u8>,
 }
 
-/// What `h2` makes of `input` on a connection that stays open.
+/// Feeds `input` to an `h2` server on a connection that stays open, and returns what the server saw
+/// and sent.
 fn serve(input: &[u8], is_transcoded: bool) -> Served {
     let mut served = Served::default();
     let (silence, _client) = duplex(1);
@@ -71,7 +72,7 @@ fn serve(input: &[u8], is_transcoded: bool) -> Served {
     served
 }
 
-/// Gives at most `piece_max` bytes a read, and often none yet.
+/// A reader that returns at most `piece_max` bytes per read, and often `Pending`.
 struct Pieces<'a> {
     bytes: &'a [u8],
     piece_max: usize,
@@ -87,7 +88,8 @@ impl AsyncRead for Pieces<'_> {
     }
 }
 
-/// Reads `bytes` through the socket at random splits, and checks its buffers after each read.
+/// Reads `bytes` through the socket in pieces of random size, and checks the size of its buffers
+/// after each read.
 fn read_split(bytes: &[u8], piece_max: usize, seed: u64) -> Vec<u8> {
     let mut socket = AnyAuthority::new(Pieces { bytes, piece_max, random: StdRng::seed_from_u64(seed) });
     let mut output = Vec::new();
@@ -183,7 +185,8 @@ fn large_and_malformed_blocks_are_treated_as_without_the_transcoder() {
     }
 }
 
-/// Valid calls with bodies and trailers. Their content depends on the seed, not on `authority`.
+/// Generates valid calls with bodies and trailers. Their content depends on the seed, not on
+/// `authority`.
 fn random_calls(authority: &[u8], seed: u64) -> Vec<u8> {
     let mut random = StdRng::seed_from_u64(seed);
     let mut framing = StdRng::seed_from_u64(!seed);

@@ -1,4 +1,5 @@
-//! Serves the console. Its files hold no data: the page calls the API with its reader's token.
+//! Serves the static files of the web console. They contain no data: the page calls the API with
+//! the user's token.
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::HttpRequest;
@@ -6,7 +7,8 @@ use super::response::{Handled, HttpResponse, response};
 use crate::service::Service;
 use warp::http::HeaderValue;
 
-/// Trusted types without a policy make the browser refuse every way from a string to markup.
+/// The security headers of the console's files. Requiring trusted types without allowing any policy
+/// makes the browser refuse every conversion of a string to markup.
 const HEADERS: [(&str, &str); 3] = [
     (
         "content-security-policy",
@@ -17,13 +19,23 @@ const HEADERS: [(&str, &str); 3] = [
     ("referrer-policy", "same-origin"),
 ];
 
+struct StaticFile {
+    name: &'static str,
+    content_type: &'static str,
+    text: &'static str,
+}
+
 macro_rules! files {
     ($($type:literal: $($name:literal)*;)*) => {
-        &[$($(($name, concat!($type, "; charset=utf-8"), include_str!($name)),)*)*]
+        &[$($(StaticFile {
+            name: $name,
+            content_type: concat!($type, "; charset=utf-8"),
+            text: include_str!($name),
+        },)*)*]
     };
 }
 
-const FILES: &[(&str, &str, &str)] = files! {
+const FILES: &[StaticFile] = files! {
     "text/css": "console.css" "theme.css";
     "image/svg+xml": "icon.svg";
     "text/javascript": "actions.js" "api.js" "bytes.js" "charts.js" "cluster.js" "editor.js" "elements.js" "health.js"
@@ -39,13 +51,13 @@ fn served(content_type: &'static str, text: &str) -> HttpResponse {
     response
 }
 
-/// `GET /`.
+/// `GET /`: returns the console's page.
 pub(super) async fn page(_: &Service, _: &HttpRequest, _: &str) -> Handled {
     Ok(served("text/html; charset=utf-8", include_str!("index.html")))
 }
 
-/// `GET /console/{name}`.
+/// `GET /console/{name}`: returns a script, style sheet or image of the console.
 pub(super) async fn file(_: &Service, _: &HttpRequest, name: &str) -> Handled {
-    let found = FILES.iter().find(|(file, ..)| *file == name).map(|(_, content_type, text)| served(content_type, text));
+    let found = FILES.iter().find(|file| file.name == name).map(|file| served(file.content_type, file.text));
     found.ok_or_else(|| HttpError::new(ErrorCode::NotFound, "the console has no such file"))
 }

@@ -13,16 +13,16 @@ use tokio::time::timeout;
 
 const DNS_PORT: u16 = 53;
 
-/// The `host:port` of each SRV record of `name`. Fails if there is none.
+/// Returns the `host:port` of each SRV record of `name`. Fails if there is none.
 pub(super) async fn srv_targets(name: &str) -> Result<Vec<String>, String> {
-    // As for the C library, a missing file or a wrong line leaves the defaults in force.
+    // As in the C library, the defaults apply if the file is missing or a line is invalid.
     let (config, _) = Config::parse_with_errors(&std::fs::read("/etc/resolv.conf").unwrap_or_default());
     let mut first_error = None;
     for candidate in with_search_domains(name, &config) {
-        match ask_servers(&candidate, &config).await {
+        match query_servers(&candidate, &config).await {
             Ok(targets) if targets.is_empty() => {}
             Ok(targets) => return Ok(targets),
-            // A server may refuse the names outside its own domains.
+            // Try the remaining names: a server may refuse only those outside its own domains.
             Err(error) => first_error = first_error.or(Some(error)),
         }
     }
@@ -32,7 +32,7 @@ pub(super) async fn srv_targets(name: &str) -> Result<Vec<String>, String> {
     })
 }
 
-/// The complete names that `name` may stand for, in the order in which they are tried.
+/// Returns the fully qualified names that `name` may stand for, in the order in which to try them.
 fn with_search_domains(name: &str, config: &Config) -> Vec<String> {
     if let Some(absolute) = name.strip_suffix('.') {
         return vec![absolute.into()];
@@ -44,8 +44,9 @@ fn with_search_domains(name: &str, config: &Config) -> Vec<String> {
     names
 }
 
-/// The targets in the first answer of any server. They are empty if `name` does not exist.
-async fn ask_servers(name: &str, config: &Config) -> Result<Vec<String>, String> {
+/// Queries the name servers in turn, and returns the targets in the first answer. The list is empty
+/// if `name` does not exist.
+async fn query_servers(name: &str, config: &Config) -> Result<Vec<String>, String> {
     let mut query = Packet::new_query(rand::random());
     query.set_flags(PacketFlag::RECURSION_DESIRED);
     let parsed_name = Name::new(name).map_err(|_| format!("{name:?} is not a valid domain name"))?;
@@ -56,7 +57,7 @@ async fn ask_servers(name: &str, config: &Config) -> Result<Vec<String>, String>
     for _ in 0..config.attempts.max(1) {
         for server in config.get_nameservers_or_local() {
             let server = SocketAddr::new(server.into(), DNS_PORT);
-            failure = match timeout(time_limit, ask(server, &query)).await {
+            failure = match timeout(time_limit, query_server(server, &query)).await {
                 Ok(Ok(targets)) => return Ok(targets),
                 Ok(Err(error)) => format!("name server {server}: {error}"),
                 Err(_) => format!("name server {server} does not answer"),
@@ -66,11 +67,11 @@ async fn ask_servers(name: &str, config: &Config) -> Result<Vec<String>, String>
     Err(format!("cannot look up {name}: {failure}"))
 }
 
-async fn ask(server: SocketAddr, query: &Packet<'_>) -> io::Result<Vec<String>> {
+async fn query_server(server: SocketAddr, query: &Packet<'_>) -> io::Result<Vec<String>> {
     let request = query.build_bytes_vec().map_err(io::Error::other)?;
     let mut response = exchange_by_udp(server, &request).await?;
-    // A datagram holds only a few records, and a part of the list would form another cluster. A
-    // server may also cut it within a record.
+    // Retry over TCP if the response is truncated, possibly in the middle of a record. A datagram
+    // holds only a few records, and a partial list would bootstrap a different cluster.
     if !Packet::parse(&response).is_ok_and(|answer| !answer.has_flags(PacketFlag::TRUNCATION)) {
         response = exchange_by_tcp(server, &request).await?;
     }

@@ -21,14 +21,14 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// A message follows one byte that says whether it is compressed, and four with its length.
+/// The size of a gRPC message's prefix: one byte for the compression flag, and four for the length.
 const PREFIX_BYTES: usize = 5;
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
-/// The gRPC codes that another attempt would get again: INVALID_ARGUMENT, which etcd gives for a
-/// wrong password, PERMISSION_DENIED and UNIMPLEMENTED.
+/// The gRPC status codes that a retry would only get again: INVALID_ARGUMENT, which etcd returns
+/// for a wrong password, PERMISSION_DENIED and UNIMPLEMENTED.
 const PERMANENT_CODES: [&str; 3] = ["3", "7", "12"];
 /// How long a watch may be silent before the keys are read again, which detects a dead connection.
-const WATCH_TIME: Duration = Duration::from_secs(10);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) enum Failure {
     /// Another attempt, or another endpoint, may succeed.
@@ -125,7 +125,7 @@ impl<'a> Connection<'a> {
         let dialed = timeout(settings.dial_timeout, dial).await;
         let (requests, io) = dialed.map_err(|_| transient("no connection within --discovery-dial-timeout"))??;
         let mut driver = JoinSet::new();
-        // The open call reports an error of the connection.
+        // Ignore the result: if the connection fails, the pending call reports the error.
         driver.spawn(async { _ = io.await });
         let request_timeout = settings.request_timeout;
         let mut connection = Connection { endpoint, request_timeout, requests, token: None, _driver: driver };
@@ -151,7 +151,7 @@ impl<'a> Connection<'a> {
         self.unary("KV/Put", &PutRequest { key: key.into(), value: value.into() }).await
     }
 
-    /// Waits until a key below `prefix` has changed after `revision`, but at most [`WATCH_TIME`].
+    /// Waits until a key below `prefix` has changed after `revision`, but at most [`WATCH_TIMEOUT`].
     pub(super) async fn wait_for_change(&mut self, prefix: &str, revision: i64) -> Result<(), Failure> {
         let range = RangeRequest::below(prefix);
         let create = WatchCreateRequest {
@@ -165,7 +165,7 @@ impl<'a> Connection<'a> {
             call.receive::<()>().await?;
             call.receive::<()>().await
         };
-        timeout(WATCH_TIME, watch).await.unwrap_or(Ok(()))
+        timeout(WATCH_TIMEOUT, watch).await.unwrap_or(Ok(()))
     }
 
     async fn unary<R: Message + Default>(&mut self, method: &str, request: &impl Message) -> Result<R, Failure> {
@@ -201,6 +201,7 @@ impl<'a> Connection<'a> {
     }
 }
 
+/// A gRPC call whose response is being received.
 struct Call {
     receiver: RecvStream,
     /// The bytes that follow the last complete message.

@@ -21,17 +21,18 @@ use super::flags::Flags;
 use super::initial_cluster::InitialCluster;
 use super::urls;
 
-/// Refuses flags that name the initial members in more than one way, or only half of one.
+/// Refuses flags that specify the initial members in more than one way, or incompletely.
 pub(crate) fn check_flags(flags: &Flags) -> Result<(), String> {
     let has_token = flags.given("discovery-token").is_some();
     if has_token != flags.given("discovery-endpoints").is_some() {
         let problem = "--discovery-token and --discovery-endpoints have no effect unless they are given together";
         flags.refuse_unless_from_file(problem.into())?;
     }
-    // Sample files spell out etcd's default beside the keys for discovery.
+    // Sample configuration files contain etcd's default list beside the discovery keys, so that
+    // value does not count.
     let has_list = flags.given("initial-cluster").is_some_and(|list| list != urls::DEFAULT_CLUSTER);
-    let ways = [has_list, token(flags).is_some(), flags.given("discovery-srv").is_some()];
-    match ways.into_iter().filter(|is_used| *is_used).count() {
+    let methods = [has_list, token(flags).is_some(), flags.given("discovery-srv").is_some()];
+    match methods.into_iter().filter(|is_used| *is_used).count() {
         0 if has_token || flags.given("discovery").is_some() => {
             tracing::warn!("no discovery takes place, so a new member forms a cluster of its own, as in etcd 3.7");
             Ok(())
@@ -41,12 +42,13 @@ pub(crate) fn check_flags(flags: &Flags) -> Result<(), String> {
     }
 }
 
-/// The token for discovery, if there is also a cluster at which to register it.
+/// Returns the discovery token, if `--discovery-endpoints` is given, too.
 fn token(flags: &Flags) -> Option<&str> {
     flags.given("discovery-endpoints").and(flags.given("discovery-token"))
 }
 
-/// The initial members, by the way that the flags choose.
+/// Finds the initial members by the method that the flags select: DNS, a discovery cluster, or
+/// `--initial-cluster`.
 pub(crate) async fn initial_cluster(flags: &Flags) -> Result<InitialCluster, String> {
     let found = if let Some(domain) = flags.given("discovery-srv") {
         srv::discover(flags, domain).await.map_err(|why| format!("--discovery-srv: {why}"))?

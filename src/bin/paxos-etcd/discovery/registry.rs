@@ -1,8 +1,8 @@
 //! `--discovery-token`: etcd's v3 discovery, in which another cluster lists the initial members.
 //!
 //! The operator puts the cluster's size at `/_etcd/registry/TOKEN/_config/size`. Each member puts
-//! its `name=URL` pairs below `/_etcd/registry/TOKEN/members/`. Those whose keys were created first
-//! are the initial members, so all of them arrive at the same list.
+//! its `name=URL` pairs below `/_etcd/registry/TOKEN/members/`. The members whose keys were created
+//! first become the initial members, so all members compute the same list.
 
 use super::grpc::{Connection, Failure, Settings};
 use super::messages::KeyValue;
@@ -18,12 +18,12 @@ use tokio::time::sleep;
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(8);
 
-/// The keys of one token, and this member's entry among them.
+/// The registry keys for one discovery token, and this member's own entry.
 struct Registration {
     size_key: String,
     members_prefix: String,
     own_key: String,
-    /// `name=URL` for each of its peer URLs, separated by commas.
+    /// `name=URL` for each of this member's peer URLs, separated by commas.
     own_value: String,
 }
 
@@ -32,7 +32,7 @@ struct Registration {
 pub(super) async fn discover(flags: &Flags, token: &str) -> Result<InitialCluster, String> {
     let settings = Settings::read(flags)?;
     let name = flags.text("name");
-    let registration = Registration::new(token, name, &urls::of(flags, "initial-advertise-peer-urls")?);
+    let registration = Registration::new(token, name, &urls::parse_flag(flags, "initial-advertise-peer-urls")?);
     let mut pause = FIRST_PAUSE;
     loop {
         for endpoint in &settings.endpoints {
@@ -60,7 +60,8 @@ impl Registration {
     fn new(token: &str, name: &str, peer_urls: &[Url]) -> Registration {
         let pairs = peer_urls.iter().map(|url| format!("{name}={}", urls::joined(std::slice::from_ref(url))));
         let own_value = Vec::from_iter(pairs).join(",");
-        // A member that is restarted during discovery finds its key again, and takes no second place.
+        // Derive the key from the peer URLs, so that a member that restarts during discovery does
+        // not register twice.
         let member_id = digest(&urls::joined(peer_urls));
         let root = format!("/_etcd/registry/{}", token.trim_matches('/'));
         Registration {
@@ -71,7 +72,8 @@ impl Registration {
         }
     }
 
-    /// The values of the initial members' keys, among which is this member's.
+    /// Registers this member, waits for the others, and returns the registry values of all initial
+    /// members, including this one.
     async fn wait_for_members(&self, mut connection: Connection<'_>) -> Result<Vec<String>, Failure> {
         let size = self.cluster_size(&mut connection).await?;
         let mut logged_count = 0;
@@ -92,7 +94,7 @@ impl Registration {
                     }
                     connection.wait_for_change(&self.members_prefix, listing.revision()).await?;
                 }
-                // The others may have read the entry already, so it must not change.
+                // Other members may have read the entry already, so it must not change.
                 Some(own) => {
                     return Err(Failure::Permanent(format!(
                         "these peer URLs are registered as {own:?}. Use that --name, or a new token"
@@ -121,7 +123,7 @@ impl Registration {
     }
 }
 
-/// The members that the registry's `entries` describe, one each.
+/// Parses the registry's `entries`. Fails unless each entry describes a distinct member.
 fn members_of(entries: &[String]) -> Result<BTreeMap<String, Vec<Url>>, String> {
     let members = urls::members_in("discovery-token", &entries.join(","))?;
     let mut addresses = BTreeSet::new();

@@ -10,16 +10,18 @@ use std::net::SocketAddr;
 use tokio::net::lookup_host;
 
 pub(super) async fn discover(flags: &Flags, domain: &str) -> Result<InitialCluster, String> {
-    let advertised = urls::of(flags, "initial-advertise-peer-urls")?;
-    // All members of a cluster use TLS or none does, so only one of etcd's two services can apply.
+    let advertised = urls::parse_flag(flags, "initial-advertise-peer-urls")?;
+    // Either all members of a cluster use TLS or none does, so only one of etcd's two SRV services
+    // can apply.
     let is_https = advertised[0].is_https;
     let service = if is_https { "etcd-server-ssl" } else { "etcd-server" };
     let suffix = flags.given("discovery-srv-name").map(|name| format!("-{name}")).unwrap_or_default();
     let record_name = format!("_{service}{suffix}._tcp.{domain}");
 
-    // The records have no member names, and all members must number each other alike. So each is
-    // named by its address until it starts and reports its `--name`. Unlike etcd, this keeps a
-    // target that does not resolve yet: the list must not depend on the time of a member's start.
+    // SRV records contain no member names, but all members must assign the same node numbers. So
+    // each member is named by its address until it starts and reports its `--name`. Unlike etcd,
+    // this keeps a target that does not resolve yet: the list must not depend on when a member
+    // starts.
     let scheme = if is_https { "https" } else { "http" };
     let mut members = BTreeMap::new();
     for address in dns::srv_targets(&record_name).await? {
@@ -42,7 +44,7 @@ pub(super) async fn discover(flags: &Flags, domain: &str) -> Result<InitialClust
     Ok(InitialCluster { members, own_name, token: flags.text("initial-cluster-token").into() })
 }
 
-/// The `targets` that are one of the `advertised` URLs, or resolve to the same address.
+/// Returns the `targets` that equal one of the `advertised` URLs, or resolve to the same address.
 async fn own_targets<'a>(advertised: &[Url], targets: Vec<&'a String>) -> Vec<&'a String> {
     let resolve = async |address: &str| -> BTreeSet<SocketAddr> {
         lookup_host(address).await.map(BTreeSet::from_iter).unwrap_or_default()

@@ -1,4 +1,5 @@
-//! TLS to the discovery cluster, by `--discovery-cacert` and its sibling flags.
+//! Sets up TLS for connections to the discovery cluster, from `--discovery-cacert` and the related
+//! flags.
 
 use crate::flags::Flags;
 use crate::security::system_cas;
@@ -22,7 +23,7 @@ pub(super) struct Connector {
 }
 
 impl Connector {
-    /// Whether the flags ask for TLS to an endpoint that has no scheme.
+    /// Returns whether the flags ask for TLS for an endpoint that has no scheme.
     pub(super) fn is_configured(flags: &Flags) -> bool {
         let names = [
             "discovery-cacert",
@@ -72,7 +73,8 @@ fn read<T>(file: &Path, parse: fn(&str) -> Result<T, String>) -> Result<T, Strin
     parse(&pem::read_pem(file)?).map_err(|why| format!("{}: {why}", file.display()))
 }
 
-/// `--discovery-insecure-skip-tls-verify`: the server only has to hold its certificate's key.
+/// The verifier for `--discovery-insecure-skip-tls-verify`. It accepts any certificate, as long as
+/// the server holds the matching key.
 #[derive(Debug)]
 struct AnyCertificate(WebPkiSupportedAlgorithms);
 

@@ -1,4 +1,4 @@
-//! The commands that start the nodes of a recovered cluster.
+//! Builds and prints the commands that start the nodes of a recovered cluster.
 
 use super::Target;
 use crate::daemon::commands::recovered_members::{self, Addresses, host};
@@ -8,6 +8,7 @@ use crate::join_command::{is_loopback, join_command, option};
 use crate::tls::names;
 use paxos_runtime::options::{Listen, Options};
 
+/// The facts about a recovered cluster from which its start commands are built.
 pub(super) struct Commands {
     pub(super) name: String,
     pub(super) cluster_id: u64,
@@ -21,10 +22,12 @@ pub(super) struct Commands {
 }
 
 impl Commands {
+    /// Returns the `node join` command for node `number`.
     fn start(&self, number: u64, addresses: &Addresses, data: &str, started: &StartedWith) -> String {
         let Commands { name, cluster_id, node, own, others, config, .. } = self;
         let mut command = join_command((name, *cluster_id), number, &addresses[0], &addresses[1], data);
-        // The certificates of the old cluster count by their hosts, which only the log has.
+        // Certificates of the old cluster are accepted by host. Only the log has the members'
+        // hosts, so a new node needs them on its command line.
         let peers = others.iter().map(|(peer, at)| (*peer, at)).chain([(*node, own)]);
         for (peer, [rpc, _]) in peers.filter(|(peer, _)| config.tls.is_some() && ![*peer, *node].contains(&number)) {
             command += &option("peer-host", &format!("{peer}={}", host(rpc)));
@@ -32,6 +35,7 @@ impl Commands {
         command + &options_to_keep(config, started, addresses)
     }
 
+    /// Returns the command that starts the survivor.
     pub(super) fn of_survivor(&self) -> String {
         let into = absolute(&self.target.into).display().to_string();
         if self.target.is_of_etcd {
@@ -41,7 +45,8 @@ impl Commands {
         }
     }
 
-    /// Prints the command of the survivor, and those of the others if the operator `has_added` any.
+    /// Prints the survivor's start command, and those of the other nodes if `has_added` says that
+    /// the operator has added any.
     pub(super) fn print(&self, has_added: bool) -> Result<(), String> {
         let Commands { name, node, own, others, config, started, target, .. } = self;
         let command = self.of_survivor();
@@ -55,13 +60,13 @@ impl Commands {
         }
         if config.tls.is_some() {
             print_line(format_args!(
-                "The node keeps TLS. Its certificate counts if it names the host in {}, as those of `node certs` do, or else {}",
+                "The node keeps TLS. Its certificate is accepted if it names the host in {}, as those of `node certs` do, or else {}",
                 own[0],
                 names::of_node(name, *node)
             ));
         } else if started.config.is_none() {
             print_line(format_args!(
-                "No file of options is known, so the command below starts the node without TLS. To keep TLS and other \
+                "The node's configuration file is unknown, so the command below starts the node without TLS. To keep TLS and other \
                  options, repeat this command with --config FILE"
             ));
         }
@@ -78,15 +83,20 @@ impl Commands {
              serves at once, and the others vote as soon as they have caught up:"
         ));
         print_line(format_args!("{command}"));
-        let of_others = StartedWith::new(started.config.as_deref(), Listen::default(), started.client_cert_auth);
+        let others_started_with =
+            StartedWith::new(started.config.as_deref(), Listen::default(), started.client_cert_auth);
         for (number, addresses) in others {
-            print_line(format_args!("{}", self.start(*number, addresses, &format!("{into}-{number}"), &of_others)));
+            print_line(format_args!(
+                "{}",
+                self.start(*number, addresses, &format!("{into}-{number}"), &others_started_with)
+            ));
         }
         Ok(())
     }
 }
 
-/// The options of `node join` with which a node at these `addresses` runs as it did before.
+/// Returns the options of `node join` that make a node at `addresses` run with its previous
+/// settings.
 fn options_to_keep(config: &Options, started: &StartedWith, addresses: &Addresses) -> String {
     let Listen { rpc, http } = started.listen();
     let listens = [rpc.as_deref().unwrap_or(&addresses[0]), http.as_deref().unwrap_or(&addresses[1])];
@@ -98,7 +108,8 @@ fn options_to_keep(config: &Options, started: &StartedWith, addresses: &Addresse
     flags.iter().filter(|(is_set, _)| *is_set).fold(options, |options, (_, flag)| options + flag)
 }
 
-/// The file with the options, for a command. A pipe cannot be read again.
+/// Returns the path of the options file for a printed command. A pipe cannot be read again, so the
+/// placeholder `FILE` replaces it.
 fn options_file(started: &StartedWith) -> Option<String> {
     started.config.as_ref().map(|file| if file.is_file() { file.display().to_string() } else { "FILE".into() })
 }

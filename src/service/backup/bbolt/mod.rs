@@ -1,15 +1,17 @@
-//! The files of bbolt, which are etcd's snapshots: a reader that trusts nothing, and a bulk writer.
+//! Reads and writes bbolt database files, the format of etcd's snapshots. The reader validates all
+//! input, and the writer only builds a whole file in one go.
 //!
-//! A file is a sequence of pages. The first two are *meta pages*, of which the newer names the root
-//! of a B+ tree of buckets. Each bucket is such a tree again. All numbers are little-endian.
+//! A file is a sequence of pages. The first two are *meta pages*, and the newer of them points to
+//! the root of a B+ tree of buckets. Each bucket is itself a B+ tree. All numbers are
+//! little-endian.
 //!
-//! | part | its fields, with their bytes |
+//! | structure | fields, with their sizes in bytes |
 //! |---|---|
-//! | page | number 8, kind 2, count of elements 2, count of further pages 4; then the elements |
-//! | element of a branch | distance to its key 4, length of the key 4, page 8 |
-//! | element of a leaf | flags 4, distance to its key 4, lengths of key and value 4 each |
+//! | page | number 8, kind 2, element count 2, overflow page count 4; then the elements |
+//! | branch element | offset of the key 4, key length 4, child page 8 |
+//! | leaf element | flags 4, offset of the key 4, key length 4, value length 4 |
 //! | meta | magic, version, page size, flags 4 each; bucket 16; free list, pages, commit, sum 8 each |
-//! | bucket | its root 8, a counter 8; with the root 0, its only page follows |
+//! | bucket | root page 8, counter 8; if the root page is 0, the bucket's only page follows inline |
 
 mod reader;
 #[cfg(test)]
@@ -19,19 +21,19 @@ mod writer;
 pub(super) use reader::Reader;
 pub(super) use writer::{Layout, Writer};
 
-/// What a file has from its byte 16 on.
+/// The magic number of a bbolt file, at offset 16.
 pub const MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
 const VERSION: u64 = 2;
-/// The size of the head of a page, of an element, and of a bucket.
+/// The size of a page header, of an element, and of a bucket header, in bytes.
 const PART_BYTES: usize = 16;
-/// A meta page up to its checksum.
+/// The size of a meta page up to its checksum, in bytes.
 const META_BYTES: usize = PART_BYTES + 56;
 const BRANCH: u16 = 1;
 const LEAF: u16 = 2;
 const META: u16 = 4;
 const FREE_LIST: u16 = 16;
 
-/// FNV-1a of the fields of the meta `page`.
+/// Returns the FNV-1a hash of the fields of the meta `page`.
 fn checksum(page: &[u8]) -> u64 {
     let mix = |sum: u64, byte: &u8| (sum ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
     page[PART_BYTES..META_BYTES].iter().fold(0xcbf2_9ce4_8422_2325, mix)

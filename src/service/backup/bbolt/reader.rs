@@ -1,7 +1,9 @@
-//! Reads the buckets of a file, one page at a time. It needs no list of free pages, which etcd does
-//! not write. An error goes on after the name of the file.
+//! Reads the buckets of a bbolt file, one page at a time. The reader needs no free list, which etcd
+//! does not write.
+//!
+//! Error messages are written to follow the file's name, as in "FILE is truncated".
 
-#![allow(clippy::disallowed_types, reason = "this is where files are")]
+#![allow(clippy::disallowed_types, reason = "this module reads files")]
 
 use super::{BRANCH, LEAF, MAGIC, META_BYTES, PART_BYTES, VERSION, checksum};
 use std::collections::BTreeMap;
@@ -9,12 +11,13 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
-/// The largest page with its further ones. A leaf has up to four values larger than a page.
+/// The maximum size of a page with its overflow pages. A leaf can hold up to four values that are
+/// larger than a page.
 const NODE_BYTES_MAX: u64 = 128 << 20;
 const DEPTH_MAX: usize = 32;
 const BUCKETS_MAX: usize = 1024;
 
-/// Bytes that can be read anywhere.
+/// A source of bytes with random access.
 pub(crate) trait Source {
     fn read_at(&self, bytes: &mut [u8], at: u64) -> io::Result<()>;
 }
@@ -25,14 +28,18 @@ impl Source for File {
     }
 }
 
-/// Is given a key, its value, and where that is in the file.
+/// A callback that receives a key, its value, and the offset of the value in the file.
 pub(crate) type Visit<'a> = dyn FnMut(&[u8], &[u8], u64) -> Result<(), String> + 'a;
 
+/// The location of a tree's root page.
 #[derive(Clone, Copy)]
 enum Root {
     Page(u64),
-    /// Where its only page is in the file, and the length.
-    Inline(u64, usize),
+    /// The bucket's only page is stored inside its parent, at this offset in the file.
+    Inline {
+        offset: u64,
+        length: usize,
+    },
 }
 
 pub(crate) struct Reader<S> {
@@ -42,9 +49,10 @@ pub(crate) struct Reader<S> {
     buckets: BTreeMap<Vec<u8>, Root>,
 }
 
-/// One reading of a tree.
+/// The state of one traversal of a tree.
 struct Walk<'a, 'b> {
-    /// No tree has more pages than the file, so this ends a cycle.
+    /// The number of pages that may still be read. No tree has more pages than the file, so this
+    /// limit stops a cycle.
     pages_left: u64,
     last_key: Option<Vec<u8>>,
     visit: &'a mut Visit<'b>,
@@ -54,22 +62,27 @@ fn damaged(why: &str) -> String {
     format!("is damaged: {why}")
 }
 
-fn part(bytes: &[u8], at: usize, length: usize) -> Result<&[u8], String> {
-    bytes.get(at..).and_then(|rest| rest.get(..length)).ok_or_else(|| damaged("a part of a page lies beyond its end"))
+/// Returns `length` bytes at offset `at` of `bytes`, or an error if they are out of bounds.
+fn slice_at(bytes: &[u8], at: usize, length: usize) -> Result<&[u8], String> {
+    bytes
+        .get(at..)
+        .and_then(|rest| rest.get(..length))
+        .ok_or_else(|| damaged("a field extends beyond the end of its page"))
 }
 
+/// Reads a little-endian number of `length` bytes at offset `at`.
 fn number(bytes: &[u8], at: usize, length: usize) -> Result<u64, String> {
-    Ok(part(bytes, at, length)?.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte)))
+    Ok(slice_at(bytes, at, length)?.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte)))
 }
 
 impl<S: Source> Reader<S> {
-    /// Opens the file that is the first `length` bytes of `source`.
+    /// Opens the bbolt file that occupies the first `length` bytes of `source`.
     pub(crate) fn open(source: S, length: u64) -> Result<Self, String> {
         let mut reader = Reader { source, page_bytes: 0, pages: 0, buckets: BTreeMap::new() };
         let first = reader.meta(0)?;
         reader.page_bytes = number(&first, 24, 4)?;
         if !reader.page_bytes.is_power_of_two() || reader.page_bytes < 512 {
-            return Err(damaged("its pages have no usual size"));
+            return Err(damaged("its page size is invalid"));
         }
         let second = reader.meta(reader.page_bytes)?;
         let newest = if number(&first, 64, 8)? > number(&second, 64, 8)? { first } else { second };
@@ -79,23 +92,24 @@ impl<S: Source> Reader<S> {
         }
         let mut buckets = BTreeMap::new();
         reader.walk(Root::Page(number(&newest, 32, 8)?), &mut |name, value, at| {
-            let root = match number(part(value, 0, PART_BYTES)?, 0, 8)? {
-                0 => Root::Inline(at + PART_BYTES as u64, value.len() - PART_BYTES),
+            let root = match number(slice_at(value, 0, PART_BYTES)?, 0, 8)? {
+                0 => Root::Inline { offset: at + PART_BYTES as u64, length: value.len() - PART_BYTES },
                 page => Root::Page(page),
             };
             buckets.insert(name.to_vec(), root);
-            if buckets.len() > BUCKETS_MAX { Err(damaged("it has more buckets than etcd makes")) } else { Ok(()) }
+            if buckets.len() > BUCKETS_MAX { Err(damaged("it has more buckets than etcd creates")) } else { Ok(()) }
         })?;
         Ok(Reader { buckets, ..reader })
     }
 
     fn meta(&self, at: u64) -> Result<Vec<u8>, String> {
         let page = self.bytes(at, META_BYTES + 8)?;
-        let is_whole = page[16..20] == MAGIC && number(&page, META_BYTES, 8)? == checksum(&page);
-        if is_whole && number(&page, 20, 4)? == VERSION { Ok(page) } else { Err(damaged("a meta page is not whole")) }
+        let is_intact = page[16..20] == MAGIC && number(&page, META_BYTES, 8)? == checksum(&page);
+        if is_intact && number(&page, 20, 4)? == VERSION { Ok(page) } else { Err(damaged("a meta page is invalid")) }
     }
 
-    /// What a visit was shown `at` that place.
+    /// Reads `length` bytes at the file offset `at`, such as a value whose offset a [`Visit`]
+    /// received.
     pub(crate) fn bytes(&self, at: u64, length: usize) -> Result<Vec<u8>, String> {
         let mut bytes = vec![0; length];
         self.source.read_at(&mut bytes, at).map_err(|error| match error.kind() {
@@ -109,7 +123,7 @@ impl<S: Source> Reader<S> {
         self.buckets.contains_key(bucket.as_bytes())
     }
 
-    /// Visits the entries of `bucket` in the order of their keys, if there is such a bucket.
+    /// Visits the entries of `bucket` in key order. Does nothing if the bucket does not exist.
     pub(crate) fn each(&self, bucket: &str, visit: &mut Visit<'_>) -> Result<(), String> {
         self.buckets.get(bucket.as_bytes()).map_or(Ok(()), |root| self.walk(*root, visit))
     }
@@ -118,14 +132,15 @@ impl<S: Source> Reader<S> {
         self.descend(root, 0, &mut Walk { pages_left: self.pages, last_key: None, visit })
     }
 
+    /// Reads a page with its overflow pages. Returns its offset in the file and its bytes.
     fn page(&self, page: u64, walk: &mut Walk<'_, '_>) -> Result<(u64, Vec<u8>), String> {
         if !(2..self.pages).contains(&page) {
-            return Err(damaged("a tree names a page that the file does not have"));
+            return Err(damaged("a tree refers to a page that does not exist"));
         }
-        let head = self.bytes(page * self.page_bytes, PART_BYTES)?;
-        let count = 1 + number(&head, 12, 4)?;
+        let header = self.bytes(page * self.page_bytes, PART_BYTES)?;
+        let count = 1 + number(&header, 12, 4)?;
         let fits = count <= (self.pages - page).min(walk.pages_left).min(NODE_BYTES_MAX / self.page_bytes);
-        if number(&head, 0, 8)? != page || !fits {
+        if number(&header, 0, 8)? != page || !fits {
             return Err(damaged(&format!("page {page} has a wrong number or length")));
         }
         walk.pages_left -= count;
@@ -135,7 +150,7 @@ impl<S: Source> Reader<S> {
     fn descend(&self, root: Root, depth: usize, walk: &mut Walk<'_, '_>) -> Result<(), String> {
         let (start, page) = match root {
             Root::Page(page) => self.page(page, walk)?,
-            Root::Inline(at, length) => (at, self.bytes(at, length)?),
+            Root::Inline { offset: at, length } => (at, self.bytes(at, length)?),
         };
         let kind = number(&page, 8, 2)? as u16;
         let count = number(&page, 10, 2)? as usize;
@@ -152,8 +167,8 @@ impl<S: Source> Reader<S> {
         for at in elements {
             let field = |index: usize| number(&page, at + 4 * index, 4).map(|number| number as usize);
             let key_at = at + field(1)?;
-            let key = part(&page, key_at, field(2)?)?;
-            let value = part(&page, key_at + key.len(), field(3)?)?;
+            let key = slice_at(&page, key_at, field(2)?)?;
+            let value = slice_at(&page, key_at + key.len(), field(3)?)?;
             if key_at < end || walk.last_key.as_deref().is_some_and(|last| last >= key) {
                 return Err(damaged("its keys are out of order"));
             }

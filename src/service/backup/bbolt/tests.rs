@@ -1,3 +1,5 @@
+//! Tests the bbolt writer and reader against each other, and the reader against damaged files.
+
 use super::reader::Source;
 use super::{Layout, Reader, Writer};
 use rand::rngs::StdRng;
@@ -42,7 +44,7 @@ fn read(file: &[u8], bucket: &str) -> Result<Entries, String> {
 }
 
 #[test]
-fn what_is_written_is_read() {
+fn the_reader_returns_the_entries_that_the_writer_wrote() {
     for (count, bytes) in [(0, 0), (1, 0), (3000, 1), (100, 9000), (101, 9000), (102, 9000), (2, 1 << 20)] {
         let written = entries(count, bytes);
         let file = file(&entries(count, bytes));
@@ -52,7 +54,7 @@ fn what_is_written_is_read() {
     }
 }
 
-/// `FUZZ_CASES` makes it longer, and `TEST_SEED` is the seed of the first case.
+/// `FUZZ_CASES` sets the number of cases, and `TEST_SEED` the seed of the first one.
 #[test]
 fn no_damage_makes_the_reader_panic_or_read_more_than_the_file() {
     let whole = file(&entries(60, 500));
@@ -62,7 +64,7 @@ fn no_damage_makes_the_reader_panic_or_read_more_than_the_file() {
         let mut random = StdRng::seed_from_u64(*seed);
         let mut file = whole.clone();
         for _ in 0..random.random_range(1..4) {
-            // Heads and elements are at the beginnings of pages.
+            // Damage the start of a page, where its header and its elements are.
             let within = random.random_range(0..if seed % 2 == 0 { 80 } else { 600 });
             let at = random.random_range(0..file.len() / 4096) * 4096 + within;
             file[at] = [0, 1, 2, 255, random.random()][random.random_range(0..5)];

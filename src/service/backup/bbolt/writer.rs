@@ -1,18 +1,19 @@
-//! Writes a file from its first byte to its last, of entries that come in order.
+//! Writes a bbolt file sequentially, from entries in key order.
 //!
-//! The meta pages come first, and name the last page. So a file is written twice: once to nowhere,
-//! which finds its [`Layout`].
+//! The meta pages come first in the file, but refer to its last page. A file is therefore written
+//! twice: the first pass discards its output, and only computes the [`Layout`].
 
 use super::{BRANCH, FREE_LIST, LEAF, MAGIC, META, PART_BYTES, VERSION, checksum};
 use std::io::{self, Write};
 
 const PAGE_BYTES: usize = 4096;
-/// A leaf of several pages wastes less space on values of about a page.
+/// The target size of a leaf. A leaf of several pages wastes less space when values are about one
+/// page long.
 const LEAF_BYTES: usize = 4 * PAGE_BYTES;
-/// How many children a branch has. The last one of a level may have one more.
+/// The number of children per branch. The last branch of a level may have one more.
 const CHILDREN: usize = 100;
 
-/// What the meta pages say.
+/// The root page and the page count of a file, which its meta pages record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Layout {
     root: u64,
@@ -20,26 +21,28 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    /// The length of the file.
+    /// Returns the length of the file in bytes.
     pub(crate) fn bytes(self) -> u64 {
         self.pages * PAGE_BYTES as u64
     }
 }
 
-/// A key, and its value or the number of its page.
+/// A key with its value (in a leaf) or its child's page number (in a branch).
 type Entry<V> = (Vec<u8>, V);
 
 pub(crate) struct Writer<W> {
     output: W,
     pages: u64,
-    /// Of the present bucket: the leaf that is being filled, its size, and the full leaves.
+    /// The entries of the leaf that is being filled.
     leaf: Vec<Entry<Vec<u8>>>,
     leaf_bytes: usize,
+    /// The first key and the page number of each finished leaf of the current bucket.
     leaves: Vec<Entry<u64>>,
     buckets: Vec<Entry<Vec<u8>>>,
 }
 
-fn words(numbers: &[usize]) -> impl Iterator<Item = u8> {
+/// Encodes `numbers` as little-endian 32-bit integers.
+fn encode_u32s(numbers: &[usize]) -> impl Iterator<Item = u8> {
     numbers.iter().flat_map(|number| (*number as u32).to_le_bytes())
 }
 
@@ -49,7 +52,7 @@ impl<W: Write> Writer<W> {
         let mut writer = Writer { output, pages: 0, leaf, leaf_bytes: 0, leaves, buckets };
         for commit in [0, 1] {
             let mut page = [&[0; PART_BYTES][..], &MAGIC].concat();
-            page.extend(words(&[VERSION as usize, PAGE_BYTES, 0]));
+            page.extend(encode_u32s(&[VERSION as usize, PAGE_BYTES, 0]));
             page.extend([layout.root, 0, 2, layout.pages, commit].into_iter().flat_map(u64::to_le_bytes));
             page.extend(checksum(&page).to_le_bytes());
             writer.page(META, 0, page)?;
@@ -58,13 +61,13 @@ impl<W: Write> Writer<W> {
         Ok(writer)
     }
 
-    /// Fills in the head of `page`, writes it, and returns its number.
+    /// Fills in the header of `page`, writes the page, and returns its number.
     fn page(&mut self, kind: u16, count: usize, mut page: Vec<u8>) -> io::Result<u64> {
         let number = self.pages;
         let pages = page.len().div_ceil(PAGE_BYTES);
-        let head = [kind, count as u16].into_iter().flat_map(u16::to_le_bytes);
-        let further = [pages - 1];
-        page.splice(..PART_BYTES, number.to_le_bytes().into_iter().chain(head).chain(words(&further)));
+        let header = [kind, count as u16].into_iter().flat_map(u16::to_le_bytes);
+        let overflow_pages = [pages - 1];
+        page.splice(..PART_BYTES, number.to_le_bytes().into_iter().chain(header).chain(encode_u32s(&overflow_pages)));
         page.resize(pages * PAGE_BYTES, 0);
         self.pages += pages as u64;
         self.output.write_all(&page).map(|()| number)
@@ -72,22 +75,22 @@ impl<W: Write> Writer<W> {
 
     fn write_leaf(&mut self, entries: &[Entry<Vec<u8>>], has_buckets: bool) -> io::Result<u64> {
         let mut page = vec![0; PART_BYTES];
-        let mut next = (1 + entries.len()) * PART_BYTES;
+        let mut next_offset = (1 + entries.len()) * PART_BYTES;
         for (key, value) in entries {
-            page.extend(words(&[has_buckets.into(), next - page.len(), key.len(), value.len()]));
-            next += key.len() + value.len();
+            page.extend(encode_u32s(&[has_buckets.into(), next_offset - page.len(), key.len(), value.len()]));
+            next_offset += key.len() + value.len();
         }
-        page.reserve(next.next_multiple_of(PAGE_BYTES));
+        page.reserve(next_offset.next_multiple_of(PAGE_BYTES));
         entries.iter().flat_map(|(key, value)| [key, value]).for_each(|bytes| page.extend_from_slice(bytes));
         self.page(LEAF, entries.len(), page)
     }
 
     fn write_branch(&mut self, children: &[Entry<u64>]) -> io::Result<u64> {
         let mut page = vec![0; PART_BYTES];
-        let mut next = (1 + children.len()) * PART_BYTES;
+        let mut next_offset = (1 + children.len()) * PART_BYTES;
         for (key, child) in children {
-            page.extend(words(&[next - page.len(), key.len()]).chain(child.to_le_bytes()));
-            next += key.len();
+            page.extend(encode_u32s(&[next_offset - page.len(), key.len()]).chain(child.to_le_bytes()));
+            next_offset += key.len();
         }
         children.iter().for_each(|(key, _)| page.extend_from_slice(key));
         self.page(BRANCH, children.len(), page)
@@ -101,7 +104,8 @@ impl<W: Write> Writer<W> {
         Ok(())
     }
 
-    /// Adds an entry to the present bucket. Its key is short, not empty, and above the last one.
+    /// Adds an entry to the current bucket. Its key must be short, non-empty, and greater than the
+    /// previous key.
     pub(crate) fn put(&mut self, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> io::Result<()> {
         let key = key.into();
         let value = value.into();
@@ -114,7 +118,8 @@ impl<W: Write> Writer<W> {
         Ok(())
     }
 
-    /// Makes a bucket of the entries since the last one.
+    /// Finishes the current bucket, which gets all entries that were added since the previous
+    /// bucket.
     pub(crate) fn end_bucket(&mut self, name: &str) -> io::Result<()> {
         self.end_leaf()?;
         let mut level = std::mem::take(&mut self.leaves);
@@ -122,7 +127,8 @@ impl<W: Write> Writer<W> {
             let mut rest = &level[..];
             let mut above = Vec::new();
             while !rest.is_empty() {
-                // bbolt panics when it deletes below a branch with one child.
+                // Avoid a branch with one child: bbolt panics when it deletes a key below such a
+                // branch.
                 let (children, later) = rest.split_at(if rest.len() > CHILDREN + 1 { CHILDREN } else { rest.len() });
                 above.push((children[0].0.clone(), self.write_branch(children)?));
                 rest = later;

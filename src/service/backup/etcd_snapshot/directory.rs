@@ -1,7 +1,7 @@
-//! Finds out whether the `db` in a data directory of etcd has all writes of its cluster. This file
-//! gathers the facts, and [`EtcdDirectory`] decides.
+//! Checks whether the `db` file in an etcd data directory contains all writes of its cluster. This
+//! module reads the files, and [`EtcdDirectory`] makes the decision.
 
-#![allow(clippy::disallowed_types, reason = "this is where files are")]
+#![allow(clippy::disallowed_types, reason = "this module reads files")]
 
 use super::messages::{Numbers, WalEntry, decode};
 use super::wal::{ENTRY, METADATA, RestoredCluster, SNAPSHOT, each_record, wal_files};
@@ -13,15 +13,16 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
-/// etcd 3.4 saves its applied index only with a write of a key.
+/// The advice for a `db` that is behind its WAL. It asks for a put, because etcd 3.4 saves its
+/// applied index only when a key is written.
 const STOP_CLEANLY: &str = "Start etcd on it, put any key, stop it cleanly with SIGTERM, and start this member again";
 
-/// The fields of etcd's internal request that change no key, lease, user or role: its ID and
-/// header; a range, compaction, alarm or lease checkpoint; a login; reads of users and roles; and
-/// the versions and attributes of members.
+/// The protobuf tags, in etcd's internal request, that change no key, lease, user or role: the
+/// request's ID and header; a range, compaction, alarm or lease checkpoint; a login; reads of users
+/// and roles; and the versions and attributes of members.
 const READ_ONLY_FIELDS: [u32; 15] = [1, 100, 3, 7, 10, 11, 1012, 1013, 1102, 1106, 1107, 1202, 1300, 1301, 1302];
 
-/// A request of the v2 API, by which etcd 3.5 also publishes its own name and version.
+/// A request of etcd's v2 API. etcd 3.5 also uses such requests to publish its name and version.
 #[derive(Message)]
 struct V2Request {
     #[prost(string, tag = 2)]
@@ -30,8 +31,10 @@ struct V2Request {
     path: String,
 }
 
-/// etcd saves its applied index only with a write, or at a clean stop. So after a kill, the entries
-/// of health checks and logins look unapplied, however old they are.
+/// Returns whether the `request` in a WAL entry changes no data.
+///
+/// etcd saves its applied index only on a write or a clean stop. After a kill, the entries of
+/// health checks and logins therefore look unapplied, however old they are.
 fn is_read_only(mut request: &[u8]) -> bool {
     if let Some(V2Request { method, path }) = V2Request::decode(request).ok().filter(|it| !it.method.is_empty()) {
         return matches!(&*method, "SYNC" | "QGET") || path.starts_with("/0/");
@@ -45,7 +48,7 @@ fn is_read_only(mut request: &[u8]) -> bool {
     true
 }
 
-/// Notes the members and the applied index.
+/// Reads the members and the applied index from `db` into `cluster` and `found`.
 fn read_db(db: &Path, cluster: &mut RestoredCluster, found: &mut EtcdDirectory) -> Result<(), String> {
     let file = File::open(db).and_then(|file| Ok((file.metadata()?.len(), file)));
     let (length, file) = file.map_err(|error| format!("cannot be read: {error}"))?;
@@ -63,14 +66,15 @@ fn read_db(db: &Path, cluster: &mut RestoredCluster, found: &mut EtcdDirectory) 
     })
 }
 
-/// Notes the IDs, and the entries from the applied one on. `None` if some are damaged or missing.
+/// Reads the member and cluster IDs from the WAL, and scans its entries from the applied index on.
+/// Returns `None` if entries are damaged or missing.
 fn read_wal(segments: &[PathBuf], cluster: &mut RestoredCluster, found: &mut EtcdDirectory) -> Option<()> {
     // A segment is named after its sequence number and its first index.
-    let numbers = |path: &PathBuf| {
+    let parse_name = |path: &PathBuf| {
         let (sequence, index) = path.file_stem()?.to_str()?.split_once('-')?;
         u64::from_str_radix(sequence, 16).ok().zip(u64::from_str_radix(index, 16).ok())
     };
-    let names = segments.iter().map(numbers).collect::<Option<Vec<_>>>()?;
+    let names = segments.iter().map(parse_name).collect::<Option<Vec<_>>>()?;
     let first = names.iter().rposition(|(_, index)| index.saturating_sub(1) <= found.applied)?;
     names[first..].windows(2).all(|pair| pair[0].0.checked_add(1) == Some(pair[1].0)).then_some(())?;
     found.last = names[first].1.saturating_sub(1);
@@ -81,12 +85,13 @@ fn read_wal(segments: &[PathBuf], cluster: &mut RestoredCluster, found: &mut Etc
                 ENTRY => {
                     let WalEntry { first: kind, third: index, data, .. } = decode(data, "").ok()?;
                     let writes = kind != 0 || !is_read_only(&data);
-                    // An entry replaces all from its index on.
+                    // An entry overwrites all earlier entries with the same or a higher index.
                     found.last_write = if writes { index } else { found.last_write.min(index.saturating_sub(1)) };
                     found.last = index;
                 }
                 SNAPSHOT => {
-                    // A snapshot beyond the entries came from a leader.
+                    // A snapshot beyond the last entry was received from a leader, and may contain
+                    // writes.
                     let index = decode::<Numbers>(data, "").ok()?.first;
                     if index > found.last {
                         (found.last_write, found.last) = (index, index);
@@ -102,8 +107,8 @@ fn read_wal(segments: &[PathBuf], cluster: &mut RestoredCluster, found: &mut Etc
 }
 
 impl RestoredCluster {
-    /// The cluster of the stopped etcd that has this `db`, and its WAL in the folder `wal`. Fails
-    /// unless it was the only member, and the `db` has all its writes.
+    /// Reads the cluster of a stopped etcd member from its `db` file and its `wal` directory. Fails
+    /// unless it was the only member, and `db` contains all its writes.
     pub fn of_only_member(db: &Path, wal: &Path) -> Result<RestoredCluster, String> {
         let mut cluster = RestoredCluster::default();
         let mut found = EtcdDirectory::default();

@@ -1,4 +1,4 @@
-//! Writes a state as etcd's snapshot, with its history.
+//! Exports the store's state, including its history, as an etcd snapshot.
 
 use super::messages::{KeyValue, Lease, Permission, Role, User, UserOptions};
 use super::{Changes, MARKS, OWN_BUCKET, Own};
@@ -9,13 +9,15 @@ use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
-/// A state that is to become a snapshot.
+/// A state that is ready to be written as an etcd snapshot.
 pub(crate) struct Export {
     store: Mvcc,
     settings: BTreeMap<String, u64>,
     layout: Layout,
 }
 
+/// Encodes a key of etcd's `key` bucket: a revision, and the `index` of a change within that
+/// revision.
 fn revision_bytes(revision: Revision, index: u64) -> Vec<u8> {
     [&revision.to_be_bytes()[..], b"_", &index.to_be_bytes()].concat()
 }
@@ -24,7 +26,8 @@ fn permission(keys: &KeyRange, access: Access) -> Permission {
     Permission { kind: access as i32, key: keys.key.to_vec(), end: keys.end.to_vec() }
 }
 
-/// A key from before there were revisions has the first one.
+/// Converts an item of the store to an etcd record, if it is one. A key that was written before the
+/// store had revisions gets revision 1.
 fn record_of(item: (ItemKey, Item)) -> Option<KeyValue> {
     match item {
         (ItemKey::Key(key), Item::Released(entry)) if !entry.val.is_empty() => {
@@ -43,13 +46,13 @@ fn record_of(item: (ItemKey, Item)) -> Option<KeyValue> {
 }
 
 impl Export {
-    /// This visits the whole state.
-    pub(crate) fn of(store: Mvcc, settings: BTreeMap<String, u64>) -> io::Result<Export> {
+    /// Computes the layout of the snapshot, which scans the whole state.
+    pub(crate) fn new(store: Mvcc, settings: BTreeMap<String, u64>) -> io::Result<Export> {
         let export = Export { store, settings, layout: Layout::default() };
         Ok(Export { layout: export.write(io::sink())?, ..export })
     }
 
-    /// The length of the file, without the SHA-256 that follows it.
+    /// Returns the length of the file in bytes, without the trailing SHA-256.
     pub(crate) fn bytes(&self) -> u64 {
         self.layout.bytes()
     }
@@ -58,8 +61,8 @@ impl Export {
         let mut file = Writer::new(output, self.layout)?;
         let store = &self.store;
         let last_write = self.write_keys(&mut file)?;
-        for mark in MARKS.into_iter().filter(|_| store.compacted() > 0) {
-            file.put(mark, revision_bytes(store.compacted(), 0))?;
+        for compaction_key in MARKS.into_iter().filter(|_| store.compacted() > 0) {
+            file.put(compaction_key, revision_bytes(store.compacted(), 0))?;
         }
         file.end_bucket("meta")?;
         for (key, lease) in
@@ -76,24 +79,25 @@ impl Export {
         self.write_users(&mut file)?;
         let accounts = users.all().iter().map(|user| user.account.clone().into());
         let roles = (&**users.roles()).into();
-        let own =
+        let extra_state =
             Own { changes, floor: store.floor(), settings: self.settings.clone(), users: accounts.collect(), roles };
-        file.put("state", serde_json::to_vec(&own)?)?;
+        file.put("state", serde_json::to_vec(&extra_state)?)?;
         let all = KeyRange::all();
-        let odd = store.records_with_deleted(&all).filter(|record| record.ver != record.version.unsigned_abs());
-        for (count, record) in (0_u64..).zip(odd) {
+        let with_other_ver =
+            store.records_with_deleted(&all).filter(|record| record.ver != record.version.unsigned_abs());
+        for (count, record) in (0_u64..).zip(with_other_ver) {
             file.put(
                 [&b"v"[..], &count.to_be_bytes()].concat(),
                 [&record.ver.to_be_bytes()[..], &record.key].concat(),
             )?;
         }
         file.end_bucket(OWN_BUCKET)?;
-        // etcdutl of 3.5 takes these for granted.
+        // etcdutl 3.5 requires these buckets to exist.
         ["alarm", "cluster", "members", "members_removed"].into_iter().try_for_each(|name| file.end_bucket(name))?;
         file.finish()
     }
 
-    /// Returns the revision of the last record.
+    /// Writes the `key` bucket, and returns the revision of its last record.
     fn write_keys(&self, file: &mut Writer<impl Write>) -> io::Result<Revision> {
         let mut last = 0;
         let mut index = 0;
@@ -107,14 +111,16 @@ impl Export {
                 file.put(key, record.encode_to_vec())?;
             }
         }
-        // etcdutl takes the revision from the last record, and adds an empty one to raise it.
+        // etcdutl takes the store's revision from the last record, and adds an empty record to
+        // raise it. Do the same.
         if self.store.revision() > last.max(1) {
             file.put(revision_bytes(self.store.revision(), 0), [])?;
         }
         file.end_bucket("key").map(|()| last)
     }
 
-    /// etcd has no permissions of users, so they become a role. A token cannot become a password.
+    /// Writes the users and roles. etcd grants permissions only through roles, so a user's own
+    /// permissions become a role `paxos:NAME`. Tokens cannot be converted to passwords.
     fn write_users(&self, file: &mut Writer<impl Write>) -> io::Result<()> {
         let users = self.store.users();
         let of_role = |role: &mvcc::Role| Vec::from_iter(role.grants.iter().map(|it| permission(&it.keys, it.access)));
@@ -123,8 +129,8 @@ impl Export {
             let holder = users.roles().holder(name).cloned().unwrap_or_default();
             let mut held = BTreeSet::from_iter(holder.roles.iter().map(|role| role.to_string()));
             let mut granted = BTreeMap::new();
-            for own in permissions {
-                match own {
+            for user_permission in permissions {
+                match user_permission {
                     mvcc::Permission::Read(prefix) => {
                         _ = granted.entry(KeyRange::prefix(prefix.as_bytes())).or_insert(Access::Read)
                     }

@@ -1,7 +1,9 @@
-//! Reads the present keys, the leases and the users of etcd's snapshot. Its history is left out, as
-//! in every restore. An error goes on after the name of the file.
+//! Reads the current keys, the leases and the users of an etcd snapshot. The history is dropped, as
+//! in every restore.
+//!
+//! Error messages are written to follow the file's name, as in "FILE is damaged".
 
-#![allow(clippy::disallowed_types, reason = "this is where files are")]
+#![allow(clippy::disallowed_types, reason = "this module reads files")]
 
 use super::messages::{self, KeyOnly, KeyValue, decode};
 use super::users::{check_users, users_of};
@@ -15,51 +17,61 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 
-/// The file has its records in the order of their revisions, and a backup in that of their keys.
-/// One reading of the file sorts so many bytes of keys.
+/// The memory for sorting keys in one pass over the file, in bytes. The file orders its records by
+/// revision, but a backup needs them in key order.
 const SORTED_BYTES_MAX: usize = 96 << 20;
-/// What a key takes beside its bytes while it is sorted.
+/// The memory overhead of each key during sorting, in bytes.
 const SORTED_KEY_BYTES: usize = 96;
 
-/// A snapshot of etcd, or the `db` that `etcdutl snapshot restore` has made of one.
+/// An etcd snapshot, or the `db` file that `etcdutl snapshot restore` has created from one.
 pub struct Snapshot {
     file: Reader<File>,
-    /// All but the keys and the leases.
+    /// Everything in the snapshot except the keys and the leases.
     pub(crate) beginning: Beginning,
     pub(crate) leases: BTreeMap<LeaseId, i64>,
-    /// The last entry of etcd's WAL whose effect it has.
+    /// The index of the last entry of etcd's WAL that the snapshot includes.
     pub applied: u64,
-    /// Whether the bucket of this store counts.
-    is_own: bool,
+    /// Whether the snapshot has a `paxos` bucket that is still valid, because etcd has changed
+    /// nothing since the export.
+    has_extra_state: bool,
     sorted_bytes_max: usize,
 }
 
-/// What a snapshot is, and what it needs of a node.
+/// The digest of a snapshot, and the disk space and memory that restoring it takes.
 #[derive(Default)]
 pub struct Measure {
-    /// Only snapshots with the same contents have this number.
+    /// A hash of the snapshot's contents.
     pub digest: u64,
-    /// About the least that it takes of a disk.
+    /// An estimate of the minimum disk space that the records take, in bytes.
     pub stored_bytes: u64,
-    /// The most that they take in the pages of a store.
+    /// The maximum space that the records take in the database's pages, in bytes.
     pub disk_bytes: u64,
-    /// What it counts towards the memory quota.
+    /// What the records count towards the memory quota.
     pub footprint: Footprint,
 }
 
-/// Where the last record of a key is and how long, and its `ver` if that is not its version.
-type Found = (Option<(u64, usize)>, Option<u64>);
+/// What the snapshot contains for one key.
+#[derive(Default, PartialEq, Eq)]
+struct KeyInfo {
+    /// The file offset and the length of the key's latest record. `None` if the key is deleted.
+    location: Option<(u64, usize)>,
+    /// The key's `ver`, if that differs from its version.
+    ver: Option<u64>,
+}
 
-/// The first keys of a range, as many as fit.
+/// The smallest keys from `start` on that fit into the memory budget of one pass.
 struct Sorted {
-    keys: BTreeMap<Vec<u8>, Found>,
+    keys: BTreeMap<Vec<u8>, KeyInfo>,
     bytes_left: isize,
     start: Vec<u8>,
+    /// The first key that did not fit, at which the next pass starts.
     end: Option<Vec<u8>>,
 }
 
 impl Sorted {
-    fn change(&mut self, key: Vec<u8>, change: impl FnOnce(&mut Found)) {
+    /// Applies `change` to the entry of `key`, if the key belongs to this pass. Evicts the largest
+    /// keys while the budget is exceeded.
+    fn change(&mut self, key: Vec<u8>, change: impl FnOnce(&mut KeyInfo)) {
         if key < self.start || self.end.as_ref().is_some_and(|end| key >= *end) {
             return;
         }
@@ -82,15 +94,16 @@ fn number(bytes: &[u8]) -> Result<u64, String> {
 }
 
 fn unwritable(error: io::Error) -> String {
-    format!("cannot be converted in {}: {error}. TMPDIR names another directory", std::env::temp_dir().display())
+    format!("cannot be converted in {}: {error}. Set TMPDIR to use another directory", std::env::temp_dir().display())
 }
 
 impl Snapshot {
-    /// Reads all but the keys from the first `length` bytes of `file`.
+    /// Opens the snapshot in the first `length` bytes of `file`, and reads everything except the
+    /// keys.
     pub fn open(file: File, length: u64) -> Result<Snapshot, String> {
         let file = Reader::open(file, length)?;
         if !file.has("key") || !file.has("meta") {
-            return Err("is a file of bbolt, but not of etcd".into());
+            return Err("is a bbolt file, but not an etcd database".into());
         }
         let mut revision = 1;
         let mut applied = 0;
@@ -114,9 +127,9 @@ impl Snapshot {
             Ok(())
         })?;
         if revision > RevisionJump::known_max() {
-            let most = RevisionJump::known_max();
+            let revision_max = RevisionJump::known_max();
             return Err(format!(
-                "has the revision {revision}, and the limit is {most}. Use a smaller `--bump-revision`"
+                "has the revision {revision}, and the limit is {revision_max}. Use a smaller `--bump-revision`"
             ));
         }
         let mut leases = BTreeMap::new();
@@ -129,18 +142,18 @@ impl Snapshot {
             }
             Ok(())
         })?;
-        let mut own = None;
+        let mut extra_state = None;
         file.each(OWN_BUCKET, &mut |key, value, _| {
             if key == b"state" {
-                own =
+                extra_state =
                     Some(serde_json::from_slice::<Own>(value).map_err(|_| "is damaged: its settings cannot be read")?);
             }
             Ok(())
         })?;
-        let own = own.filter(|own| own.changes == changes);
-        let is_own = own.is_some();
+        let extra_state = extra_state.filter(|extra_state| extra_state.changes == changes);
+        let has_extra_state = extra_state.is_some();
         let mut beginning = Beginning { revision, enforced: changes.is_enforced, ..Beginning::default() };
-        if let Some(Own { floor, settings, users, roles, .. }) = own {
+        if let Some(Own { floor, settings, users, roles, .. }) = extra_state {
             let accounts = users.into_iter().map(Account::from).collect();
             let roles = roles.try_into()?;
             beginning = Beginning { floor, settings, accounts, roles, ..beginning };
@@ -148,29 +161,29 @@ impl Snapshot {
             (beginning.accounts, beginning.roles) = users_of(&file)?;
         }
         check_users(&beginning.accounts, &beginning.roles, beginning.enforced)?;
-        Ok(Snapshot { file, beginning, leases, applied, is_own, sorted_bytes_max: SORTED_BYTES_MAX })
+        Ok(Snapshot { file, beginning, leases, applied, has_extra_state, sorted_bytes_max: SORTED_BYTES_MAX })
     }
 
-    /// Visits the present keys in their order, and the deleted ones whose `ver` is remembered.
+    /// Visits the existing keys in key order, including deleted keys whose `ver` the snapshot has.
     pub(crate) fn records(&self, mut visit: impl FnMut(Record) -> Result<(), String>) -> Result<(), String> {
         let mut next = Some(Vec::new());
         while let Some(start) = next {
             let mut sorted =
                 Sorted { keys: BTreeMap::new(), bytes_left: self.sorted_bytes_max as isize, start, end: None };
             self.file.each("key", &mut |revision, value, at| {
-                let place = revision.get(17..).is_none_or(|mark| mark != b"t").then_some((at, value.len()));
+                let location = revision.get(17..).is_none_or(|mark| mark != b"t").then_some((at, value.len()));
                 let KeyOnly { key } = decode(value, "a record")?;
-                (!value.is_empty()).then(|| sorted.change(key, |found| found.0 = place));
+                (!value.is_empty()).then(|| sorted.change(key, |found| found.location = location));
                 Ok(())
             })?;
             self.file.each(OWN_BUCKET, &mut |key, value, _| {
-                if self.is_own && key.starts_with(b"v") {
+                if self.has_extra_state && key.starts_with(b"v") {
                     let ver = number(value)?;
-                    sorted.change(value[8..].to_vec(), |found| found.1 = Some(ver));
+                    sorted.change(value[8..].to_vec(), |found| found.ver = Some(ver));
                 }
                 Ok(())
             })?;
-            for (key, found) in sorted.keys.into_iter().filter(|(_, found)| *found != (None, None)) {
+            for (key, found) in sorted.keys.into_iter().filter(|(_, found)| *found != KeyInfo::default()) {
                 visit(self.record(key, found)?)?;
             }
             next = sorted.end;
@@ -178,16 +191,16 @@ impl Snapshot {
         Ok(())
     }
 
-    fn record(&self, key: Vec<u8>, (place, ver): Found) -> Result<Record, String> {
-        let bytes = place.map(|(at, length)| self.file.bytes(at, length)).transpose()?.unwrap_or_default();
+    fn record(&self, key: Vec<u8>, KeyInfo { location, ver }: KeyInfo) -> Result<Record, String> {
+        let bytes = location.map(|(at, length)| self.file.bytes(at, length)).transpose()?.unwrap_or_default();
         let KeyValue { value, create_revision, mod_revision, version, lease, .. } = decode(&bytes, "a record")?;
-        // etcd keeps a key whose lease it lacks.
+        // etcd keeps a key whose lease is missing, so keep it, without the lease.
         let lease = if self.leases.contains_key(&lease) { lease } else { 0 };
         let ver = ver.unwrap_or(version.unsigned_abs());
         Ok(Record { key: key.into(), value: value.into(), create_revision, mod_revision, version, lease, ver })
     }
 
-    /// Fails unless a node with these `limits` takes each of its keys.
+    /// Measures the snapshot. Fails if a key or a value exceeds these `limits`.
     pub fn measure(&self, limits: RequestLimits) -> Result<Measure, String> {
         let mut sum = Summed(Sha256::new());
         let mut measure = Measure::default();
@@ -201,28 +214,33 @@ impl Snapshot {
         Ok(Measure { digest: number(&sum.0.finalize())?, ..measure })
     }
 
-    /// Writes it as a backup of this store.
+    /// Converts the snapshot to this store's backup format, and writes it to `output`.
     pub fn write_backup(&self, output: impl Write) -> Result<(), String> {
         self.write_within(output, RequestLimits::CEILING, |_| ())
     }
 
+    /// Writes the snapshot as a backup, and calls `on_record` for each record. Fails if anything
+    /// exceeds the `limits`.
     fn write_within(
         &self,
         output: impl Write,
         limits: RequestLimits,
-        mut note: impl FnMut(&Record),
+        mut on_record: impl FnMut(&Record),
     ) -> Result<(), String> {
         let Beginning { accounts, roles, enforced, .. } = self.beginning.clone();
         let users = Request::Restore(Beginning::end(accounts, roles, enforced));
         if users.validate_within(Some(limits)).is_err() {
-            return Err(format!("has {} bytes of users and roles: raise `--max-request-bytes` to that", users.size()));
+            return Err(format!(
+                "has {} bytes of users and roles: raise `--max-request-bytes` to at least that size",
+                users.size()
+            ));
         }
         let mut writer = Writer::with(output, "etcd", &self.beginning).map_err(unwritable)?;
         self.leases.iter().try_for_each(|(id, ttl)| writer.lease(*id, *ttl)).map_err(unwritable)?;
         self.records(|record| {
             let refusal = Request::Restore(Restore::Records(vec![record.clone()])).validate_within(Some(limits)).err();
             if refusal.is_none() && record.mod_revision <= self.beginning.revision {
-                note(&record);
+                on_record(&record);
                 return writer.key(record).map_err(unwritable);
             }
             let name = format!("{:?}", record.key);
@@ -235,13 +253,14 @@ impl Snapshot {
                     limits.bytes
                 )
             } else {
-                format!("is damaged: no store can have its record of the key {name:.120}")
+                format!("is damaged: its record of the key {name:.120} is invalid")
             })
         })?;
         writer.finish().map_err(unwritable)
     }
 }
 
+/// A writer that hashes its input.
 struct Summed(Sha256);
 
 impl Write for Summed {
@@ -280,7 +299,7 @@ mod tests {
                 ),
             }
         }
-        let export = Export::of(store.clone(), BTreeMap::new()).unwrap();
+        let export = Export::new(store.clone(), BTreeMap::new()).unwrap();
         let file = tempfile::tempfile().unwrap();
         export.write(&file).unwrap();
         let mut snapshot = Snapshot::open(file, export.bytes()).unwrap();

@@ -1,4 +1,4 @@
-//! What etcd keeps in its files, in protobuf. The tags are facts of its format.
+//! The protobuf messages in etcd's database and WAL. etcd's format dictates the tags.
 
 use prost::Message;
 
@@ -18,7 +18,7 @@ pub(super) struct KeyValue {
     pub(super) lease: i64,
 }
 
-/// A [`KeyValue`] whose value is not copied.
+/// The key of a [`KeyValue`]. Decoding only the key avoids copying the value.
 #[derive(Message)]
 pub(super) struct KeyOnly {
     #[prost(bytes = "vec", tag = 1)]
@@ -61,7 +61,7 @@ pub(super) struct Role {
 
 #[derive(Message)]
 pub(super) struct Permission {
-    /// The number of an [`Access`](paxos_model::mvcc::Access).
+    /// The numeric value of an [`Access`](paxos_model::mvcc::Access).
     #[prost(int32, tag = 1)]
     pub(super) kind: i32,
     #[prost(bytes = "vec", tag = 2)]
@@ -70,7 +70,8 @@ pub(super) struct Permission {
     pub(super) end: Vec<u8>,
 }
 
-/// The metadata of the WAL has the IDs of member and cluster, and a snapshot its index and term.
+/// Decodes either of two WAL messages: the metadata (member ID, cluster ID) or a snapshot (index,
+/// term).
 #[derive(Message)]
 pub(super) struct Numbers {
     #[prost(uint64, tag = 1)]
@@ -89,8 +90,8 @@ pub(super) struct WalRecord {
     pub(super) data: Vec<u8>,
 }
 
-/// An entry has its kind, term and index, a change of members its ID, kind and member, and the hard
-/// state its term, vote and commit.
+/// Decodes any of three WAL messages: an entry (kind, term, index), a membership change (ID, kind,
+/// member), or the hard state (term, vote, commit index).
 #[derive(Message)]
 pub(super) struct WalEntry {
     #[prost(uint64, tag = 1)]

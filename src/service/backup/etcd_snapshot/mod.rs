@@ -1,16 +1,17 @@
-//! Snapshots in etcd's own format: a file of bbolt, and then its SHA-256.
+//! Reads and writes snapshots in etcd's format: a bbolt file followed by its SHA-256.
 //!
 //! | bucket | key | value |
 //! |---|---|---|
 //! | `key` | a revision and a number within it, then `t` for a deletion | a record |
-//! | `meta` | the two marks of compaction, and the last applied entry of the WAL | a number |
+//! | `meta` | the finished and the scheduled compaction, and the applied WAL index | a number |
 //! | `lease` | the ID | the lease |
-//! | `auth` | whether it is enabled, and its revision | a number |
+//! | `auth` | whether authentication is enabled, and its revision | a number |
 //! | `authUsers`, `authRoles` | the name | the user or the role |
 //! | `paxos` | `state` | `Own`, in JSON |
-//! | `paxos` | `v` and a counter | a `ver` that is not its key's version, then that key |
+//! | `paxos` | `v` and a counter | a `ver` that differs from its key's version, then that key |
 //!
-//! etcd ignores the last bucket and keeps it. It counts only while etcd has changed nothing.
+//! The `paxos` bucket holds state that etcd's format cannot represent. etcd ignores it but
+//! preserves it, so an import uses it only if etcd has changed nothing since the export.
 
 mod directory;
 mod export;
@@ -33,7 +34,7 @@ use std::collections::BTreeMap;
 const OWN_BUCKET: &str = "paxos";
 const MARKS: [&str; 2] = ["finishedCompactRev", "scheduledCompactRev"];
 
-/// What etcd has no place for.
+/// The state that etcd's format cannot represent, which is stored in the `paxos` bucket.
 #[derive(Serialize, Deserialize)]
 struct Own {
     changes: Changes,
@@ -43,7 +44,8 @@ struct Own {
     roles: RolesLine,
 }
 
-/// etcd changes one of these with each write of a key, a user or a role.
+/// Detects whether etcd has changed a snapshot: each write of a key, a user or a role changes one
+/// of these fields.
 #[derive(Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Changes {
     last_write: Revision,

@@ -1,7 +1,9 @@
-//! Reads etcd's users and roles, and names those that this store cannot take. None is left out or
-//! renamed, since a client may depend on it. An error goes on after the name of the file.
+//! Reads the users and roles of an etcd snapshot. If this store cannot accept some of them, the
+//! import fails and lists them. None is dropped or renamed, since a client may depend on it.
+//!
+//! Error messages are written to follow the file's name, as in "FILE has too many users".
 
-#![allow(clippy::disallowed_types, reason = "this is where files are")]
+#![allow(clippy::disallowed_types, reason = "this module reads files")]
 
 use super::messages::{self, decode};
 use crate::service::backup::bbolt::Reader;
@@ -14,10 +16,10 @@ use paxos_model::mvcc::{
 use std::fs::File;
 use std::sync::Arc;
 
-/// The most users and roles that one message names.
+/// The maximum number of users and roles that one error message lists.
 const NAMED_MAX: usize = 20;
 
-/// A name in the shell's quotes, so that it can be pasted into a command.
+/// Quotes a name for the shell, so that it can be pasted into a command.
 fn quoted(kind: &str, name: &[u8]) -> String {
     format!("the {kind} $'{:.600}'", name.escape_ascii().to_string())
 }
@@ -26,15 +28,15 @@ fn refusal(named: &[String]) -> String {
     let (shown, more) = named.split_at(named.len().min(NAMED_MAX));
     let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
     format!(
-        "has {}{more}, which this store cannot take. A name is limited to 512 bytes of UTF-8 without control \
+        "has {}{more}, which this store cannot accept. A name is limited to 512 bytes of UTF-8 without control \
          characters, and the key of a permission to {KEY_BYTES_MAX} bytes. Remove each in etcd with `etcdctl user \
-         delete` or `etcdctl role delete`, and repeat the move",
+         delete` or `etcdctl role delete`, and repeat the migration",
         shown.join(", ")
     )
 }
 
 fn too_many() -> String {
-    format!("has more than {USERS_BYTES_MAX} bytes of users and roles. Remove some in etcd, and repeat the move")
+    format!("has more than {USERS_BYTES_MAX} bytes of users and roles. Remove some in etcd, and repeat the migration")
 }
 
 fn account(name: &Arc<str>) -> Account {
@@ -76,7 +78,8 @@ pub(super) fn users_of(file: &Reader<File>) -> Result<(Vec<Account>, Roles), Str
     Ok((roles.holders.iter().map(|holder| account(&holder.name)).collect(), roles))
 }
 
-/// Restores the users into an empty store, so that none of its rules is restated here.
+/// Validates users by restoring them into an empty store, so that the store's rules are not
+/// duplicated here.
 fn try_restore(accounts: Vec<Account>, roles: Roles, enforced: bool) -> Result<(), Error> {
     let mut store = Mvcc::default();
     store.raise_level(Mvcc::highest_level());
@@ -88,7 +91,7 @@ fn try_restore(accounts: Vec<Account>, roles: Roles, enforced: bool) -> Result<(
     Ok(())
 }
 
-/// Names the users and roles that the store refuses even without the others.
+/// Returns the quoted names of the users and roles that the store refuses individually.
 fn refused_alone(all: &Roles) -> Vec<String> {
     let is_refused = |accounts, roles, holders| try_restore(accounts, Roles { roles, holders }, false).is_err();
     let without_roles = |holder: &Holder| Holder { roles: Vec::new(), ..holder.clone() };
@@ -99,8 +102,8 @@ fn refused_alone(all: &Roles) -> Vec<String> {
     users.chain(roles.map(|it| quoted("role", it.name.as_bytes()))).collect()
 }
 
-/// Fails unless an empty store takes these users. They come last in a restore, so a later refusal
-/// would leave it unfinished.
+/// Fails unless an empty store accepts these users. Users are restored last, so without this early
+/// check a refusal would leave the restore unfinished.
 pub fn check_users(accounts: &[Account], roles: &Roles, enforced: bool) -> Result<(), String> {
     try_restore(accounts.to_vec(), roles.clone(), enforced).map_err(|error| match (&refused_alone(roles)[..], error) {
         ([], Error::InvalidUser | Error::RequestTooLarge) => too_many(),
@@ -116,13 +119,14 @@ mod tests {
     use crate::service::backup::etcd_snapshot::messages::Role;
     use prost::Message;
 
-    /// Why a snapshot with a user and a role of each name is refused.
+    /// Returns the error, if any, from opening a snapshot that has a user and a role with each of
+    /// the `names`.
     fn refusal(names: &[&[u8]]) -> Option<String> {
         let write = |output: &mut dyn std::io::Write, layout| {
             let mut file = Writer::new(output, layout)?;
             for bucket in ["authUsers", "authRoles"] {
                 for name in names {
-                    // A user with nothing but a name has the same bytes.
+                    // A user that has only a name is encoded exactly like such a role.
                     file.put(*name, Role { name: name.to_vec(), permissions: Vec::new() }.encode_to_vec())?;
                 }
                 file.end_bucket(bucket)?;
@@ -137,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_names_all_users_and_roles_that_are_in_the_way() {
+    fn a_refusal_lists_all_invalid_users_and_roles() {
         assert_eq!(refusal(&[b"fine", b"spiffe://a/b c"]), None);
         let long = "n".repeat(513);
         for (name, shown) in [(long.as_bytes(), &*long), (b"j\xf6rg", r"j\xf6rg")] {

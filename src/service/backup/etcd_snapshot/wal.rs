@@ -1,4 +1,5 @@
-//! The records of etcd's WAL, and the WAL that `etcdutl snapshot restore` writes.
+//! Reads the records of etcd's write-ahead log (WAL), and recognises a WAL that `etcdutl snapshot
+//! restore` has written.
 
 use super::messages::{Numbers, WalEntry, WalRecord, decode};
 use paxos_model::mvcc::EtcdWal;
@@ -11,12 +12,12 @@ pub(super) const ENTRY: i64 = 2;
 const HARD_STATE: i64 = 3;
 const CHECKSUM: i64 = 4;
 pub(super) const SNAPSHOT: i64 = 5;
-/// More than any request that this store takes.
+/// The maximum size of a record, which exceeds any request that this store accepts.
 const RECORD_BYTES_MAX: u64 = 128 << 20;
-/// More than any cluster has.
+/// The maximum number of members that are read, which exceeds any real cluster.
 const MEMBERS_MAX: usize = 1024;
 
-/// The segments of the WAL in `folder`, the oldest first.
+/// Returns the WAL segments in `folder`, oldest first.
 pub fn wal_files(folder: &Path) -> Vec<PathBuf> {
     let paths = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|file| file.path());
     let mut paths = Vec::from_iter(paths.filter(|path| path.extension().is_some_and(|it| it == "wal")));
@@ -24,7 +25,7 @@ pub fn wal_files(folder: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// A running CRC-32C. Each record has that of all data up to its own.
+/// A running CRC-32C. Each WAL record stores the checksum of all data up to and including its own.
 struct Checksum {
     table: [u32; 256],
     sum: u32,
@@ -42,13 +43,14 @@ impl Checksum {
     }
 }
 
-/// Visits the kind and the data of each record. `None` if the segment is damaged, or a visit fails.
+/// Calls `visit` with the kind and the data of each record. Returns `None` if the segment is
+/// damaged, or `visit` returns `None`.
 pub(super) fn each_record(mut segment: impl BufRead, mut visit: impl FnMut(i64, &[u8]) -> Option<()>) -> Option<()> {
     let mut running = Checksum::new();
     while !segment.fill_buf().ok()?.is_empty() {
         let mut length = [0; 8];
         segment.read_exact(&mut length).ok()?;
-        // The highest byte has the padding.
+        // The most significant byte of the length field holds the size of the padding.
         let padding = u64::from(std::mem::take(&mut length[7]) & 7);
         let length @ 1.. = u64::from_le_bytes(length) else { break };
         let mut bytes = Vec::new();
@@ -60,7 +62,7 @@ pub(super) fn each_record(mut segment: impl BufRead, mut visit: impl FnMut(i64, 
             _ => return None,
         }
     }
-    // etcd preallocates a segment.
+    // etcd preallocates segments, so only zeros may follow the last record.
     let zeros = [0; 8192];
     let mut rest = [0; 8192];
     while let length @ 1.. = segment.read(&mut rest).ok()? {
@@ -72,29 +74,30 @@ pub(super) fn each_record(mut segment: impl BufRead, mut visit: impl FnMut(i64, 
 /// A member of a restored cluster.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct RestoredMember {
-    /// etcd's ID for it.
+    /// The member's etcd ID.
     pub id: u64,
-    /// Its name.
+    /// The member's name.
     #[serde(default)]
     pub name: String,
-    /// Its URLs for peers.
+    /// The member's peer URLs.
     #[serde(rename = "peerURLs")]
     pub peer_urls: Vec<String>,
 }
 
-/// The cluster that a data directory of etcd names.
+/// The cluster that an etcd data directory belongs to.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct RestoredCluster {
-    /// etcd's ID of the cluster, which follows from its token and its members.
+    /// The etcd cluster ID, which etcd derives from the cluster token and the members.
     pub id: u64,
-    /// The ID of the member that the directory is for.
+    /// The ID of the member that owns the directory.
     pub own: u64,
     /// All members.
     pub members: Vec<RestoredMember>,
 }
 
 impl RestoredCluster {
-    /// `None` unless `wal` is exactly that of a restore.
+    /// Reads the cluster from `wal`. Returns `None` unless the WAL is exactly as `etcdutl snapshot
+    /// restore` wrote it.
     pub fn of_wal(wal: impl BufRead) -> Option<RestoredCluster> {
         let mut cluster = RestoredCluster::default();
         let mut found = EtcdWal::default();
@@ -104,7 +107,10 @@ impl RestoredCluster {
                 ENTRY => {
                     let entry: WalEntry = decode(data, "").ok()?;
                     let change: WalEntry = decode(&entry.data, "").ok()?;
-                    found.entries.push((entry.second, entry.third, (entry.first, change.second) == (1, 0)));
+                    let WalEntry { first: entry_kind, second: term, third: index, .. } = entry;
+                    // Entry kind 1 is a membership change, and change kind 0 adds a member.
+                    let adds_member = entry_kind == 1 && change.second == 0;
+                    found.entries.push((term, index, adds_member));
                     cluster.members.push(serde_json::from_slice(&change.data).ok()?);
                 }
                 HARD_STATE => found.committed = decode::<WalEntry>(data, "").map(|it| (it.first, it.third)).ok()?,

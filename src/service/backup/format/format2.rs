@@ -1,7 +1,8 @@
 //! Format 2 of a backup: the whole state of a cluster at feature level 2.
 //!
-//! The first and the last line are those of format 1, so a reader of that format can say what it
-//! has met. The second line is the [`State`]. The users, the leases and the keys follow.
+//! The first and the last line are the same as in format 1, so that a reader of that format can
+//! report the format's number. The second line is the [`State`]. The users, the leases and the keys
+//! follow.
 //!
 //! ```text
 //! {"format":2,"cluster":"paxos","slot":17,"floor":0}
@@ -13,9 +14,10 @@
 //! {"entries":2,"checksum":"…"}
 //! ```
 //!
-//! A number that is 0 is left out of a key's line. So a deleted key has no `version`.
+//! A key's line omits numbers that are 0, so a deleted key has no `version`.
 //!
-//! A backup with etcd's roles or passwords has the format 3, and one more line after the users:
+//! A backup with etcd-style roles or passwords has the format number 3, and one more line after the
+//! users:
 //!
 //! ```text
 //! {"roles":[{"name":"r","grants":[{"keys":{"key":"a","end":"b"},"access":"Read"}]}],"holders":[…]}
@@ -39,7 +41,7 @@ use std::sync::Arc;
 
 /// The number of this format.
 pub const FORMAT: u64 = 2;
-/// The number of a backup that also has a [`RolesLine`].
+/// The format number of a backup that also has a [`RolesLine`].
 const WITH_ROLES: u64 = 3;
 
 /// The second line of a backup.
@@ -51,26 +53,27 @@ pub struct State {
     pub revision: Revision,
     /// The settings, as `/config` names them.
     pub settings: BTreeMap<String, u64>,
-    /// What the backup says of the users.
+    /// Whether the backup contains the users, and whether they were enforced.
     pub users: Users,
 }
 
-/// What a backup says of the users.
+/// Whether a backup contains the users, and whether their permissions were enforced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Users {
-    /// The cluster had none.
+    /// The cluster had no users.
     None,
-    /// The cluster had some, but the backup was not taken by an administrator.
+    /// The cluster had users, but they are omitted, because the backup was not taken by an
+    /// administrator.
     LeftOut,
-    /// They are in the backup. Their permissions were not enforced.
+    /// The backup contains the users. Their permissions were not enforced.
     Prepared,
-    /// They are in the backup, and their permissions were enforced.
+    /// The backup contains the users, and their permissions were enforced.
     Enforced,
 }
 
-/// The line of a user.
+/// The line that describes one user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct User {
@@ -91,7 +94,7 @@ impl From<Account> for User {
     }
 }
 
-/// The line of all roles and their holders.
+/// The line that describes all roles, and each user's roles and password hash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[doc(hidden)]
@@ -133,8 +136,11 @@ impl TryFrom<RolesLine> for Roles {
     }
 }
 
-/// A role of etcd, whose `permissions` have the numbers of their kinds. etcd can have two for the
-/// same keys, and its old versions some without any key.
+/// Converts an etcd role. `permissions` pairs each key range with etcd's number for the kind of
+/// access.
+///
+/// Merges permissions for the same range, which etcd allows, and drops those that cover no key,
+/// which old versions of etcd allowed.
 #[doc(hidden)]
 pub fn role_of(name: &str, permissions: impl Iterator<Item = (KeyRange, i32)>) -> Role {
     let mut all = BTreeMap::new();
@@ -144,16 +150,16 @@ pub fn role_of(name: &str, permissions: impl Iterator<Item = (KeyRange, i32)>) -
             Access::ALL.get(kind as usize).filter(|_| !keys.key.is_empty() && keys.contains(&keys.key))
         {
             all.entry(keys)
-                .and_modify(|own| *own = if own == access { *own } else { Access::ReadWrite })
+                .and_modify(|existing| *existing = if existing == access { *existing } else { Access::ReadWrite })
                 .or_insert(*access);
         }
     }
     Role { name: name.into(), grants: all.into_iter().map(|(keys, access)| Grant { keys, access }).collect() }
 }
 
-/// What a backup has before its leases.
+/// The contents of a backup that precede its leases and keys.
 #[derive(Clone, Debug, Default)]
-#[allow(missing_docs, reason = "the lines say what they are")]
+#[allow(missing_docs, reason = "the fields match the documented lines of a backup")]
 #[doc(hidden)]
 pub struct Beginning {
     pub revision: Revision,
@@ -165,7 +171,7 @@ pub struct Beginning {
 }
 
 impl Beginning {
-    /// The last part of a restore.
+    /// Returns the last request of a restore, which restores the users and roles.
     pub(crate) fn end(accounts: Vec<Account>, roles: Roles, enforced: bool) -> Restore {
         let secret = random_text().into();
         if roles == Roles::default() {
@@ -175,7 +181,7 @@ impl Beginning {
     }
 }
 
-/// The line of a lease.
+/// The line that describes one lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Lease {
@@ -189,13 +195,13 @@ impl From<Lease> for (LeaseId, i64) {
     }
 }
 
-/// The line of a key.
+/// The line that describes one key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "KeyFields", try_from = "KeyFields")]
 pub struct Key(pub(crate) Record);
 
 impl Key {
-    /// The key with its value and its revisions.
+    /// Returns the key with its value and its revisions.
     pub fn record(&self) -> &Record {
         &self.0
     }
@@ -227,8 +233,11 @@ fn is_zero(number: &i64) -> bool {
     *number == 0
 }
 
-/// The bytes as text, or else in base64. JSON takes six bytes for most control characters: as
-/// text, the longest value would fit neither a line nor the body of a request.
+/// Encodes `bytes` as text if possible, and otherwise as base64. Returns `(text, base64)`, of which
+/// one is set.
+///
+/// JSON needs six bytes for most control characters, so these use base64, too. As text, the longest
+/// value would fit neither into a line nor into a request's body.
 fn encode(bytes: &Bytes) -> (Option<String>, Option<String>) {
     let is_plain = bytes.iter().all(|byte| matches!(byte, b'\t' | b'\n' | b'\r' | b' '..));
     match bytes.as_text().filter(|_| is_plain) {
@@ -243,7 +252,7 @@ fn decode(name: &str, text: Option<String>, base64: Option<String>) -> Result<By
         (None, Some(text)) => {
             STANDARD.decode(text).map(Bytes::from).map_err(|_| format!("{name}_base64 is not base64"))
         }
-        (None, None) | (Some(_), Some(_)) => Err(format!("a key has either {name} or {name}_base64")),
+        (None, None) | (Some(_), Some(_)) => Err(format!("a key must have exactly one of {name} and {name}_base64")),
     }
 }
 
@@ -266,9 +275,9 @@ impl TryFrom<KeyFields> for Key {
     }
 }
 
-/// A line of a backup, other than those at its beginning and its end.
+/// A line in the body of a backup, after the [`State`] and before the last line.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(untagged, expecting = "the line is no key, lease or user")]
+#[serde(untagged, expecting = "the line is not a key, a lease or a user")]
 #[non_exhaustive]
 pub enum Line {
     /// A key.
@@ -286,8 +295,8 @@ pub enum Line {
 }
 
 impl Parts {
-    /// A backup of format 2 for `caller`, who may read all keys. Only an administrator gets the
-    /// users, also while permissions are not enforced.
+    /// Starts a backup in format 2 for `caller`, who must be allowed to read all keys. It contains
+    /// the users only if the caller is an administrator, even while permissions are not enforced.
     pub(crate) fn of_format_2(
         cluster: &str,
         slot: Slot,
@@ -297,17 +306,17 @@ impl Parts {
     ) -> Parts {
         let table = store.users().clone();
         let is_admin = |caller| table.demand(caller, &Required::Admin).is_ok();
-        let administers = caller.map_or(!table.all().is_empty(), is_admin);
-        let users = match (administers, table.are_enforced()) {
+        let includes_users = caller.map_or(!table.all().is_empty(), is_admin);
+        let users = match (includes_users, table.are_enforced()) {
             (false, _) if table.all().is_empty() => Users::None,
             (false, _) => Users::LeftOut,
             (true, false) => Users::Prepared,
             (true, true) => Users::Enforced,
         };
-        let roles = (administers && **table.roles() != Roles::default()).then(|| RolesLine::from(&**table.roles()));
+        let roles = (includes_users && **table.roles() != Roles::default()).then(|| RolesLine::from(&**table.roles()));
         let mut parts = Parts::begin(if roles.is_some() { WITH_ROLES } else { FORMAT }, cluster, slot, store);
         push_line(&mut parts.beginning, &State { revision: parts.store.revision(), settings, users });
-        for user in table.all().iter().filter(|_| administers) {
+        for user in table.all().iter().filter(|_| includes_users) {
             push_line(&mut parts.beginning, &User::from(user.account.clone()));
         }
         roles.iter().for_each(|roles| push_line(&mut parts.beginning, roles));
@@ -318,7 +327,7 @@ impl Parts {
     }
 }
 
-/// Writes a backup of another store.
+/// Writes a backup in format 2 from data that comes from another store, such as etcd.
 #[doc(hidden)]
 pub struct Writer<W> {
     output: W,
@@ -327,12 +336,12 @@ pub struct Writer<W> {
 }
 
 impl<W: Write> Writer<W> {
-    /// Writes the beginning of a backup of the store `cluster` at `revision`.
+    /// Writes the first lines of a backup of `cluster` at `revision`, without users or settings.
     pub fn new(output: W, cluster: &str, revision: Revision) -> io::Result<Self> {
         Writer::with(output, cluster, &Beginning { revision, ..Beginning::default() })
     }
 
-    /// The same with users and settings.
+    /// Like [`Writer::new`], but also writes the users and settings in `beginning`.
     pub fn with(output: W, cluster: &str, beginning: &Beginning) -> io::Result<Self> {
         let Beginning { revision, floor, settings, accounts, roles, enforced } = beginning.clone();
         let roles = (roles != Roles::default()).then(|| RolesLine::from(&roles));
@@ -349,7 +358,7 @@ impl<W: Write> Writer<W> {
         roles.iter().try_for_each(|roles| writer.line(roles)).map(|()| writer)
     }
 
-    /// Writes a lease. It must come before its keys.
+    /// Writes a lease. Call this before writing the keys that are attached to the lease.
     pub fn lease(&mut self, lease: LeaseId, ttl: i64) -> io::Result<()> {
         self.line(&Lease { lease, ttl })
     }
@@ -390,7 +399,7 @@ fn is_valid(part: Restore) -> bool {
 }
 
 impl<R: BufRead> Reader<R> {
-    /// Reads the beginning of a backup.
+    /// Reads the first line of a backup, and the second one if its format has a [`State`].
     pub fn new(input: R) -> Result<Self, String> {
         let (head, mut lines) = Lines::new(input, WITH_ROLES)?;
         let state = match head.format {
@@ -402,12 +411,13 @@ impl<R: BufRead> Reader<R> {
 
     fn read(&mut self) -> Result<Option<Line>, String> {
         let Some(state) = &self.state else { return Ok(self.lines.next_entry()?.map(Line::Entry)) };
-        // Most lines are keys. An untagged enum would first copy each field.
+        // Try `Key` first: most lines are keys, and the untagged enum would copy each field.
         let parse = |bytes: &[u8]| from_slice(bytes).map(Line::Key).or_else(|_| from_slice(bytes));
         let line = self.lines.next_by(parse)?;
         match &line {
             Some(Line::Key(Key(record))) => {
-                // A restore would take a lease that the backup lacks for one that has ended.
+                // Reject a key whose lease is not in the backup: a restore would treat that lease
+                // as expired.
                 let fits =
                     record.mod_revision <= state.revision && (record.lease == 0 || self.leases.contains(&record.lease));
                 self.lines.count(fits && is_valid(Restore::Records(vec![record.clone()])))?;

@@ -1,14 +1,18 @@
-//! Sorts the nodes that answer, and those that they have heard, into clusters, and says how to keep
-//! each one. Nobody can tell which is the real one: a cluster that serves may run on empty disks.
+//! Groups nodes into clusters, for the case that the nodes do not all belong to the same one. It
+//! considers the nodes that responded, and the foreign nodes that those have seen.
+//!
+//! The advice explains how to keep each cluster, because the diagnosis cannot know which one is
+//! right: even a cluster that serves may have been started on empty disks.
 
 use super::Overview;
 use super::status::{Sketch, Status};
 use std::cmp::Reverse;
 
+/// A group of nodes that belong to the same cluster.
 pub(super) struct Cluster<'a> {
-    /// The node with the most slots comes first.
+    /// The statuses of the nodes that responded, ordered by applied slots, highest first.
     pub(super) answered: Vec<&'a Status>,
-    /// These nodes, and those that were only heard.
+    /// All nodes: those that responded, and those that only a peer has seen.
     nodes: Vec<Sketch>,
 }
 
@@ -17,17 +21,22 @@ pub(super) fn refuse_each_other(one: &Status, other: &Status) -> bool {
     refuses(one, other) && refuses(other, one)
 }
 
-/// Clusters without an ID, and copies of one cluster, differ only in their stores.
+/// Returns whether two nodes belong to different clusters. Clusters without an ID, and copies of
+/// one cluster, can be distinguished only by their disk IDs.
 fn are_apart(one: &Status, other: &Status) -> bool {
-    let disowns = |by: &Status, peer: &Status| {
+    let reports_as_foreign = |by: &Status, peer: &Status| {
         let is_peer = |it: &Sketch| it.cluster_id.is_none() && it.address == peer.setup().rpc;
         by.applied > 0 && peer.applied > 0 && peer.cluster_id.is_none() && by.other_clusters.iter().any(is_peer)
     };
-    !one.may_be_with(other) || refuse_each_other(one, other) || disowns(one, other) || disowns(other, one)
+    !one.may_be_with(other)
+        || refuse_each_other(one, other)
+        || reports_as_foreign(one, other)
+        || reports_as_foreign(other, one)
 }
 
-/// Those that serve come first, and then the larger ones.
-pub(super) fn of(overview: &Overview) -> Vec<Cluster<'_>> {
+/// Groups the nodes into clusters. Clusters that serve come first, and then larger ones before
+/// smaller ones.
+pub(super) fn group_nodes(overview: &Overview) -> Vec<Cluster<'_>> {
     let all = overview.answered.iter().map(|(_, status)| status);
     let mut statuses: Vec<&Status> = all.filter(|it| it.takes_part() || !it.removed && it.applied > 0).collect();
     statuses.sort_by_key(|it| Reverse(it.applied));
@@ -41,15 +50,16 @@ pub(super) fn of(overview: &Overview) -> Vec<Cluster<'_>> {
             None => clusters.push(Cluster { answered: vec![status], nodes: vec![status.sketch()] }),
         }
     }
-    // What answers at an address is more recent than what was heard there.
+    // Ignore a peer's report about an address if the node there has responded itself, which is more
+    // recent.
     let is_outdated = |heard: &&Sketch| overview.answered.iter().any(|(_, it)| it.setup().rpc == heard.address);
     for heard in statuses.iter().flat_map(|it| &it.other_clusters).filter(|it| !is_outdated(it)) {
-        let has_heard = |it: &&Status| it.other_clusters.iter().any(|other| other.address == heard.address);
-        let is_its = |it: &&mut Cluster<'_>| {
+        let has_seen_it = |it: &&Status| it.other_clusters.iter().any(|other| other.address == heard.address);
+        let is_own_cluster = |it: &&mut Cluster<'_>| {
             it.nodes[0].cluster_id == heard.cluster_id
-                && (heard.cluster_id.is_some() || !it.answered.iter().any(has_heard))
+                && (heard.cluster_id.is_some() || !it.answered.iter().any(has_seen_it))
         };
-        match clusters.iter_mut().find(is_its) {
+        match clusters.iter_mut().find(is_own_cluster) {
             Some(cluster) => cluster.nodes.push(heard.clone()),
             None => clusters.push(Cluster { answered: Vec::new(), nodes: vec![heard.clone()] }),
         }
@@ -58,7 +68,7 @@ pub(super) fn of(overview: &Overview) -> Vec<Cluster<'_>> {
     clusters
 }
 
-/// The addresses for peers of all nodes of these clusters.
+/// Returns the peer addresses of all nodes of `clusters`, separated by commas.
 pub(super) fn addresses<'a>(clusters: impl IntoIterator<Item = &'a Cluster<'a>>) -> String {
     let mut all: Vec<&str> = clusters.into_iter().flat_map(|it| &it.nodes).map(|it| &*it.address).collect();
     all.sort_unstable();
@@ -81,13 +91,14 @@ impl Cluster<'_> {
         format!("the cluster{name} at {} {state} ({})", addresses([self]), self.nodes[0].data())
     }
 
-    /// The commands that print its keys.
+    /// Returns the advice on how to print this cluster's keys.
     pub(super) fn show_keys(&self) -> String {
         let setup = self.answered.first().map(|it| it.setup()).unwrap_or_default();
         format!("{} at {}", setup.show_keys(), self.nodes[0].address)
     }
 
-    /// The members at whose addresses a node of `other` runs, with the status of that node.
+    /// Returns the members of this cluster at whose addresses a node of `other` is running, each
+    /// with that node's status if it responded.
     pub(super) fn displaced_by<'b>(&self, other: &Cluster<'b>) -> Vec<(u64, Option<&'b Status>)> {
         let members = self.answered.iter().take(1).flat_map(|it| &it.members);
         let absent = members.filter(|member| self.answered.iter().all(|it| it.node != member.node));
@@ -95,14 +106,15 @@ impl Cluster<'_> {
         displaced.map(|at| (at.node, other.answered.iter().copied().find(|it| it.setup().rpc == at.rpc))).collect()
     }
 
-    /// Whether it has heard `other`, or would call it. Otherwise only the endpoints link them.
+    /// Returns whether this cluster has seen a node of `other`, or has a member at the address of
+    /// one. If not, the two clusters only appear in the same list of endpoints.
     pub(super) fn meets(&self, other: &Cluster<'_>) -> bool {
         let heard = self.answered.iter().flat_map(|it| &it.other_clusters).map(|it| &it.address);
         let mut known = heard.chain(self.answered.iter().flat_map(|it| &it.members).map(|it| &it.rpc));
         known.any(|address| other.nodes.iter().any(|it| it.address == *address))
     }
 
-    /// How to go on with this cluster and without the `others`, in whole sentences.
+    /// Returns advice, in full sentences, on how to keep this cluster and abandon the `others`.
     pub(super) fn how_to_keep(&self, others: &[&Cluster<'_>]) -> String {
         let own = addresses([self]);
         let theirs = addresses(others.iter().copied());
@@ -127,7 +139,8 @@ impl Cluster<'_> {
                 steps += "start it on a new directory, where it prints the commands that replace it";
                 continue;
             };
-            (setup.node, setup.endpoints) = (node, serving.url());
+            setup.node = node;
+            setup.endpoints = serving.url();
             steps += &if serving.level.present == 0 { setup.replace_under_its_number() } else { setup.replace() };
         }
         steps + "."

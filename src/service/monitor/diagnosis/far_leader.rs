@@ -3,10 +3,12 @@
 use super::findings::{Finding, Severity};
 use super::{Member, Overview};
 
-/// A move must halve the round trip, and save this many milliseconds. Less may be a busy CPU.
+/// A better leader must halve the round trip to a quorum, and save at least this many milliseconds.
+/// A smaller difference may be due to a busy CPU.
 const GAIN_MS_MIN: f64 = 20.0;
 
-/// Load only adds to what the two ends measure. `None` if either direction of the link is busy.
+/// Returns the round trip between two members. Load only inflates a measurement, so the smaller of
+/// the two directions is used. Returns `None` if either direction is too busy to measure.
 fn distance_ms(one: &Member, other: &Member) -> Option<f64> {
     let measured = |from: &Member, to: &Member| {
         let distances = &from.status.as_ref()?.vitals.as_ref()?.reading.distances_ms;
@@ -23,7 +25,8 @@ pub(super) fn finding(overview: &Overview) -> Option<Finding> {
         distances.sort_by(f64::total_cmp);
         distances.get(overview.quorum().checked_sub(2)?).copied()
     };
-    // An unmeasured link counts against a move.
+    // Assume the worst case for a move: an unmeasured link is fast for the leader, and slow for a
+    // candidate.
     let leader = working().find(|voter| Some(voter.node) == overview.leader)?;
     let present_ms = to_quorum_ms(leader, 0.0)?;
     let leader = leader.node;

@@ -1,4 +1,5 @@
-//! The rules of a diagnosis: what counts as wrong, how bad it is, and what to do about it.
+//! The rules of a diagnosis, which turn the cluster's overview into findings with a severity and a
+//! remedy.
 
 use super::clusters::{self, Cluster, refuse_each_other};
 use super::status::{Expiry, Memory, Status, Vitals};
@@ -11,31 +12,33 @@ use paxos_runtime::tls::WARN_DAYS;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A certificate with fewer days is critical.
+/// A certificate that expires in fewer days than this is a critical finding.
 const CRITICAL_DAYS: u64 = 3;
-/// How many leaders may be lost in ten minutes. A planned hand-over does not count.
+/// The number of leaders that may be lost in ten minutes without a finding. Planned handovers do
+/// not count.
 const ELECTIONS_MAX: usize = 5;
-/// The time in which a node that has started connects to its peers, in seconds.
+/// The time that a node is given to connect to its peers after it starts, in seconds.
 const CONNECT_SECONDS: u64 = 5;
-/// A link is slow from this many milliseconds on, unless `resend_ms` expects more.
+/// The round trip from which a link counts as slow, in milliseconds, unless `resend_ms` is higher.
 const SLOW_LINK_MS: f64 = 100.0;
-/// A link is saturated if it is busy for more than this part of the time.
+/// A link is saturated if it is busy for more than this fraction of the time.
 const SATURATED: f64 = 0.8;
 
-/// The worst comes first.
+/// How serious a finding is. The most serious variant sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
     Critical,
     Warning,
-    /// It may be intended, and leaves the cluster healthy.
+    /// The condition may be intended, and the cluster still counts as healthy.
     Note,
 }
 
+/// One problem that a diagnosis has found, with its remedy.
 #[derive(Debug, Serialize)]
 pub struct Finding {
     pub severity: Severity,
-    /// Programs may rely on it. The texts are for people.
+    /// A stable identifier that programs may rely on. The other texts are for people.
     pub code: &'static str,
     pub nodes: Vec<u64>,
     pub title: String,
@@ -43,7 +46,11 @@ pub struct Finding {
     pub remedy: String,
 }
 
-/// The severity, the code and the remedy of a kind of finding. [`Rules::advise`] adds commands.
+/// A kind of finding: its severity, its code and its remedy. [`Rules::advise`] appends specific
+/// commands to the remedy.
+///
+/// Tests find the codes by searching this source for a severity that is followed by a string, so
+/// this type must stay a tuple.
 type Kind = (Severity, &'static str, &'static str);
 
 const NO_ANSWER: Kind = (
@@ -88,7 +95,7 @@ const DAMAGED: Kind = (Critical, "store_damaged", "Check its disk.");
 const RESTORING: Kind = (Critical, "restore_unfinished", "Wait if it is still running.");
 const FULL: Kind = (Critical, "store_full", "Free space on its file system.");
 const TOO_FULL: Kind =
-    (Critical, "store_full", "Free space on its file system, including room for the writes that it missed.");
+    (Critical, "store_full", "Free space on its file system, including enough for the writes that it missed.");
 const NO_MEMORY: Kind =
     (Critical, "memory_full", "Delete keys. Or give the node more memory, or a higher `--memory-max-mib`.");
 const ADMITS_EVERYBODY: Kind = (
@@ -128,7 +135,7 @@ const SLOW_DISK: Kind = (
      it: `kv member replace`.",
 );
 const RETENTION_LOST: Kind =
-    (Warning, "retention_not_kept", "Set a shorter retention, or give the history more room on every node.");
+    (Warning, "retention_not_kept", "Set a shorter retention, or give the history more space on every node.");
 const DISK_ERROR: Kind = (Warning, "disk_error", "Check the free space, the mount and the kernel's log.");
 const LAGGING: Kind = (
     Warning,
@@ -152,7 +159,8 @@ const LAST_DAYS: Kind = (Critical, "certificate", CERTIFICATE.2);
 const UNUSABLE_FILES: Kind = (
     Warning,
     "certificate_files",
-    "Put the right files back, and restart no node until then: only its memory has certificates that work.",
+    "Put the right files back, and restart no node until then: the working certificates exist only in the \
+     node's memory.",
 );
 const EVEN: Kind =
     (Warning, "even_voters", "Add a voter with `kv member add`, or take one out with `kv member remove`.");
@@ -181,7 +189,7 @@ const CLIENT_AT_PEER_PORT: Kind = (
 const IMPLICIT_LOGIN: Kind = (
     Warning,
     "implicit_certificate_login",
-    "Start the member with `--client-cert-auth=false` to demand passwords, or with `--client-cert-auth=true`.",
+    "Start the member with `--client-cert-auth=false` to require passwords, or with `--client-cert-auth=true`.",
 );
 const GATEWAY_LOGIN: Kind = (
     Note,
@@ -197,12 +205,13 @@ const FILES_ASIDE: Kind = (
 const UNCHECKED: Kind =
     (Note, "unchecked", "`node --version` there says why. Install a checked build, and use `--require-checked`.");
 
+/// Formats the name and the ID of the node's cluster.
 pub(super) fn cluster_of(status: &Status) -> String {
     format!("{:?} with ID {}", status.cluster, status.cluster_id.as_deref().unwrap_or("none"))
 }
 
-/// "node 0", or "nodes 0, 1 and 2".
-fn named(nodes: &[u64]) -> String {
+/// Formats a list of nodes, as in "node 0" or "nodes 0, 1 and 2".
+fn node_list(nodes: &[u64]) -> String {
     match nodes.iter().map(u64::to_string).collect::<Vec<_>>().as_slice() {
         [] => "no node".into(),
         [one] => format!("node {one}"),
@@ -214,15 +223,16 @@ fn joined(parts: impl IntoIterator<Item = String>) -> String {
     parts.into_iter().collect::<Vec<_>>().join("; ")
 }
 
+/// Applies the rules to an overview, and collects the findings.
 struct Rules<'a> {
     overview: &'a Overview,
     clusters: &'a [Cluster<'a>],
     found: Vec<Finding>,
 }
 
-/// The worst first. Among equals, a cause comes before its effects.
-pub(super) fn of(overview: &Overview) -> Vec<Finding> {
-    let clusters = &clusters::of(overview);
+/// Returns all findings, the most severe first. Within a severity, causes precede their effects.
+pub(super) fn collect(overview: &Overview) -> Vec<Finding> {
+    let clusters = &clusters::group_nodes(overview);
     let mut rules = Rules { overview, clusters, found: Vec::new() };
     rules.other_clusters();
     rules.two_leaders();
@@ -264,12 +274,13 @@ impl Rules<'_> {
         self.found.push(Finding { severity, code, nodes: nodes.to_vec(), title, detail, remedy: remedy.into() });
     }
 
-    /// Adds sentences to the remedy of the last finding.
+    /// Appends `sentences` to the remedy of the most recently added finding.
     fn advise(&mut self, sentences: &str) {
         self.found.last_mut().into_iter().for_each(|finding| finding.remedy += &format!(" {sentences}"));
     }
 
-    /// Names the node from which to recover. Slots of different clusters cannot be compared.
+    /// Advises a recovery from the most up-to-date node. If there are several clusters, asks the
+    /// operator to choose one first, since their slots cannot be compared.
     fn advise_recovery(&mut self) {
         let best = self.overview.statuses().filter(|it| it.applied > 0).max_by_key(|it| (it.applied, it.takes_part()));
         if self.clusters.len() > 1 {
@@ -288,7 +299,7 @@ impl Rules<'_> {
         }
     }
 
-    /// Whether a node of another cluster runs in the place of this member.
+    /// Returns whether a node of another cluster is running at the address of member `node`.
     fn is_displaced(&self, node: u64) -> bool {
         let rpc = self.overview.statuses().flat_map(|it| &it.members).find(|it| it.node == node).map(|it| &it.rpc);
         let is_there = |(_, it): &(String, Status)| it.fenced.is_some() && Some(&it.setup().rpc) == rpc;
@@ -296,15 +307,17 @@ impl Rules<'_> {
             || self.overview.answered.iter().any(is_there)
     }
 
-    /// One finding for all members of which `holds` is true. Their names follow the `title`.
+    /// Adds one finding for all members whose status satisfies `holds`, if there are any. The list
+    /// of these nodes is appended to `title`.
     fn add_where(&mut self, kind: Kind, title: &str, detail: &str, holds: impl Fn(&Status) -> bool) {
         let nodes: Vec<u64> = self.overview.statuses().filter(|it| holds(it)).map(|it| it.node).collect();
         if !nodes.is_empty() {
-            self.add(kind, &nodes, format!("{title} {}", named(&nodes)), detail);
+            self.add(kind, &nodes, format!("{title} {}", node_list(&nodes)), detail);
         }
     }
 
-    /// Beside the only cluster that serves, the other nodes are at fault, and not that cluster.
+    /// Reports nodes of different clusters. If only one of the clusters serves, the finding blames
+    /// the other nodes.
     fn other_clusters(&mut self) {
         let all = self.clusters;
         let Some((first, rest @ [second, ..])) = all.split_first() else { return };
@@ -320,7 +333,9 @@ impl Rules<'_> {
         let (kind, title) = match nodes.is_empty() {
             _ if !first.serves() || second.serves() => (TWO_CLUSTERS, title),
             true => (STRANGER, format!("a node of another cluster runs at {}", clusters::addresses(rest))),
-            false => (TWO_CLUSTERS, format!("the serving cluster differs from the one stored at {}", named(&nodes))),
+            false => {
+                (TWO_CLUSTERS, format!("the serving cluster differs from the one stored at {}", node_list(&nodes)))
+            }
         };
         self.add(kind, &nodes, title, detail);
         self.advise(&format!("Compare their keys: {}.", joined(all.iter().map(Cluster::show_keys))));
@@ -332,7 +347,7 @@ impl Rules<'_> {
     fn two_leaders(&mut self) {
         let all = &self.overview.answered;
         let leaders = all.iter().filter(|(_, status)| status.leads());
-        // One node may answer at two addresses.
+        // Compare node numbers and members, because the same node may respond at two addresses.
         let has_rival = |one: &Status| {
             leaders.clone().any(|(_, it)| it.may_be_with(one) && (it.node, &it.members) != (one.node, &one.members))
         };
@@ -382,12 +397,13 @@ impl Rules<'_> {
         let fenced = overview.voters().flat_map(|it| &it.status).filter(|it| it.fenced.is_some()).count();
         for (_, status) in overview.answered.iter().filter(|(_, it)| !it.removed && !it.memory.stays_out) {
             let rpc = status.setup().rpc;
-            // One node may answer at two addresses.
+            // Report each node once, even if it responds at two addresses.
             let Some(why) = status.fenced.as_ref().filter(|_| seen.insert((status.node, rpc.clone()))) else {
                 continue;
             };
             let why = why.replace(MEMBER_URL, &url);
-            // A wiped member may take itself for another number.
+            // A member whose disk was wiped may report a wrong node number, so look it up by its
+            // address.
             let mut members = overview.statuses().filter(|it| it.serves()).flat_map(|it| &it.members);
             let works = |node: &u64| overview.statuses().any(|it| it.node == *node && it.serves());
             let node = members.find(|it| it.rpc == rpc && !works(&it.node)).map(|it| it.node);
@@ -396,7 +412,8 @@ impl Rules<'_> {
                 None => {
                     self.add(FENCED_STRANGER, &[], format!("the node at {rpc} is not a member, and is fenced"), why)
                 }
-                // New nodes that wait for `node init` have nothing to lose.
+                // New nodes that wait for `node init` have no data to lose, so they get the
+                // ordinary advice.
                 Some(node) if status.applied > 0 && fenced >= overview.quorum() => {
                     self.add(QUORUM_FENCED, &[node], format!("node {node} is fenced"), why);
                     self.advise_recovery();
@@ -406,6 +423,8 @@ impl Rules<'_> {
         }
     }
 
+    /// Checks one node's disk space, memory and files, and the peers whose data directories it
+    /// refuses.
     fn store(&mut self, status: &Status) {
         let node = status.node;
         let kv = format!("kv --endpoint {}", word(&status.url()));
@@ -420,7 +439,7 @@ impl Rules<'_> {
             ));
         }
         if status.too_full_to_vote {
-            let why = "it does not vote, because its disk has no room for the writes that it missed";
+            let why = "it does not vote, because its disk has no space for the writes that it missed";
             self.add(TOO_FULL, &[node], format!("node {node} is out of space"), why);
         } else if status.full {
             self.add(
@@ -447,14 +466,15 @@ impl Rules<'_> {
         } else if status.memory.full {
             let mib = |bytes: Option<u64>| bytes.map_or("?".into(), |bytes| (bytes >> 20).to_string());
             let Memory { used_bytes, quota_bytes, data_bytes, data_limit_bytes, .. } = status.memory;
-            let [used, quota, data, most] = [used_bytes, Some(quota_bytes), data_bytes, data_limit_bytes].map(mib);
+            let [used, quota, data, limit] = [used_bytes, Some(quota_bytes), data_bytes, data_limit_bytes].map(mib);
             let mut why = format!("it rejects puts, but serves reads and deletes. It uses {used} of {quota} MiB");
             if data_limit_bytes.is_some() {
-                why += &format!(", and the data takes {data} of the {most} MiB that a majority can hold");
+                why += &format!(", and the data takes {data} of the {limit} MiB that a majority can hold");
             }
             self.add(NO_MEMORY, &[node], format!("node {node} is out of memory"), why);
         }
-        // A fenced node's opinion of its peers is that of a wrong disk.
+        // Ignore the refusals of a fenced or displaced node, since they are based on the wrong data
+        // directory.
         let is_credible = status.takes_part() && !self.is_displaced(node);
         for peer in status.refuses.iter().filter(|_| is_credible) {
             let has_other_finding = |it: &Status| !it.takes_part() || refuse_each_other(status, it);
@@ -470,7 +490,8 @@ impl Rules<'_> {
                 );
             }
         }
-        let (Some(vitals), limit) = (&status.vitals, in_ms(SLOW_SYNC)) else { return };
+        let Some(vitals) = &status.vitals else { return };
+        let limit = in_ms(SLOW_SYNC);
         if let Some(why) = &vitals.reading.damage {
             self.add(DAMAGED, &[node], format!("node {node} has damaged files"), why);
             self.advise(&format!(
@@ -506,6 +527,7 @@ impl Rules<'_> {
         }
     }
 
+    /// Checks that a member responds, is in contact with the leader, and does not lag.
     fn contact(&mut self, member: &Member) {
         let Member { node, ref address, .. } = *member;
         if self.is_displaced(node) {
@@ -542,6 +564,7 @@ impl Rules<'_> {
         }
     }
 
+    /// Checks that a member has a connection from each peer that has had time to connect.
     fn links(&mut self, member: &Member, vitals: &Vitals) {
         let node = member.node;
         let is_settled = |it: &Member| {
@@ -553,12 +576,13 @@ impl Rules<'_> {
             self.overview.members.iter().filter(|peer| is_settled(member) && is_settled(peer)).map(|it| it.node);
         let missing: Vec<u64> = peers.filter(|peer| *peer != node && !vitals.connected.contains(peer)).collect();
         if !missing.is_empty() {
-            let title = format!("node {node} has no connection from {}", named(&missing));
+            let title = format!("node {node} has no connection from {}", node_list(&missing));
             self.add((Warning, "broken_link", CUT_OFF.2), &[node], title, "the next election may need this link");
         }
     }
 
-    /// The measured links between members that answer or are in contact: from, to, and the reading.
+    /// Returns the measured links between members that respond or are in contact, as `(from, to,
+    /// reading)`.
     fn measured_links(&self) -> Vec<(u64, u64, LinkReading)> {
         let peers = || self.overview.members.iter().filter(|it| it.in_contact || it.status.is_some());
         let pairs = self.overview.statuses().flat_map(|from| peers().map(move |to| (from, to.node)));
@@ -576,7 +600,8 @@ impl Rules<'_> {
         }
     }
 
-    /// Long round trips that no warning names yet, as between followers or in an idle cluster.
+    /// Reports long round trips as a note, unless there already is a finding about a slow link.
+    /// This covers links between followers, and idle clusters.
     fn distant_links(&mut self) {
         let mut links = self.measured_links();
         links.retain(|(.., link)| link.round_trip_ms >= SLOW_LINK_MS);
@@ -588,12 +613,14 @@ impl Rules<'_> {
         }
     }
 
+    /// Reports followers that answer the leader slowly. If all of several followers do, blames the
+    /// leader's network.
     fn slow_links(&mut self) {
         let Some(Status { node: leader, vitals: Some(vitals), .. }) = self.overview.at_leader() else { return };
         let limit = SLOW_LINK_MS.max(vitals.reading.resend_ms);
         let peers = self.overview.members.iter().filter(|it| it.in_contact && it.node != *leader);
         let slow_trip = |peer: &Member| {
-            // An answer may wait for two syncs.
+            // Allow for two disk syncs, which a follower's answer may have to wait for.
             let syncs = 2.0 * peer.status.as_ref()?.vitals.as_ref()?.reading.sync_ms?;
             Some((peer.node, peer.round_trip_ms.filter(|trip| *trip >= syncs + limit)?))
         };
@@ -602,7 +629,7 @@ impl Rules<'_> {
             if slow.len() > 1 && slow.len() == peers.count() { vec![*leader] } else { slow.keys().copied().collect() };
         if !nodes.is_empty() {
             let each = slow.iter().map(|(node, trip)| format!("node {node} answers the leader after {trip:.0} ms"));
-            self.add(SLOW_LINK, &nodes, format!("the network of {} is slow", named(&nodes)), joined(each));
+            self.add(SLOW_LINK, &nodes, format!("the network of {} is slow", node_list(&nodes)), joined(each));
         }
     }
 
@@ -619,10 +646,10 @@ impl Rules<'_> {
     }
 
     fn security(&mut self) {
-        let mut ending = BTreeMap::<_, Vec<u64>>::new();
+        let mut expiring = BTreeMap::<_, Vec<u64>>::new();
         for status in self.overview.statuses() {
             if let Some(Vitals { certificate: Some(Expiry { days: days @ ..=WARN_DAYS, file }), .. }) = &status.vitals {
-                ending.entry((*days, file)).or_default().push(status.node);
+                expiring.entry((*days, file)).or_default().push(status.node);
             }
             if let Some(Vitals { certificate_error: Some(why), .. }) = &status.vitals {
                 self.add(
@@ -633,14 +660,14 @@ impl Rules<'_> {
                 );
             }
         }
-        for ((days, file), nodes) in ending {
+        for ((days, file), nodes) in expiring {
             let kind = if days < CRITICAL_DAYS { LAST_DAYS } else { CERTIFICATE };
             let when = match days {
                 0 => "has expired, or expires within a day".into(),
                 1 => "expires in 1 day".into(),
                 _ => format!("expires in {days} days"),
             };
-            let title = format!("a certificate of {} {when}", named(&nodes));
+            let title = format!("a certificate of {} {when}", node_list(&nodes));
             let setup = self.overview.statuses().find(|it| it.node == nodes[0]).map(Status::setup).unwrap_or_default();
             if setup.is_etcd() {
                 let flag = if file == "certificate" { "cert-file" } else { "trusted-ca-file" };
@@ -660,7 +687,7 @@ impl Rules<'_> {
             });
         }
         let exposed_without = |has: fn(&Vitals) -> bool| {
-            // A fenced node serves no keys, and on an empty disk it knows no users.
+            // Skip fenced nodes: they serve no keys, and with an empty disk they know no users.
             move |it: &Status| it.takes_part() && it.vitals.as_ref().is_some_and(|it| it.exposed && !has(it))
         };
         self.add_where(
@@ -688,7 +715,7 @@ impl Rules<'_> {
             "etcd 3.5 serves clients there, but this node has refused the request",
             |it| it.vitals.as_ref().is_some_and(|it| it.client_at_peer_port),
         );
-        // Until users are enforced, a login grants nothing.
+        // This is only a note until users are enforced, since a login grants nothing before that.
         for (severity, users) in [(IMPLICIT_LOGIN.0, true), (Note, false)] {
             self.add_where(
                 (severity, IMPLICIT_LOGIN.1, IMPLICIT_LOGIN.2),
@@ -731,7 +758,7 @@ impl Rules<'_> {
         {
             let each = versions.iter().map(|(version, supported)| {
                 let same = all().filter(|it| (&it.version, it.level.supported) == (*version, *supported));
-                let nodes = named(&same.map(|it| it.node).collect::<Vec<_>>());
+                let nodes = node_list(&same.map(|it| it.node).collect::<Vec<_>>());
                 let version =
                     if version.is_empty() { "the first release".into() } else { format!("version {version}") };
                 format!("{version} at {nodes} supports level {supported}")

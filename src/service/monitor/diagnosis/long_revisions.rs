@@ -1,11 +1,12 @@
-//! Finds revisions that some of etcd's clients cannot hold.
+//! Finds revisions that are too long for some etcd clients to represent exactly.
 
 use super::Overview;
 use super::findings::{Finding, Severity};
 use paxos_model::mvcc::RevisionJump;
 
 pub(super) fn finding(overview: &Overview) -> Option<Finding> {
-    // Under `node`, every restore gives such a revision by default.
+    // Check only `paxos-etcd`: with the `node` binary, every restore produces such a revision by
+    // default.
     let of_etcd = overview.statuses().filter(|status| status.setup().is_etcd());
     let revision = of_etcd.filter_map(|status| status.revision).max()?;
     (revision >= RevisionJump::SHORT_END).then(|| Finding {

@@ -1,7 +1,8 @@
-//! Says what is wrong with a cluster, from the status of each node. `kv doctor` and the console
-//! differ only in who asks the nodes.
+//! Diagnoses a cluster from the statuses of its nodes. `kv doctor` and the web console share this
+//! code, and differ only in who queries the nodes.
 //!
-//! This file merges the answers into one overview, which `findings.rs` judges. Both are pure.
+//! This file merges the nodes' responses into one overview, and `findings.rs` checks that overview.
+//! Neither does any I/O.
 
 mod clusters;
 mod far_leader;
@@ -25,22 +26,24 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 const EVENTS_MAX: usize = 40;
-/// The time after an election or a start in which the leader need not have heard its follower.
+/// For this long after an election or a follower's start, the follower counts as in contact even if
+/// the leader has not heard from it.
 const GRACE_MS: u64 = 2000;
-/// A leader of a release does not say what it had decided earlier. Then so many slots are a lag.
+/// A follower lags if it is this many slots behind. Used only if the leader runs an older release,
+/// which does not report how far it had decided earlier.
 const LAG_SLOTS: u64 = 10_000;
 
-/// What a node has answered, or why it has not.
+/// One node's response to a status request, or the reason why there is none.
 pub struct Answer {
-    /// The node that should be at the address, if that is known.
+    /// The node that is expected at the address, if known.
     pub node: Option<u64>,
     pub address: String,
     pub status: Result<Value, String>,
 }
 
-/// Asks for a status with `get`, which takes a path.
+/// Requests a node's status by calling `get` with the HTTP path.
 pub fn ask(get: impl Fn(&str) -> Result<Value, String>) -> Result<Value, String> {
-    // A node of a release refuses the parameter by its name.
+    // Older releases reject the `vitals` parameter and name it in their error. Retry without it.
     get("/status?vitals=true").or_else(|why| if why.contains("vitals") { get("/status") } else { Err(why) })
 }
 
@@ -65,7 +68,7 @@ struct Member {
     node: u64,
     address: String,
     votes: bool,
-    /// Whether it leads, or it and the leader hear each other.
+    /// Whether the member is the leader, or it and the leader hear from each other.
     in_contact: bool,
     lags: bool,
     lag_slots: Option<u64>,
@@ -75,18 +78,19 @@ struct Member {
     error: Option<String>,
 }
 
-/// The answers, put together.
+/// The responses of all nodes, merged into one view of the cluster.
 struct Overview {
-    /// With their addresses, also those of other clusters and of removed nodes.
+    /// Every status with the address that returned it, including those of other clusters and of
+    /// removed nodes.
     answered: Vec<(String, Status)>,
-    /// Addresses without an answer that belong to no known member, and why.
+    /// The addresses that did not respond and belong to no known member, each with its error.
     unknown: Vec<(String, String)>,
     leader: Option<u64>,
     members: Vec<Member>,
 }
 
 impl Overview {
-    fn of(answers: Vec<Answer>) -> Overview {
+    fn from_answers(answers: Vec<Answer>) -> Overview {
         let mut answered = Vec::new();
         let mut errors = Vec::new();
         for Answer { node, address, status } in answers {
@@ -95,7 +99,8 @@ impl Overview {
             };
             match status.and_then(read) {
                 Ok(status) => {
-                    // It counts only if no answer turns out to be that of the member.
+                    // This error is shown only if no response turns out to come from the expected
+                    // member.
                     let why =
                         format!("node {} of the cluster {} answers there", status.node, findings::cluster_of(&status));
                     errors.extend(node.map(|_| (node, address.clone(), why)));
@@ -105,27 +110,41 @@ impl Overview {
             }
         }
         let all = || answered.iter().map(|(_, status)| status);
-        let size = |of: &Status| all().filter(|it| it.cluster_id == of.cluster_id && it.cluster == of.cluster).count();
-        let serves =
-            |of: &Status| all().any(|it| it.serves() && it.cluster_id == of.cluster_id && it.cluster == of.cluster);
-        // The members are as the best informed node of the largest cluster that serves has them.
+        let cluster_size =
+            |peer: &Status| all().filter(|it| it.cluster_id == peer.cluster_id && it.cluster == peer.cluster).count();
+        let cluster_serves = |peer: &Status| {
+            all().any(|it| it.serves() && it.cluster_id == peer.cluster_id && it.cluster == peer.cluster)
+        };
+        // Take the member list from the most up-to-date node of the largest cluster that serves.
         let best = all().max_by_key(|it| {
-            (it.takes_part(), !it.members.is_empty(), serves(it), it.cluster_id.is_some(), size(it), it.applied)
+            (
+                it.takes_part(),
+                !it.members.is_empty(),
+                cluster_serves(it),
+                it.cluster_id.is_some(),
+                cluster_size(it),
+                it.applied,
+            )
         });
-        let own = || all().filter(|it| best.is_some_and(|best| best.may_be_with(it)));
-        let status_of = |node| own().filter(|it| it.node == node).max_by_key(|it| it.takes_part());
-        let led = own()
+        let same_cluster = || all().filter(|it| best.is_some_and(|best| best.may_be_with(it)));
+        let status_of = |node| same_cluster().filter(|it| it.node == node).max_by_key(|it| it.takes_part());
+        let with_leader = same_cluster()
             .filter(|it| it.takes_part() && it.leader.is_some_and(|node| status_of(node).is_none_or(Status::leads)));
-        let leader = led.max_by_key(|it| it.promised()).and_then(|it| it.leader);
+        let leader = with_leader.max_by_key(|it| it.promised()).and_then(|it| it.leader);
         let at_leader = leader.and_then(status_of);
-        let due = at_leader.map_or(0, |it| {
+        let expected_applied = at_leader.map_or(0, |it| {
             it.vitals.as_ref().map_or(it.decided.saturating_sub(LAG_SLOTS), |vitals| vitals.reading.decided_earlier)
         });
         let allowance_ms = at_leader.map_or(0, |it| it.allowance_ms);
         let grace_ms = GRACE_MS.saturating_add(allowance_ms);
-        // In a cluster that is this slow, a window of slots may still be on its way.
-        let due = if u128::from(allowance_ms) > LAG_TIME.as_millis() { due.saturating_sub(WINDOW_MAX) } else { due };
-        let decided = own().map(|it| it.decided).max().unwrap_or(0);
+        // In a cluster this slow, a whole window of slots may still be in transit without being a
+        // lag.
+        let expected_applied = if u128::from(allowance_ms) > LAG_TIME.as_millis() {
+            expected_applied.saturating_sub(WINDOW_MAX)
+        } else {
+            expected_applied
+        };
+        let decided = same_cluster().map(|it| it.decided).max().unwrap_or(0);
         let member = |listed: &status::Member| {
             let node = listed.node;
             let status = status_of(listed.node);
@@ -137,22 +156,23 @@ impl Overview {
                         vitals.reading.events.iter().any(|it| it.kind == EventKind::Elected && it.ms_ago < grace_ms);
                     match status {
                         Some(status) => is_recent || is_new || status.uptime_seconds < grace_ms / 1000,
-                        // A process that has ended has closed its connection.
+                        // A process that has exited was heard recently, but its connection is
+                        // closed.
                         None => is_recent && vitals.connected.contains(&node),
                     }
                 }
                 _ => status.is_some(),
             };
             let follows = leader.is_some() && status.is_none_or(|it| it.takes_part() && it.leader == leader);
-            let why = errors.iter().find(|(of, ..)| *of == Some(node)).map(|(.., why)| why.clone());
+            let why = errors.iter().find(|(failed_node, ..)| *failed_node == Some(node)).map(|(.., why)| why.clone());
             Member {
                 node,
                 address: listed.store.clone(),
                 votes: listed.votes.unwrap_or(true),
                 in_contact: leader == Some(node) || is_heard && follows,
-                lags: status.is_some_and(|it| it.applied < due),
+                lags: status.is_some_and(|it| it.applied < expected_applied),
                 lag_slots: status.map(|it| decided.saturating_sub(it.applied)),
-                heard_ms_ago: own().filter_map(|it| Some(it.contact(node)?.heard_ms_ago)).min(),
+                heard_ms_ago: same_cluster().filter_map(|it| Some(it.contact(node)?.heard_ms_ago)).min(),
                 round_trip_ms: contact
                     .filter(|_| is_heard)
                     .and_then(|contact| contact.heartbeat_ms.or(contact.round_trip_ms)),
@@ -174,7 +194,7 @@ impl Overview {
         self.members.iter().filter_map(|member| member.status.as_ref())
     }
 
-    /// Whether any node answers that is neither fenced nor removed.
+    /// Returns whether any responding node is neither fenced nor removed.
     fn has_active_node(&self) -> bool {
         self.answered.iter().any(|(_, status)| status.takes_part())
     }
@@ -183,7 +203,8 @@ impl Overview {
         self.statuses().find(|status| Some(status.node) == self.leader)
     }
 
-    /// Only the leader knows whether a node works that does not answer.
+    /// Returns whether there is a leader, but its status is missing. Only the leader knows whether
+    /// a member that does not respond is still working.
     fn misses_leader(&self) -> bool {
         self.leader.is_some() && self.at_leader().is_none()
     }
@@ -193,14 +214,16 @@ impl Overview {
         voters - Configuration::of_voters(voters).may_fail()
     }
 
-    /// `None` without a leader. A leader that has no quorum steps down by itself.
+    /// Returns how many more voters may fail, or `None` if there is no leader. A leader without a
+    /// quorum steps down by itself.
     fn survives(&self) -> Option<usize> {
         let can_store = |node: u64| !self.statuses().any(|it| it.node == node && it.too_full_to_vote);
         let working = self.voters().filter(|voter| voter.in_contact && !voter.lags && can_store(voter.node)).count();
         self.leader.map(|_| working.saturating_sub(self.quorum()))
     }
 
-    /// The newest first. Each has the time at which the first node saw it.
+    /// Returns the recent events of all nodes, newest first. An event that several nodes saw has
+    /// the earliest of their times.
     fn events(&self) -> Vec<Event> {
         let mut events = Vec::new();
         for Status { node, vitals, uptime_seconds, .. } in self.statuses() {
@@ -216,32 +239,34 @@ impl Overview {
 }
 
 impl Diagnosis {
-    pub fn of(answers: Vec<Answer>) -> Diagnosis {
+    /// Diagnoses the cluster from the nodes' `answers`.
+    pub fn from_answers(answers: Vec<Answer>) -> Diagnosis {
         Diagnosis::accepting(answers, &[])
     }
 
-    /// Findings with one of these `codes` come last, and leave the cluster healthy.
+    /// Diagnoses the cluster, but accepts the findings with one of these `codes`: they are listed
+    /// last, and do not make the cluster unhealthy.
     pub fn accepting(answers: Vec<Answer>, codes: &[&str]) -> Diagnosis {
-        let overview = Overview::of(answers);
+        let overview = Overview::from_answers(answers);
         let survives = overview.survives();
         let events = overview.events();
-        let mut findings = findings::of(&overview);
+        let mut findings = findings::collect(&overview);
         let is_accepted = |finding: &Finding| codes.contains(&finding.code);
         findings.sort_by_key(is_accepted);
         let accepted = findings.iter().filter(|it| is_accepted(it)).map(|it| it.code).collect();
-        let troubles = findings.iter().filter(|it| it.severity != Severity::Note && !is_accepted(it)).count();
+        let problems = findings.iter().filter(|it| it.severity != Severity::Note && !is_accepted(it)).count();
         let all_checked = overview.statuses().all(|status| status.protocol.checked);
         let all_answer = overview.statuses().count() == overview.members.len().max(1);
         let checked = (all_answer || !all_checked).then_some(all_checked);
-        let health = match troubles {
+        let health = match problems {
             0 => "Healthy".into(),
-            _ if findings[..troubles].iter().all(|it| it.code == "stranger") => {
+            _ if findings[..problems].iter().all(|it| it.code == "stranger") => {
                 format!("Serves, but {}", findings[0].title)
             }
             1 => format!("Not healthy: {}", findings[0].title),
-            _ => format!("Not healthy: {} (and {} more)", findings[0].title, troubles - 1),
+            _ => format!("Not healthy: {} (and {} more)", findings[0].title, problems - 1),
         };
-        let reserve = match survives {
+        let fault_tolerance = match survives {
             _ if overview.misses_leader() => "Only the leader knows how many failures it survives".into(),
             None if all_answer => "Serves no writes".into(),
             None => "No node that answers serves writes".into(),
@@ -255,10 +280,10 @@ impl Diagnosis {
             None => "All nodes that answer run",
         };
         let summary = match overview.statuses().find(|status| status.takes_part()) {
-            Some(_) => format!("{health}. {reserve}. {protocol} the checked protocol."),
+            Some(_) => format!("{health}. {fault_tolerance}. {protocol} the checked protocol."),
             None => format!("{health}."),
         };
         let Overview { leader, members, .. } = overview;
-        Diagnosis { healthy: troubles == 0, summary, findings, survives, checked, leader, members, events, accepted }
+        Diagnosis { healthy: problems == 0, summary, findings, survives, checked, leader, members, events, accepted }
     }
 }

@@ -1,4 +1,5 @@
-//! Once a replacement has begun, the remedy is to finish it, and not to begin another.
+//! Adjusts remedies while a member is being replaced: the operator should finish that replacement,
+//! not start another one.
 
 use super::Overview;
 use super::findings::Finding;
@@ -19,11 +20,12 @@ pub(super) fn revise(overview: &Overview, findings: &mut [Finding]) {
                  printed for it. If it is already running, read its log. To give up, run `kv member remove {new}`."
             )
         };
-        let is_meant =
+        let is_affected =
             |it: &&mut Finding| CODES.contains(&it.code) && (it.nodes == [old] || it.nodes == [new] && !has_started);
-        for finding in findings.iter_mut().filter(is_meant) {
+        for finding in findings.iter_mut().filter(is_affected) {
             finding.remedy = format!("Node {new} is replacing node {old}. {next}");
-            // A fenced node has not heard of it, and adds its own advice to the cause.
+            // Keep only the cause. A fenced node does not know of the replacement, and appends its
+            // own outdated advice.
             if finding.code != "silent"
                 && let Some(end) = finding.detail.find(". ")
             {

@@ -1,4 +1,4 @@
-//! The finding about a member that has less memory than the data needs.
+//! Finds members that have less memory than the data needs.
 
 use super::status::Status;
 use super::{Finding, Overview, Severity};
@@ -17,7 +17,7 @@ pub(super) fn finding(overview: &Overview, status: &Status) -> Option<Finding> {
     };
     let mut detail = format!("{effect}. Its quota is {} MiB", memory.quota_bytes >> 20);
     if let Some(bytes) = overview.statuses().filter_map(|it| it.memory.quota_needed_bytes).max() {
-        detail += &format!(", and the data needs one of at least {} MiB", (bytes >> 20) + 1);
+        detail += &format!(", and the data needs a quota of at least {} MiB", (bytes >> 20) + 1);
     }
     let title = format!("node {node} has too little memory for the data");
     Some(Finding { severity, code: "memory_too_small", nodes: vec![node], title, detail, remedy: REMEDY.into() })

@@ -1,4 +1,5 @@
-//! What a diagnosis reads of a node's status. Nodes of a release leave much of it out.
+//! The parts of a node's `/status` response that a diagnosis reads. Older releases omit many of the
+//! fields.
 
 use paxos_runtime::advice::Setup;
 use paxos_runtime::node::vitals::{Contact, Reading};
@@ -61,10 +62,10 @@ pub(super) struct Refusal {
     pub(super) why: String,
 }
 
-/// What tells the cluster of one node from another.
+/// A short description of a node, with enough data to distinguish its cluster from others.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Sketch {
-    /// The node's address for peers.
+    /// The node's peer address.
     pub(super) address: String,
     pub(super) cluster_id: Option<String>,
     revision: Option<i64>,
@@ -72,6 +73,7 @@ pub(super) struct Sketch {
 }
 
 impl Sketch {
+    /// Formats the cluster ID, the revision and the number of keys.
     pub(super) fn data(&self) -> String {
         let mut text = format!("cluster ID {}", self.cluster_id.as_deref().unwrap_or("none"));
         text.extend(self.revision.map(|revision| format!(", revision {revision}")));
@@ -80,7 +82,8 @@ impl Sketch {
     }
 }
 
-/// The field `vitals` of a status. `docs/reference/diagnosis.md` describes its fields.
+/// The health samples in the `vitals` field of a status. `docs/reference/diagnosis.md` describes
+/// the fields.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Vitals {
@@ -95,7 +98,7 @@ pub(crate) struct Vitals {
     pub(crate) takes_certificates: bool,
     pub(crate) demands_certificates: bool,
     pub(crate) implicit_certificate_login: bool,
-    /// Whether a client has called its port for peers since its start.
+    /// Whether a client has connected to the node's peer port since the node started.
     #[serde(default)]
     pub(crate) client_at_peer_port: bool,
     pub(crate) gateway_certificate_login: bool,
@@ -106,20 +109,22 @@ pub(crate) struct Vitals {
     pub(crate) traffic: Traffic,
 }
 
+/// The certificate that expires first: the days that are left, and which file it is in.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Expiry {
     pub(crate) days: u64,
     pub(crate) file: String,
 }
 
-/// A learner that `kv member replace` has added, and the member whose place it is to take.
+/// A learner that `kv member replace` has added (`new`), and the member that it will replace
+/// (`old`).
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Replacement {
     pub(crate) old: u64,
     pub(crate) new: u64,
 }
 
-/// Sums over the requests that a node has answered in its `uptime_ms`.
+/// Totals over the requests that a node has answered since it started, `uptime_ms` ago.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Traffic {
     pub(crate) uptime_ms: u64,
@@ -133,6 +138,7 @@ impl Status {
         self.role == "leader" && self.takes_part()
     }
 
+    /// Returns whether the node is neither removed nor fenced.
     pub(super) fn takes_part(&self) -> bool {
         !self.removed && self.fenced.is_none()
     }
@@ -145,7 +151,8 @@ impl Status {
         self.members.iter().find(|member| member.node == self.node)
     }
 
-    /// Releases up to 0.4.0 tell it only by their advice.
+    /// Returns whether the operator can lift the node's fence. Releases up to 0.4.0 do not report
+    /// this, so it is inferred from the text of their advice.
     pub(super) fn can_unfence(&self) -> bool {
         let reported = self.vitals.as_ref().and_then(|it| it.can_unfence);
         reported.unwrap_or_else(|| self.fenced.as_ref().is_some_and(|why| why.contains("--force`")))
@@ -159,7 +166,7 @@ impl Status {
         })
     }
 
-    /// Its URL for clients.
+    /// Returns the node's client URL.
     pub(super) fn url(&self) -> String {
         self.setup().url_of(self.as_member().map_or("HOST:PORT", |it| &it.store))
     }
@@ -169,7 +176,7 @@ impl Status {
         Sketch { address: self.setup().rpc, cluster_id: self.cluster_id.clone(), revision: self.revision, keys }
     }
 
-    /// The round and the node of its ballot.
+    /// Returns the node's promised ballot as `[round, node]`, which sorts in ballot order.
     pub(super) fn promised(&self) -> Vec<u64> {
         self.ballot.split('.').filter_map(|number| number.parse().ok()).collect()
     }
@@ -178,14 +185,15 @@ impl Status {
         self.vitals.as_ref()?.reading.peers.iter().find(|contact| contact.node == peer)
     }
 
-    /// A node that has applied nothing has no ID yet.
+    /// Returns whether both nodes may belong to the same cluster. A node that has applied nothing
+    /// has no cluster ID yet, and matches any ID.
     pub(super) fn may_be_with(&self, other: &Status) -> bool {
         self.cluster == other.cluster
             && self.cluster_id.as_ref().zip(other.cluster_id.as_ref()).is_none_or(|(a, b)| a == b)
     }
 }
 
-/// The memory of a node. `docs/reference/diagnosis.md` describes the fields.
+/// The memory usage of a node. `docs/reference/diagnosis.md` describes the fields.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Memory {

@@ -1,7 +1,10 @@
+//! Tests the rules of the diagnosis on simulated statuses.
+
 use super::*;
 use serde_json::json;
 
-/// Node 0 leads. `fault` changes the statuses; one that is `null` stands for no answer.
+/// Diagnoses a healthy cluster of `count` nodes, led by node 0, after `fault` has modified their
+/// statuses. A `null` status means that the node does not respond.
 fn diagnose(count: u64, fault: impl Fn(&mut [Value])) -> Diagnosis {
     let each = |of: fn(u64) -> Value| (0..count).map(of).collect::<Vec<_>>();
     let status = |node| {
@@ -22,7 +25,7 @@ fn diagnose(count: u64, fault: impl Fn(&mut [Value])) -> Diagnosis {
         let status = if status.is_null() { Err("refused".into()) } else { Ok(status) };
         Answer { node: Some(node), address: format!("host{node}"), status }
     };
-    Diagnosis::of((0..).zip(statuses).map(answer).collect())
+    Diagnosis::from_answers((0..).zip(statuses).map(answer).collect())
 }
 
 fn codes(diagnosis: &Diagnosis) -> String {
@@ -32,7 +35,7 @@ fn codes(diagnosis: &Diagnosis) -> String {
 #[test]
 fn each_fault_has_its_finding_and_no_other() {
     let loss = |round| json!({"ms_ago": 2, "kind": "leader_lost", "ballot": format!("{round}.0"), "text": ""});
-    // These push the losses out of the list that is shown.
+    // These newer events push the leader losses out of the displayed list.
     let newer = (0..EVENTS_MAX).map(|number| json!({"ms_ago": 1, "kind": "unknown", "text": number.to_string()}));
     let losses = |count: u32| (0..count).map(loss).chain(newer.clone()).collect::<Value>();
     for (node, path, value, wanted, survives) in [
@@ -73,7 +76,7 @@ fn each_fault_has_its_finding_and_no_other() {
 }
 
 #[test]
-fn of_nodes_that_refuse_each_other_the_one_outside_the_quorum_is_named() {
+fn when_nodes_refuse_each_other_the_one_outside_the_quorum_is_blamed() {
     let refusal = |node: u64| json!([{"node": node, "why": ""}]);
     let named = |by_leader: Value| {
         let found = diagnose(3, |all| {
@@ -94,7 +97,7 @@ fn a_refusal_by_a_fenced_node_or_of_a_former_member_is_no_finding() {
 }
 
 #[test]
-fn a_fenced_majority_with_data_is_not_to_be_erased() {
+fn the_remedy_warns_against_erasing_a_fenced_majority_with_data() {
     for (fenced, applied, warns) in [(2, 9, true), (1, 9, false), (2, 0, false)] {
         let fence = |status: &mut Value| (status["fenced"], status["applied"]) = ("why".into(), applied.into());
         let found = diagnose(3, |all| all[3 - fenced..].iter_mut().for_each(fence));
@@ -103,7 +106,7 @@ fn a_fenced_majority_with_data_is_not_to_be_erased() {
 }
 
 #[test]
-fn the_first_line_counts_the_voters_that_work() {
+fn the_summary_counts_only_working_voters() {
     assert_eq!(diagnose(5, |_| ()).summary, "Healthy. Survives 2 more failures. All nodes run the checked protocol.");
     assert_eq!(codes(&diagnose(4, |_| ())), "even_voters");
     let repairing = diagnose(3, |all| all.iter_mut().for_each(|status| status["members"][2]["votes"] = false.into()));
@@ -131,7 +134,7 @@ fn the_first_line_counts_the_voters_that_work() {
 }
 
 #[test]
-fn it_blames_no_node_for_what_it_cannot_see() {
+fn no_node_is_blamed_without_evidence() {
     let at_fenced = diagnose(3, |all| (all[0], all[1], all[2]["fenced"]) = (Value::Null, Value::Null, "why".into()));
     assert_eq!(
         (&*codes(&at_fenced), &*at_fenced.summary),

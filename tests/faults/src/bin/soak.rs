@@ -1,4 +1,4 @@
-//! Puts real nodes under load and faults for a given time, and judges everything that clients saw.
+//! Puts real nodes under load and faults for a given time, and checks everything that clients saw.
 //!
 //! ```bash
 //! cargo soak --seconds 1800
@@ -7,7 +7,7 @@
 //!
 //! Prints each step as it begins. In the end it prints the operations, the faults of each kind, the
 //! number of failovers, the longest time without an answer, and the verdicts. The exit status is 0
-//! if all guarantees held, 1 if one was violated or the run could not be judged, and 2 for wrong
+//! if all guarantees held, 1 if one was violated or the run could not be checked, and 2 for wrong
 //! usage.
 //!
 //! If `PAXOS_FIRE_KEEP` is set, the directory of a failed run is kept, with the data and logs of

@@ -1,8 +1,9 @@
-//! One client: it sends a request to any node, repeats it where that is safe, and records it.
+//! A client of transactions, watches and leases. It sends each request to a random node, retries it
+//! where that is safe, and records the outcome.
 
 use super::users::Guest;
 use super::{Workload, wire};
-use crate::request::{Attempt, Sender, longer};
+use crate::request::{Attempt, HttpRequest, HttpResponse, Sender, Timeouts, longer};
 use paxos_harness::judge::revisions::history::{Act, Op, Outcome, Request, Time, Txn, Val};
 use paxos_harness::random::Random;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ pub(super) struct Client<'a> {
     pub(super) random: Random,
     /// Sends as the administrator, if there are users.
     pub(super) sender: Sender,
-    /// As whom the next requests are sent instead.
+    /// If set, requests are sent as this guest instead.
     pub(super) guest: Option<Arc<Guest>>,
     /// How long it waits for any answer, if not for as long as the node may take.
     pub(super) timeout: Option<Duration>,
@@ -69,7 +70,9 @@ impl<'a> Client<'a> {
             1 if self.guest.is_none() => {
                 if self.session.is_none() {
                     let to = self.workload.load.stores[self.workload.load.any(&mut self.random)];
-                    if let Attempt::Answer(200, body) = self.sender.send(to, ("POST", "/session", ""), &[], 500) {
+                    if let Attempt::Answer(200, body) =
+                        self.sender.send(to, HttpRequest::new("POST", "/session", ""), &[], 500)
+                    {
                         self.session = body["session"].as_str().map(|session| (session.to_owned(), 0));
                     }
                 }
@@ -89,21 +92,27 @@ impl<'a> Client<'a> {
             Act::Local(_) | Act::Lease(_) => false,
             Act::Compact(_) | Act::Grant { .. } | Act::Renew(_) | Act::Revoke(_) => true,
         };
-        // Each renewal counts from its own begin.
+        // A renewal is never retried, because the TTL counts from the start of each attempt.
         let headers = if is_write && !matches!(act, Act::Renew(_)) { self.headers() } else { Vec::new() };
         let (method, path, body) = wire::request(&act);
         let begin = load.now();
         let mut is_in_doubt = false;
         // A client that gives up at once leaves writes of unknown outcome also without a fault.
-        let mut is_hasty = is_write && self.random.percent(10);
+        let mut gives_up_early = is_write && self.random.percent(10);
         let (node, outcome) = loop {
             let node = load.any(&mut self.random);
             let ms = self.random.within(200..1500);
-            let haste = Duration::from_micros(self.random.within(500..8000));
-            let wait = if std::mem::take(&mut is_hasty) { haste } else { self.timeout.unwrap_or(longer(ms)) };
-            let sent = self.user_sender().exchange(load.stores[node], (method, &path, &body), &headers, (ms, wait));
+            let short_timeout = Duration::from_micros(self.random.within(500..8000));
+            let wait =
+                if std::mem::take(&mut gives_up_early) { short_timeout } else { self.timeout.unwrap_or(longer(ms)) };
+            let sent = self.user_sender().exchange(
+                load.stores[node],
+                HttpRequest::new(method, &path, &body),
+                &headers,
+                Timeouts { server_ms: ms, client: wait },
+            );
             let outcome = match sent {
-                Ok((status, revision, answer)) => {
+                Ok(HttpResponse { status, revision, body: answer }) => {
                     if answer["code"] == "session_lost" {
                         self.session = None;
                         break (node, Outcome::Unknown);

@@ -14,14 +14,14 @@ use super::clients::Load;
 use asking::Client;
 use paxos_harness::judge::Verdict;
 use paxos_harness::judge::revisions::history::{Calm, History, Keys, Revision, Time};
-use paxos_harness::judge::revisions::{Exercised, counts, judge};
+use paxos_harness::judge::revisions::{Exercised, check_history, counts};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{ScopedJoinHandle, park_timeout};
 use std::time::Duration;
 use users::Guest;
 
-/// All keys of these clients begin with it.
+/// The prefix of all keys that these clients use.
 pub(crate) const PREFIX: &str = "rev/";
 /// The number of clients that hold leases.
 const HOLDERS: u64 = 3;
@@ -59,7 +59,8 @@ pub(crate) struct Workload<'a> {
     history: Mutex<History>,
     /// The highest revision of any answer.
     present: AtomicI64,
-    /// Watches of all keys have shown the revisions below it. No client compacts further.
+    /// The watches of all keys have recorded every revision below this one. No client compacts
+    /// beyond it.
     recorded: AtomicI64,
     /// The user whose permission is removed next, or was removed last.
     guest: Mutex<Option<Arc<Guest>>>,
@@ -124,9 +125,9 @@ impl<'a> Workload<'a> {
             if outcome.is_ok() {
                 let since = self.load.now();
                 self.history().calm = Some(Calm { since, grace: GRACE });
-                // On a slow machine a short run may not have come to everything.
+                // On a slow machine, a short run may not have exercised every required case yet.
                 let so_far = || self.history().clone();
-                while !self.missing(&judge(&so_far()).1).is_empty() && self.load.now() < since + ENDING {
+                while !self.missing(&check_history(&so_far()).1).is_empty() && self.load.now() < since + ENDING {
                     self.pause(500);
                 }
             }
@@ -146,10 +147,10 @@ impl<'a> Workload<'a> {
 
     /// Checks what the clients saw. Nodes compact by themselves if `disks_were_full`. No fault
     /// changes a monotonic clock, so no lease is excused.
-    pub(crate) fn judge(&self, disks_were_full: bool) -> (Vec<Verdict>, Exercised) {
+    pub(crate) fn check(&self, disks_were_full: bool) -> (Vec<Verdict>, Exercised) {
         let mut history = self.history();
         history.compacts_itself = disks_were_full;
-        let (mut verdicts, exercised) = judge(&history);
+        let (mut verdicts, exercised) = check_history(&history);
         let count = |name| exercised.get(name).copied().unwrap_or(0);
         let missing = self.missing(&exercised);
         let unchecked = count(counts::UNCHECKED);

@@ -146,7 +146,8 @@ impl Writer<'_> {
     }
 
     /// Each branch puts a key of one group, and may write the other group, also in a nested
-    /// transaction. So it writes no key twice, and its value tells which request a revision is.
+    /// transaction. So it writes no key twice, and the value identifies the request that caused a
+    /// revision.
     fn writing(&mut self) -> Txn {
         self.txn(|writer| {
             let first = writer.client.random.below(2) as usize;

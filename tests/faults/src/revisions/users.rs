@@ -1,9 +1,10 @@
-//! Makes one user after the other, lets the other clients act as that user, and removes the
-//! permission while they do. No user gets it back, since a request for that could come late.
+//! A client that creates one user after the other, lets the other clients act as that user, and
+//! removes the user's permission meanwhile. A permission is never restored, because a request to
+//! restore it could be applied late.
 
 use super::PREFIX;
 use super::asking::Client;
-use crate::request::{Attempt, Sender};
+use crate::request::{Attempt, HttpRequest, Sender};
 use paxos_harness::judge::revisions::history::{Ban, NEVER, User};
 use paxos_harness::programs::text;
 use serde_json::{Value, json};
@@ -30,7 +31,10 @@ pub(crate) fn enforce(node: &Path, config: &Path, stores: &[SocketAddr], end: In
     }
     let anonymous = Sender::default();
     for store in stores {
-        while !matches!(anonymous.send(*store, ("GET", "/kvstore/k", ""), &[], 1000), Attempt::Answer(401, _)) {
+        while !matches!(
+            anonymous.send(*store, HttpRequest::new("GET", "/kvstore/k", ""), &[], 1000),
+            Attempt::Answer(401, _)
+        ) {
             if Instant::now() > end {
                 return Err("the first token does not take effect".into());
             }
@@ -45,7 +49,7 @@ fn change(client: &mut Client<'_>, method: &str, user: User, body: &str) -> Opti
     let load = client.workload.load;
     let to = load.stores[load.any(&mut client.random)];
     let path = format!("/users/guest-{user}");
-    match client.sender.send(to, (method, &path, body), &[], 1000) {
+    match client.sender.send(to, HttpRequest::new(method, &path, body), &[], 1000) {
         Attempt::Answer(200, answer) if answer["pending"] != true => Some(answer),
         _ => {
             client.workload.pause(50);
@@ -56,9 +60,9 @@ fn change(client: &mut Client<'_>, method: &str, user: User, body: &str) -> Opti
 
 pub(super) fn run(mut client: Client<'_>) {
     let workload = client.workload;
-    let rights = |right: &str| json!({ "rights": [right] }).to_string();
+    let permissions = |permission: &str| json!({ "rights": [permission] }).to_string();
     for user in (0..).take_while(|_| !workload.is_stopped()) {
-        let made = change(&mut client, "PUT", user, &rights(&format!("write:{PREFIX}")));
+        let made = change(&mut client, "PUT", user, &permissions(&format!("write:{PREFIX}")));
         let Some(token) = made.as_ref().and_then(|made| made["token"].as_str()) else { continue };
         let guest = Arc::new(Guest { user, sender: Sender::with_token(Some(token)), is_allowed: true.into() });
         *workload.guest() = Some(guest.clone());
@@ -66,7 +70,7 @@ pub(super) fn run(mut client: Client<'_>) {
         guest.is_allowed.store(false, Ordering::SeqCst);
         let mut is_removed = client.random.percent(50) && change(&mut client, "DELETE", user, "").is_some();
         while !is_removed && !workload.is_stopped() {
-            is_removed = change(&mut client, "PUT", user, &rights("write:other/")).is_some();
+            is_removed = change(&mut client, "PUT", user, &permissions("write:other/")).is_some();
         }
         if is_removed {
             workload.history().bans.push(Ban { user, from: workload.load.now(), until: NEVER });

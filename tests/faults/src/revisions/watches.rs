@@ -3,7 +3,7 @@
 use super::asking::Client;
 use super::transactions::{any_keys, any_revision};
 use super::{ENDING, all_keys, wire};
-use paxos_harness::judge::revisions::history::{Act, Batch, Keys, Op, Outcome, Revision, Txn, Watch};
+use paxos_harness::judge::revisions::history::{Act, Batch, CompactedNotice, Keys, Op, Outcome, Revision, Txn, Watch};
 use serde_json::Value;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -23,11 +23,11 @@ pub(super) fn record(mut client: Client<'_>) {
         if last != Revision::MAX && now > *end.get_or_insert(now + ENDING) {
             return workload.load.fault(format!("a watch stays at revision {next}, and does not show {last}"));
         }
-        let goes_on = |next| {
+        let should_continue = |next| {
             workload.recorded.fetch_max(next, Ordering::Relaxed);
             next <= workload.last.load(Ordering::Relaxed)
         };
-        if let Some(resumed) = stream(&mut client, &all_keys(), next, goes_on) {
+        if let Some(resumed) = stream(&mut client, &all_keys(), next, should_continue) {
             next = resumed;
         } else if next < workload.recorded.load(Ordering::Relaxed) {
             // Another watch has shown what this one missed.
@@ -56,13 +56,13 @@ pub(super) fn follow(mut client: Client<'_>) {
     }
 }
 
-/// Records one stream, while `goes_on` with its next revision. Returns the revision from which to
-/// resume, or `None` if that is compacted.
+/// Records one stream, while `should_continue` with its next revision. Returns the revision from
+/// which to resume, or `None` if that is compacted.
 fn stream(
     client: &mut Client<'_>,
     keys: &Keys,
     start: Revision,
-    goes_on: impl Fn(Revision) -> bool,
+    should_continue: impl Fn(Revision) -> bool,
 ) -> Option<Revision> {
     let load = client.workload.load;
     let node = load.any(&mut client.random);
@@ -80,10 +80,10 @@ fn stream(
         let events = line["events"].as_array().into_iter().flatten().map(wire::event).collect();
         if let (200, Some(next), Some(events)) = (status, line["next"].as_i64(), events) {
             watch.batches.push(Batch { at, events, next });
-            return goes_on(next);
+            return should_continue(next);
         }
         match line["code"].as_str() {
-            Some("compacted") => watch.compacted = Some((at, line["oldest"].as_i64())),
+            Some("compacted") => watch.compacted = Some(CompactedNotice { at, oldest: line["oldest"].as_i64() }),
             Some("unauthorized" | "forbidden") if !client.is_allowed() => {}
             Some("no_leader" | "no_answer" | "not_ready" | "removed" | "stopping" | "busy") => {}
             _ if wire::refusal(status, &line) == Some(Outcome::Refused) => {}

@@ -117,7 +117,8 @@ fn txn_response(body: &Value) -> Option<TxnResponse> {
     Some(TxnResponse { succeeded: body["succeeded"].as_bool()?, responses })
 }
 
-/// What an answer says. `None` if no node may give it. `revision` is from its header.
+/// Converts an answer to an outcome. Returns `None` if the answer is invalid. `revision` comes from
+/// its header.
 pub(super) fn outcome(act: &Act, status: u16, revision: Option<Revision>, body: &Value) -> Option<Outcome> {
     if status != 200 {
         return refusal(status, body);
@@ -133,7 +134,8 @@ pub(super) fn outcome(act: &Act, status: u16, revision: Option<Revision>, body: 
     Some(Outcome::Done { revision, response })
 }
 
-/// What an error says. `None` if no node may give it to these clients.
+/// Converts an error answer to an outcome. Returns `None` if these clients must never get that
+/// error.
 pub(super) fn refusal(status: u16, body: &Value) -> Option<Outcome> {
     match (status, body["code"].as_str()?) {
         (410, "compacted") => Some(Outcome::Compacted { oldest: body["oldest"].as_i64()? }),

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! The input of each step in the file is given to a node. Then the node's messages, saves, state
-//! and timers are compared with those in the file. The exit status tells the outcome:
+//! and timers are compared with those in the file. The exit status reports the outcome:
 //!
 //! - 0: the nodes take the same steps to the end, so they break the property too.
 //! - 1: the nodes act differently in some step.
@@ -20,7 +20,7 @@ use paxos_harness::replay::{self, Verdict};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// Repeats a counterexample of `check` with the loops of real nodes.
+/// Replays a counterexample of `check` on the event loops of real nodes.
 #[derive(Parser)]
 struct Cli {
     /// A file that `check` wrote below `target/check/`.

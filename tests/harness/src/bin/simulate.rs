@@ -1,15 +1,15 @@
-//! Simulates clusters, for a given time or a given number of lives. A *life* is one short run of a
-//! cluster with clients and faults, determined by a seed.
+//! Simulates clusters, for a given time or a given number of runs. Each run is determined by a
+//! seed, and has clients and faults.
 //!
 //! ```bash
 //! cargo simulate --seconds 60
 //! cargo simulate --costs               # slow links and disks
-//! cargo simulate --seed 7 --lives 1    # repeats one life; a failure prints its command
+//! cargo simulate --seed 7 --lives 1    # repeats one run; a failure prints its command
 //! ```
 //!
-//! Prints the number of lives and what happened in them. For a life that fails it prints the seed,
-//! the verdict, the settings and the last events. The exit status is 0 if no life failed, 1 if one
-//! did, and 2 for wrong usage.
+//! Prints the number of runs and what happened in them. For a failed run it prints the seed, the
+//! verdict, the settings and the last events. The exit status is 0 if no run failed, 1 if one did,
+//! and 2 for wrong usage.
 
 #![allow(clippy::disallowed_methods, reason = "how long it takes is printed")]
 
@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 /// Simulates short runs of clusters with faults, and checks them.
 #[derive(Parser)]
 struct Cli {
-    /// How long new runs are begun, in seconds.
+    /// Start no new run after this many seconds.
     #[arg(long, default_value_t = 60)]
     seconds: u64,
     /// The seed of the first run; each further run has the next one. By default a random seed is
@@ -34,10 +34,10 @@ struct Cli {
     /// The largest number of runs.
     #[arg(long, default_value_t = u64::MAX)]
     lives: u64,
-    /// How many runs go on at the same time. By default there are as many as CPUs.
+    /// The number of concurrent runs. The default is the number of CPUs.
     #[arg(long)]
     threads: Option<usize>,
-    /// How many runs may fail before no further one is begun.
+    /// Start no new run after this many have failed.
     #[arg(long, default_value_t = 1)]
     failures: usize,
     /// Simulates slow links and disks under a steady load, and checks that the cluster stays up.
@@ -45,10 +45,10 @@ struct Cli {
     costs: bool,
 }
 
-/// The sum over all lives.
+/// The totals over all runs.
 #[derive(Default)]
 struct Total {
-    lives: u64,
+    runs: u64,
     events: u64,
     operations: u64,
     simulated: Duration,
@@ -64,28 +64,28 @@ fn main() -> ExitCode {
     let begin = Instant::now();
     let next = AtomicU64::new(0);
     let total = Mutex::new(Total::default());
-    let over = |number: u64| number >= cli.lives || begin.elapsed() > Duration::from_secs(cli.seconds);
+    let is_over = |number: u64| number >= cli.lives || begin.elapsed() > Duration::from_secs(cli.seconds);
     std::thread::scope(|scope| {
         for _ in 0..threads.max(1) {
             scope.spawn(|| {
                 loop {
                     let number = next.fetch_add(1, Ordering::Relaxed);
-                    if over(number) || total.lock().expect("no thread panicked").failures.len() >= cli.failures {
+                    if is_over(number) || total.lock().expect("no thread panicked").failures.len() >= cli.failures {
                         return;
                     }
-                    let lived = if cli.costs { costs::run } else { live }(first.wrapping_add(number));
+                    let result = if cli.costs { costs::run } else { live }(first.wrapping_add(number));
                     let mut total = total.lock().expect("no thread panicked");
-                    total.lives += 1;
-                    total.events += lived.events;
-                    total.operations += lived.operations;
-                    total.simulated += Duration::from_micros(lived.time);
-                    for (what, count) in &lived.counts {
+                    total.runs += 1;
+                    total.events += result.events;
+                    total.operations += result.operations;
+                    total.simulated += Duration::from_micros(result.time);
+                    for (what, count) in &result.counts {
                         *total.counts.entry(what).or_default() += count;
                     }
                     total.failures.extend(if cli.costs {
-                        lived.verdict.err()
+                        result.verdict.err()
                     } else {
-                        lived.failure().map(|it| it.to_string())
+                        result.failure().map(|it| it.to_string())
                     });
                 }
             });
@@ -98,8 +98,8 @@ fn main() -> ExitCode {
     }
     println!(
         "{} runs in {seconds:.1} s: {:.0} a minute; {:.0} s simulated, {} events, {} operations",
-        total.lives,
-        total.lives as f64 / seconds * 60.0,
+        total.runs,
+        total.runs as f64 / seconds * 60.0,
         total.simulated.as_secs_f64(),
         total.events,
         total.operations

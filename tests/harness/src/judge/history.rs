@@ -1,4 +1,4 @@
-//! The requests of the clients and the answers to them, in the form that the judge reads.
+//! The requests of the clients and the answers to them, in the form that the checker reads.
 
 use std::collections::BTreeMap;
 

@@ -2,7 +2,7 @@
 //! after the other, each between its start and its end.
 //!
 //! The versions of a key only rise. So they give the order of all states that clients saw. The
-//! judge therefore needs no search over possible orders, and checks *n* operations in *n* log *n*
+//! checker therefore needs no search over possible orders, and checks *n* operations in *n* log *n*
 //! steps. A history is linearizable if and only if all of this holds:
 //!
 //! 1. All operations that saw one version saw the same value, and that state has a source. The
@@ -13,19 +13,19 @@
 //!    then B saw or wrote a version at least as high as A's.
 //! 3. If a write named no version and was given version *v*, then version *v* - 1 existed. If no
 //!    client saw *v* - 1, that is a gap, which a write of unknown outcome must fill. Each such
-//!    write can fill only one gap, at any time after its start. So the judge fills the gaps
+//!    write can fill only one gap, at any time after its start. So the checker fills the gaps
 //!    greedily, in the order of versions.
 //!
 //! A local read may be stale: it can show any state that existed before the read ended. It is
 //! therefore treated as if it began at the start of the run.
 //!
-//! The judge requires that each written value is unique and that deletes have a version, and
-//! returns an error otherwise. Its tests compare it with a judge that tries all orders.
+//! The checker requires that each written value is unique and that deletes have a version, and
+//! returns an error otherwise. Its tests compare it with a checker that tries all orders.
 
 use super::history::{Act, Entry, NEVER, Operation, Outcome, Time, Val};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The write that made a state.
+/// The write that produced a state of the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Maker {
     begin: Time,
@@ -45,15 +45,16 @@ struct State {
 
 /// Writes of unknown outcome.
 #[derive(Default)]
-struct Unknown {
+struct UnknownWrites {
     /// Writes of a value: for each value, the version asked for and the start.
     puts: BTreeMap<Val, (Option<u64>, Time)>,
     /// Deletes: for each version asked for, the earliest start.
     deletes: BTreeMap<u64, Time>,
 }
 
-/// Judges all operations on one key. `floor` says whether an absent key may show rising versions.
-pub fn judge(operations: &[Operation], floor: bool) -> Result<(), String> {
+/// Checks all operations on one key. Set `floor` if the version of an absent key may rise without a
+/// write.
+pub fn check_key(operations: &[Operation], floor: bool) -> Result<(), String> {
     let (mut states, mut unknown) = gather(operations)?;
     // For each state, the earliest end of an operation that saw this state or a later one.
     let mut ends = Vec::with_capacity(states.len());
@@ -69,19 +70,19 @@ pub fn judge(operations: &[Operation], floor: bool) -> Result<(), String> {
 }
 
 /// Collects the states that were seen or made, by version, and the writes of unknown outcome.
-fn gather(operations: &[Operation]) -> Result<(BTreeMap<u64, State>, Unknown), String> {
+fn gather(operations: &[Operation]) -> Result<(BTreeMap<u64, State>, UnknownWrites), String> {
     let mut states: BTreeMap<u64, State> = BTreeMap::new();
-    let mut unknown = Unknown::default();
+    let mut unknown = UnknownWrites::default();
     for operation in operations {
         let Operation { begin, end, act, outcome, .. } = *operation;
         let (entry, maker) = match (act, outcome) {
             (_, Outcome::Refused) | (Act::Read | Act::Local, Outcome::Unknown) => continue,
             (Act::Write { val: 0, ver: None }, _) => return Err(format!("a delete without a version: {operation:?}")),
-            (Act::Write { val, ver }, Outcome::Applied(made)) => {
-                if ver.is_some_and(|ver| ver != made) {
+            (Act::Write { val, ver }, Outcome::Applied(applied_ver)) => {
+                if ver.is_some_and(|ver| ver != applied_ver) {
                     return Err(format!("done at another version than its own: {operation:?}"));
                 }
-                (Entry { val, ver: made }, Some(Maker { begin, next: ver.is_none() }))
+                (Entry { val, ver: applied_ver }, Some(Maker { begin, next: ver.is_none() }))
             }
             (Act::Write { ver, .. }, Outcome::Seen(entry)) => {
                 if ver.is_none_or(|ver| ver > entry.ver) {
@@ -131,26 +132,27 @@ fn gather(operations: &[Operation]) -> Result<(BTreeMap<u64, State>, Unknown), S
 /// value explains only one state, so it is then removed from `unknown`.
 fn attribute(
     states: &mut BTreeMap<u64, State>,
-    unknown: &mut Unknown,
+    unknown: &mut UnknownWrites,
     ends: &[Time],
     floor: bool,
 ) -> Result<(), String> {
-    let mut before = (0, 0);
+    let mut previous_ver = 0;
+    let mut previous_val = 0;
     for ((ver, state), end) in states.iter_mut().zip(ends) {
         if state.maker.is_none() {
             state.maker = Some(if state.val != 0 {
-                let Some((asked, begin)) = unknown.puts.remove(&state.val) else {
+                let Some((requested_ver, begin)) = unknown.puts.remove(&state.val) else {
                     return Err(format!("nobody wrote value {}, which was seen at version {ver}", state.val));
                 };
-                if asked.is_some_and(|asked| asked != *ver) {
+                if requested_ver.is_some_and(|requested_ver| requested_ver != *ver) {
                     return Err(format!("value {} was seen at version {ver}, and was not written there", state.val));
                 }
-                Maker { begin, next: asked.is_none() }
+                Maker { begin, next: requested_ver.is_none() }
             } else if *ver == 0 {
                 Maker { begin: 0, next: false }
             } else if let Some(begin) = unknown.deletes.get(ver).filter(|begin| *begin <= end) {
                 Maker { begin: *begin, next: false }
-            } else if floor && (before.1 == 0 || deleted_between(unknown, before.0, *ver, *end)) {
+            } else if floor && (previous_val == 0 || deleted_between(unknown, previous_ver, *ver, *end)) {
                 Maker { begin: 0, next: false }
             } else {
                 return Err(format!("the key is absent at version {ver}, where nobody deleted it"));
@@ -162,35 +164,41 @@ fn attribute(
             }
             state.begin = state.begin.max(maker.begin);
         }
-        before = (*ver, state.val);
+        previous_ver = *ver;
+        previous_val = state.val;
     }
     Ok(())
 }
 
 /// Returns whether a delete of unknown outcome may have been applied by the time `end`, at a
 /// version strictly between `above` and `below`.
-fn deleted_between(unknown: &Unknown, above: u64, below: u64, end: Time) -> bool {
+fn deleted_between(unknown: &UnknownWrites, above: u64, below: u64, end: Time) -> bool {
     above + 1 < below && unknown.deletes.range(above + 1..below).any(|(_, begin)| *begin <= end)
 }
 
+/// Checks that the order of versions agrees with real time.
 fn in_time(states: &BTreeMap<u64, State>, ends: &[Time]) -> Result<(), String> {
-    let mut begun = (0, 0);
+    // The latest start of an operation that saw a lower version, and that version.
+    let mut latest_start = 0;
+    let mut latest_start_ver = 0;
     for ((ver, state), end) in states.iter().zip(ends) {
-        if *end < begun.1 {
+        if *end < latest_start {
             return Err(format!(
                 "version {ver} or a later one was there by {end} µs, and version {} still at {} µs: an old state was shown, or a \
                  version went back",
-                begun.0, begun.1
+                latest_start_ver, latest_start
             ));
         }
-        if state.begin > begun.1 {
-            begun = (*ver, state.begin);
+        if state.begin > latest_start {
+            latest_start = state.begin;
+            latest_start_ver = *ver;
         }
     }
     Ok(())
 }
 
-fn fill_gaps(states: &BTreeMap<u64, State>, unknown: &Unknown, ends: &[Time], floor: bool) -> Result<(), String> {
+/// Checks that writes of unknown outcome can explain the versions that no client saw.
+fn fill_gaps(states: &BTreeMap<u64, State>, unknown: &UnknownWrites, ends: &[Time], floor: bool) -> Result<(), String> {
     // A gap is a version that must have existed but that no client saw, so a write of unknown
     // outcome must have made it. Such a write can fill any gap after its start if it names no
     // version (`anywhere`). A write or delete that names a version can only fill the gap at that
@@ -221,8 +229,8 @@ fn fill_gaps(states: &BTreeMap<u64, State>, unknown: &Unknown, ends: &[Time], fl
         let between = fixed.range((last + 1, 0)..(*ver, 0)).rev();
         let reached = between.into_iter().find(|(_, begin)| begin <= end).map_or(last, |(ver, _)| *ver);
         used += ver - 1 - reached;
-        let begun = anywhere.partition_point(|begin| begin <= end) as u64;
-        if used > begun {
+        let available = anywhere.partition_point(|begin| begin <= end) as u64;
+        if used > available {
             return Err(format!(
                 "version {ver} is the next one after {}, which nobody wrote: something was applied twice, or what was refused",
                 ver - 1

@@ -1,5 +1,5 @@
-//! Decides whether clients saw only what the store promises. The tests with real nodes and the
-//! simulation both record a [`History`] and have it judged here.
+//! Checks that clients saw only what the store guarantees. The tests with real nodes and the
+//! simulation both record a [`History`] and pass it to this module.
 
 pub mod history;
 pub mod linearizable;
@@ -9,18 +9,18 @@ pub mod revisions;
 use history::{Act, Entry, History, Operation, Outcome};
 use promises::{Keys, Known, judge_cuts, judge_listings, judge_local};
 
-/// The name of a promise, and an error if it was broken.
+/// The description of a guarantee, and the result of checking it.
 pub type Verdict = (&'static str, Result<(), String>);
 
-/// The promises that were broken, each with an explanation.
+/// Returns one message for each guarantee that was violated.
 pub fn broken(verdicts: &[Verdict]) -> Vec<String> {
     let broken = verdicts.iter().filter_map(|(what, verdict)| Some((what, verdict.as_ref().err()?)));
-    broken.map(|(what, why)| format!("not so: {what}: {why}")).collect()
+    broken.map(|(what, why)| format!("violated: {what}: {why}")).collect()
 }
 
 /// Checks a history against each guarantee of the store. Set `floor` if the cluster forgets deleted
 /// keys: the version of an absent key may then rise without a write.
-pub fn judge(history: &History, floor: bool) -> Vec<Verdict> {
+pub fn check_history(history: &History, floor: bool) -> Vec<Verdict> {
     let mut full = History { keys: history.keys.clone(), ..History::default() };
     // A backup counts as a read of every key.
     for cut in &history.cuts {
@@ -31,7 +31,7 @@ pub fn judge(history: &History, floor: bool) -> Vec<Verdict> {
         }
     }
     let keys = full.keys.iter().try_for_each(|(key, operations)| {
-        linearizable::judge(operations, floor).map_err(|why| format!("{key}: {why}"))
+        linearizable::check_key(operations, floor).map_err(|why| format!("{key}: {why}"))
     });
     let known: Keys = full.keys.iter().map(|(key, operations)| (key.clone(), Known::of(operations))).collect();
     vec![

@@ -14,8 +14,23 @@ pub(super) struct Known {
     /// The end times of all operations except local reads, in ascending order. Each is paired with
     /// the highest version that any client had seen by then.
     shown: Vec<(Time, u64)>,
-    /// Writes of unknown outcome: their start, value, and the version asked for.
-    unknown: Vec<(Time, Val, Option<u64>)>,
+    /// The writes of unknown outcome, by start time.
+    unknown: Vec<UnknownWrite>,
+}
+
+/// A write of unknown outcome. Such writes sort by their start.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct UnknownWrite {
+    begin: Time,
+    val: Val,
+    /// The version that the write asked for.
+    ver: Option<u64>,
+}
+
+/// The states that a key may have had at some moment of an interval.
+struct Presence {
+    may_exist: bool,
+    may_be_absent: bool,
 }
 
 /// `presence` starts from the highest version of a key that a client had been answered with, and
@@ -29,11 +44,11 @@ impl Known {
         let unknown = |operation: &&Operation| operation.outcome == Outcome::Unknown;
         for operation in operations.iter().filter(unknown) {
             if let Act::Write { val, ver } = operation.act {
-                known.unknown.push((operation.begin, val, ver));
+                known.unknown.push(UnknownWrite { begin: operation.begin, val, ver });
             }
         }
         known.unknown.sort_unstable();
-        let begins: BTreeMap<Val, Time> = known.unknown.iter().map(|(begin, val, _)| (*val, *begin)).collect();
+        let begins: BTreeMap<Val, Time> = known.unknown.iter().map(|write| (write.val, write.begin)).collect();
         for Operation { begin, end, act, outcome, .. } in operations {
             let ver = match (act, outcome) {
                 (Act::Write { val, .. }, Outcome::Applied(ver)) => {
@@ -69,19 +84,23 @@ impl Known {
         count.checked_sub(1).map_or(0, |index| self.shown[index].1)
     }
 
-    /// Returns two flags for the interval from `begin` to `end`: whether the key may have had a
-    /// value at some moment, and whether it may have been absent at some moment.
-    fn presence(&self, begin: Time, end: Time) -> (bool, bool) {
+    /// Returns which states the key may have had between `begin` and `end`.
+    fn presence(&self, begin: Time, end: Time) -> Presence {
         let least = self.answered_before(begin);
-        let there = self.made.get(&least).map_or(0, |(_, val)| *val);
+        let initial_val = self.made.get(&least).map_or(0, |(_, val)| *val);
         let later = self.made.range(least + 1..).take(AHEAD).filter(|(_, (begun, _))| *begun <= end);
         // Skip the writes of unknown outcome that can no longer take effect at `begin`: the key has
         // already reached the version that the write names, or has already had the write's value.
-        let seen = |val: Val| val != 0 && self.made.range(..=least).any(|(_, (_, made))| *made == val);
-        let open = |(_, val, ver): &&(Time, Val, Option<u64>)| ver.is_none_or(|ver| ver > least) && !seen(*val);
-        let unknown = self.unknown.iter().take_while(|(begun, ..)| *begun <= end).filter(open).map(|(_, val, _)| *val);
-        let vals = [there].into_iter().chain(later.map(|(_, (_, val))| *val)).chain(unknown);
-        vals.fold((false, false), |(some, none), val| (some || val != 0, none || val == 0))
+        let seen = |val: Val| val != 0 && self.made.range(..=least).any(|(_, (_, written))| *written == val);
+        let open = |write: &&UnknownWrite| write.ver.is_none_or(|ver| ver > least) && !seen(write.val);
+        let unknown = self.unknown.iter().take_while(|write| write.begin <= end).filter(open).map(|write| write.val);
+        let vals = [initial_val].into_iter().chain(later.map(|(_, (_, val))| *val)).chain(unknown);
+        let mut presence = Presence { may_exist: false, may_be_absent: false };
+        for val in vals {
+            presence.may_exist |= val != 0;
+            presence.may_be_absent |= val == 0;
+        }
+        presence
     }
 }
 
@@ -114,8 +133,8 @@ pub(super) fn judge_local(history: &History, known: &Keys) -> Result<(), String>
             let name = (key, operation.begin, operation.end);
             if !ended {
                 if operation.act == Act::Local {
-                    let shown = highest.get(key).copied().unwrap_or(0);
-                    needed.insert(name, shown.max(known.get(key).map_or(0, |known| known.answered_before(begun))));
+                    let returned = highest.get(key).copied().unwrap_or(0);
+                    needed.insert(name, returned.max(known.get(key).map_or(0, |known| known.answered_before(begun))));
                 }
                 continue;
             }
@@ -126,10 +145,10 @@ pub(super) fn judge_local(history: &History, known: &Keys) -> Result<(), String>
                     "a local read of {key} at node {node} went back behind version {least}: {operation:?}"
                 ));
             }
-            let shown = highest.entry(key).or_default();
-            *shown = entry.ver.max(*shown);
-            let made = known.get(key).and_then(|known| known.made.get(&entry.ver));
-            begun = begun.max(made.map_or(0, |(begin, _)| *begin));
+            let returned = highest.entry(key).or_default();
+            *returned = entry.ver.max(*returned);
+            let write = known.get(key).and_then(|known| known.made.get(&entry.ver));
+            begun = begun.max(write.map_or(0, |(begin, _)| *begin));
         }
     }
     Ok(())
@@ -140,16 +159,17 @@ pub(super) fn judge_local(history: &History, known: &Keys) -> Result<(), String>
 /// always written together (see `partner`), both or neither must be listed.
 pub(super) fn judge_listings(listings: &[Listing], known: &Keys) -> Result<(), String> {
     for listing in listings {
-        if let Some(stranger) = listing.keys.iter().find(|key| !known.contains_key(*key)) {
-            return Err(format!("{stranger:?} was listed, and nobody wrote it: {listing:?}"));
+        if let Some(unwritten) = listing.keys.iter().find(|key| !known.contains_key(*key)) {
+            return Err(format!("{unwritten:?} was listed, and nobody wrote it: {listing:?}"));
         }
         if !listing.keys.is_sorted() {
             return Err(format!("a listing out of order: {listing:?}"));
         }
         for (key, known) in known.iter().filter(|(key, _)| key.starts_with(listing.prefix)) {
             let listed = listing.keys.contains(key);
-            let (some, none) = known.presence(listing.begin, listing.end);
-            if !(if listed { some } else { none }) {
+            let Presence { may_exist, may_be_absent } = known.presence(listing.begin, listing.end);
+            let is_possible = if listed { may_exist } else { may_be_absent };
+            if !is_possible {
                 return Err(format!("{key} cannot have been {}: {listing:?}", if listed { "there" } else { "absent" }));
             }
             if let Some(other) = partner(key)
@@ -176,24 +196,24 @@ pub(super) fn partner(key: &str) -> Option<String> {
 /// Checks that backups taken at the same slot are equal, and that versions never fall as the slot
 /// rises. Also checks that a backup taken later never shows an earlier slot.
 pub(super) fn judge_cuts(cuts: &[Cut]) -> Result<(), String> {
-    let about =
+    let describe =
         |cut: &Cut| format!("the backup of node {} at slot {}, {}–{} µs", cut.node, cut.slot, cut.begin, cut.end);
     let mut by_slot: Vec<&Cut> = cuts.iter().collect();
     by_slot.sort_by_key(|cut| cut.slot);
     for pair in by_slot.windows(2) {
         let earlier = pair[0];
         let later = pair[1];
-        let told = || format!("{}, and {}", about(earlier), about(later));
+        let describe_both = || format!("{}, and {}", describe(earlier), describe(later));
         if earlier.slot == later.slot && earlier.checksum != later.checksum {
-            return Err(format!("nodes have different states at one slot: {}", told()));
+            return Err(format!("nodes have different states at one slot: {}", describe_both()));
         }
         if earlier.floor > later.floor {
-            return Err(format!("the floor fell: {}", told()));
+            return Err(format!("the floor fell: {}", describe_both()));
         }
         let fell =
             |(key, entry): (&String, &Entry)| later.entries.get(key).map_or(later.floor, |now| now.ver) < entry.ver;
         if let Some((key, _)) = earlier.entries.iter().find(|(key, entry)| fell((key, entry))) {
-            return Err(format!("the version of {key} fell: {}", told()));
+            return Err(format!("the version of {key} fell: {}", describe_both()));
         }
     }
     let mut latest: Option<(&Cut, Time)> = None;
@@ -209,13 +229,13 @@ pub(super) fn judge_cuts(cuts: &[Cut]) -> Result<(), String> {
             }
         }
         if let Some((before, _)) = latest.filter(|(before, _)| before.slot > cut.slot) {
-            return Err(format!("a backup went back: {}, then {}", about(before), about(cut)));
+            return Err(format!("a backup went back: {}, then {}", describe(before), describe(cut)));
         }
         for (key, entry) in &cut.entries {
             if let Some(other) = partner(key)
                 && cut.entries.get(&other) != Some(entry)
             {
-                return Err(format!("{key} and {other} are written together, and differ: {}", about(cut)));
+                return Err(format!("{key} and {other} are written together, and differ: {}", describe(cut)));
             }
         }
     }

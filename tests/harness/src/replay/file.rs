@@ -18,13 +18,13 @@ use serde_json::Value;
 use stateright::actor::Id;
 use std::collections::BTreeSet;
 
-/// A way to break a property.
+/// A sequence of steps that violates a property.
 #[derive(Debug, Deserialize)]
 pub struct Counterexample {
     pub scope: String,
     pub property: String,
     pub explanation: String,
-    /// The steps, and what is needed to repeat them.
+    /// The steps, and what is needed to replay them.
     pub replay: Replay,
 }
 

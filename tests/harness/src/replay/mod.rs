@@ -56,7 +56,7 @@ const OF_THE_STEPS: [&str; 17] = [
     TIMERS_SET,
 ];
 
-/// The outcome of repeating a counterexample.
+/// The outcome of replaying a counterexample.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Repeated {
     /// How many steps the nodes took as in the counterexample.
@@ -65,11 +65,18 @@ pub struct Repeated {
     pub passed_over: usize,
     /// How many messages a node received from itself in a way that no real loop delivers them.
     pub out_of_turn: usize,
-    /// The number of the first step in which the nodes differed from the counterexample, and a
-    /// description of the difference. Steps are numbered from 1; 0 means the nodes' initial start.
-    pub differs: Option<(usize, String)>,
-    /// If the nodes took the same steps, and yet that proves nothing: the reason.
+    /// The first step in which the nodes differed from the counterexample.
+    pub differs: Option<Difference>,
+    /// Why the replay proves nothing, even if the nodes took the same steps.
     pub shows_nothing: Option<String>,
+}
+
+/// How real nodes differed from a counterexample.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Difference {
+    /// The number of the step. Steps are numbered from 1; 0 means the nodes' initial start.
+    pub step: usize,
+    pub description: String,
 }
 
 /// What the outcome says about real nodes.
@@ -93,8 +100,8 @@ impl Repeated {
     }
 }
 
-/// Repeats a counterexample of the model on real nodes, up to the first step in which they differ
-/// from the model. Returns an error if the counterexample cannot be repeated.
+/// Replays a counterexample on real nodes, up to the first step in which they differ from the
+/// model. Returns an error if the counterexample cannot be replayed.
 pub fn repeat(example: &Counterexample) -> Result<Repeated, String> {
     repeat_from(example, Nodes::new)
 }
@@ -107,19 +114,27 @@ pub fn repeat_from(
     let replay = &example.replay;
     let no_panic = example.property == NO_PANIC;
     let mut repeated = Repeated { taken: 0, passed_over: 0, out_of_turn: 0, differs: None, shows_nothing: None };
-    let at_once = replay.steps.iter().all(|step| step.node >= replay.replicas);
-    if at_once && !no_panic {
+    let has_no_node_step = replay.steps.iter().all(|step| step.node >= replay.replicas);
+    if has_no_node_step && !no_panic {
         return Err("it has no step of a node".into());
     }
     let started = catch_unwind(AssertUnwindSafe(|| start(replay)));
     let mut nodes = match started {
-        // `at_once` means that no node takes a step in the counterexample, because the model's
-        // replica panicked while starting. A real node has now panicked while starting too, so the
-        // replay agrees with the model.
-        Err(_) if at_once => return Ok(repeated),
-        Err(_) => return Ok(Repeated { differs: Some((0, "a node panics at its first start".into())), ..repeated }),
-        Ok(_) if at_once => {
-            return Ok(Repeated { differs: Some((0, "no node panics at its first start".into())), ..repeated });
+        // `has_no_node_step` means that no node takes a step in the counterexample, because the
+        // model's replica panicked while starting. A real node has now panicked while starting too,
+        // so the replay agrees with the model.
+        Err(_) if has_no_node_step => return Ok(repeated),
+        Err(_) => {
+            return Ok(Repeated {
+                differs: Some(Difference { step: 0, description: "a node panics at its first start".into() }),
+                ..repeated
+            });
+        }
+        Ok(_) if has_no_node_step => {
+            return Ok(Repeated {
+                differs: Some(Difference { step: 0, description: "no node panics at its first start".into() }),
+                ..repeated
+            });
         }
         Ok(nodes) => nodes?,
     };
@@ -130,15 +145,15 @@ pub fn repeat_from(
         }
         let last = number == replay.steps.len();
         let taken = catch_unwind(AssertUnwindSafe(|| nodes.take(step)));
-        let differs = match taken {
+        let mismatch = match taken {
             Err(_) if last && no_panic => None,
             Err(_) => Some("the node panics".to_owned()),
             Ok(Err(why)) => Some(why),
             Ok(Ok(_)) if last && no_panic => Some("the node does not panic".to_owned()),
             Ok(Ok(out)) => difference(step, &out),
         };
-        if let Some(why) = differs {
-            repeated.differs = Some((number, format!("{}: {why}", told(step))));
+        if let Some(why) = mismatch {
+            repeated.differs = Some(Difference { step: number, description: format!("{}: {why}", told(step)) });
             break;
         }
         repeated.taken += 1;
@@ -148,16 +163,16 @@ pub fn repeat_from(
     Ok(repeated)
 }
 
-/// The reason why equal steps prove nothing, if there is one.
+/// Returns the reason why matching steps would not confirm the violation, if there is one.
 fn shows_nothing(example: &Counterexample, out_of_turn: usize) -> Option<String> {
     let property = &example.property;
     let without_timers = |step: &Step| step.after.as_ref().is_some_and(|after| after.timers.is_none());
     if out_of_turn > 0 {
         Some(format!(
-            "{out_of_turn} messages of nodes to themselves came as no loop delivers them, which is in order, once, and in the same incarnation"
+            "{out_of_turn} messages from a node to itself were reordered, repeated or delivered after a restart, which a real node never does"
         ))
     } else if !OF_THE_STEPS.contains(&property.as_str()) {
-        Some(format!("`{property}` speaks of something else than what is compared in these steps"))
+        Some(format!("`{property}` depends on something that the replay does not compare"))
     } else if property == TIMERS_SET && example.replay.steps.iter().any(without_timers) {
         Some("the file, of an earlier version, does not say which timers are set".into())
     } else {
@@ -170,25 +185,25 @@ fn shows_nothing(example: &Counterexample, out_of_turn: usize) -> Option<String>
 fn difference(step: &Step, out: &Out) -> Option<String> {
     let expected: BTreeSet<_> = step.sends.iter().cloned().collect();
     let missing: Vec<_> = expected.difference(&out.sends).collect();
-    let more: Vec<_> = out.sends.difference(&expected).collect();
-    let mut told = Vec::new();
+    let unexpected: Vec<_> = out.sends.difference(&expected).collect();
+    let mut differences = Vec::new();
     if !missing.is_empty() {
-        told.push(format!("it does not send {missing:?}"));
+        differences.push(format!("it does not send {missing:?}"));
     }
-    if !more.is_empty() {
-        told.push(format!("it sends {more:?}"));
+    if !unexpected.is_empty() {
+        differences.push(format!("it sends {unexpected:?}"));
     }
     if step.saves != out.saves {
-        told.push(format!("it saves {:?}, and not {:?}", out.saves, step.saves));
+        differences.push(format!("it saves {:?}, and not {:?}", out.saves, step.saves));
     }
     let mut after = out.after.clone();
     if let (Some(seen), Some(Seen { timers: None, .. })) = (&mut after, &step.after) {
         seen.timers = None;
     }
     if step.after != after {
-        told.push(format!("it says {after:?}, and not {:?}", step.after));
+        differences.push(format!("it says {after:?}, and not {:?}", step.after));
     }
-    (!told.is_empty()).then(|| told.join("; "))
+    (!differences.is_empty()).then(|| differences.join("; "))
 }
 
 /// Describes a step.
@@ -203,18 +218,20 @@ pub fn told(step: &Step) -> String {
 impl fmt::Display for Repeated {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (&self.differs, &self.shows_nothing) {
-            (Some((0, why)), _) => write!(f, "the nodes do otherwise before the first step: {why}"),
-            (Some((number, why)), _) => {
-                write!(f, "the nodes do the same in {} steps, and otherwise in step {number}: {why}", self.taken)
+            (Some(Difference { step: 0, description: why }), _) => {
+                write!(f, "the nodes differ from the model before the first step: {why}")
+            }
+            (Some(Difference { step: number, description: why }), _) => {
+                write!(f, "the nodes match the model in {} steps, and differ in step {number}: {why}", self.taken)
             }
             (None, Some(why)) => {
-                write!(f, "the nodes do the same in each of {} steps, which shows nothing: {why}", self.taken)
+                write!(f, "the nodes match the model in all {} steps, but that proves nothing: {why}", self.taken)
             }
             (None, None) if self.taken == 0 => {
-                write!(f, "a node panics at its first start: the violation is theirs too")
+                write!(f, "a node panics at its first start: real nodes violate the property too")
             }
             (None, None) => {
-                write!(f, "the nodes do the same in each of {} steps: the violation is theirs too", self.taken)
+                write!(f, "the nodes match the model in all {} steps: real nodes violate the property too", self.taken)
             }
         }
     }

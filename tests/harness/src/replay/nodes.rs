@@ -153,7 +153,7 @@ impl Nodes {
                     self.in_flight.get(&(*src, id, msg.clone())).ok_or_else(|| never_sent(*src, id, msg))?;
                 }
                 let bytes = codec::encode(msg).ok_or("a message is too large to be sent")?;
-                let msg = codec::decode(&bytes).ok_or_else(|| format!("the codec lets no {msg:?} in"))?;
+                let msg = codec::decode(&bytes).ok_or_else(|| format!("the codec rejects {msg:?}"))?;
                 node.driver.take_message(*src, msg, now);
             }
         }

@@ -20,7 +20,8 @@ use std::ops::Range;
 pub(crate) enum Attempted {
     /// The node answered the request.
     Answered(Outcome),
-    /// The request had the released form, and came after the raise to feature level 2.
+    /// The request had the legacy form, and arrived after the cluster was raised to feature level
+    /// 2.
     Outdated,
     /// The request was not carried out and never will be.
     Refused,
@@ -38,7 +39,7 @@ impl Attempted {
             ) if matches!(doing, Doing::Write { .. } | Doing::Read(_) | Doing::Local(..) | Doing::List(_)) => {
                 Attempted::Outdated
             }
-            // The node has not applied the raise yet, or has lost it again.
+            // The node has not applied the raise to level 2 yet, or has lost it in a restart.
             ClientAnswer::Outcome(Outcome::Answer { answer: Answer::Returned(returned), .. })
                 if matches!(doing, Doing::Local(..)) && returned.result == Err(Error::LevelTooLow) =>
             {
@@ -66,9 +67,9 @@ impl Client {
             return script.ends(task, now, None);
         }
         if let Doing::Write { keys, val, ver } = &task.doing {
-            let (end, came) = if task.maybe { (NEVER, Came::Unknown) } else { (now, Came::Refused) };
+            let (end, key_outcome) = if task.maybe { (NEVER, Came::Unknown) } else { (now, Came::Refused) };
             for key in keys {
-                self.record(key, task, end, Asked::Write { val: *val, ver: *ver }, came);
+                self.record(key, task, end, Asked::Write { val: *val, ver: *ver }, key_outcome);
             }
         }
         Ok(())
@@ -84,28 +85,28 @@ impl Client {
         outcome: &Outcome,
         applied: Option<&Executor<Mvcc>>,
     ) -> Result<Option<Slot>, String> {
-        let strange = || format!("every answer is one to what was asked: {:?} and {outcome:?}", task.doing);
+        let mismatch = || format!("every answer matches its request: {:?} and {outcome:?}", task.doing);
         if let (Doing::Script, Some(script)) = (&task.doing, &mut self.script) {
             return script.ends(task, now, Some(outcome)).map(|()| None);
         }
-        let released = raised::outcome(&task.request, outcome);
-        match (&task.doing, released.as_ref().unwrap_or(outcome)) {
+        let legacy = raised::outcome(&task.request, outcome);
+        match (&task.doing, legacy.as_ref().unwrap_or(outcome)) {
             (Doing::Write { keys, val, ver }, Outcome::Done(Done::Applied(Reply::Written(written)))) => {
                 if written.len() != keys.len() {
-                    return Err(strange());
+                    return Err(mismatch());
                 }
                 for (key, written) in keys.iter().zip(written) {
                     let (Written::Applied(shown) | Written::Conflict(shown)) = written;
                     if *shown.key != **key {
-                        return Err(strange());
+                        return Err(mismatch());
                     }
                     let seen = entry(shown)?;
-                    let came = match written {
+                    let key_outcome = match written {
                         Written::Applied(_) if seen.val == *val => Came::Applied(seen.ver),
-                        Written::Applied(_) => return Err(strange()),
+                        Written::Applied(_) => return Err(mismatch()),
                         Written::Conflict(_) => Came::Seen(seen),
                     };
-                    self.record(key, task, now, Asked::Write { val: *val, ver: *ver }, came);
+                    self.record(key, task, now, Asked::Write { val: *val, ver: *ver }, key_outcome);
                 }
             }
             (Doing::Read(key), Outcome::Answer { answer: Answer::Entry(shown), .. }) if *shown.key == **key => {
@@ -135,7 +136,7 @@ impl Client {
             }
             (Doing::OpenSession, Outcome::Done(Done::Opened(session))) => self.has_session(*session),
             (Doing::Upkeep, Outcome::Done(Done::Applied(Reply::Collected(_)) | Done::Expired | Done::Set { .. })) => {}
-            _ => return Err(strange()),
+            _ => return Err(mismatch()),
         }
         Ok(None)
     }

@@ -1,11 +1,12 @@
-//! What the operator of a run with identities does, one chore after the other. All of it is drawn
-//! before the run begins.
+//! Plans the steps of the simulated operator, in runs whose nodes have identities: it wipes, copies
+//! and replaces disks, and adds and removes nodes. All steps are chosen at random before the run
+//! begins. `operator.rs` executes them.
 
 use super::Time;
 use super::plan::MS;
 use crate::random::Random;
 
-/// The most node numbers of a run.
+/// The maximum number of nodes in a run, including those that were removed.
 pub(crate) const NODES_MAX: usize = 6;
 
 /// How a run with identities begins, and what happens to its nodes.
@@ -13,7 +14,8 @@ pub(crate) const NODES_MAX: usize = 6;
 pub(crate) struct Hosts {
     /// Whether the cluster begins at feature level 1.
     pub(crate) founds: bool,
-    /// Whether the operator founds it, and nodes never do so by themselves.
+    /// Whether the operator bootstraps the cluster explicitly. Otherwise the nodes bootstrap by
+    /// themselves.
     pub(crate) is_explicit: bool,
     pub(crate) chores: Vec<Chore>,
 }
@@ -24,7 +26,7 @@ pub(crate) enum Chore {
     Wait(Time),
     RaiseLevel,
     Add(usize),
-    /// Waits until the log has the store of each healthy node, and all of them vote.
+    /// Waits until every healthy node is a voter and its disk ID is registered in the log.
     Settle,
     Remove(usize),
     Stop(usize),
@@ -40,11 +42,13 @@ pub(crate) enum Chore {
     PutBack(usize),
     /// Waits until a node knows that it must not take part.
     AwaitFence(usize),
-    /// `node replace` for the second node, on the store of the first, which is stopped for it.
+    /// Stops the first node, and runs `node replace` on its data directory to declare the second
+    /// node's disk lost.
     DeclareLost(usize, usize),
-    /// Starts a node if it was stopped, and waits until it has taken the place of its lost store.
+    /// Starts a node if it was stopped, and waits until its new disk has been admitted in place of
+    /// the lost one.
     AwaitSuccessor(usize),
-    /// Counts what has happened.
+    /// Increments the counter with this name.
     Count(&'static str),
 }
 
@@ -57,7 +61,7 @@ pub(super) const RETURNED: &str = "removed nodes that return";
 pub(super) const COPY_STARTED: &str = "old copies of a disk";
 
 impl Hosts {
-    /// Draws the chores for a cluster that begins with `voters` nodes.
+    /// Chooses the operator's steps for a cluster that begins with `voters` nodes.
     pub(crate) fn draw(voters: usize, random: &mut Random) -> Hosts {
         let founds = random.percent(30);
         let is_explicit = random.percent(50);
@@ -71,27 +75,28 @@ impl Hosts {
         let mut next = members.len();
         for _ in 0..random.within(1..3) {
             chores.push(Chore::Wait(random.below(400 * MS)));
-            // After growth, the first node alone has a file by which it could found a cluster.
+            // In a cluster that grew from one node, only that node has a configuration file from
+            // which it could bootstrap a cluster.
             members.rotate_left(if random.percent(40) { 0 } else { random.below(2) as usize + 1 });
             let node = members[0];
             let count = members.len();
-            let stays = [Chore::AwaitFence(node), Chore::Wait(random.below(600 * MS))];
+            let stay_fenced = [Chore::AwaitFence(node), Chore::Wait(random.below(600 * MS))];
             match random.below(7) {
                 0 => {
                     let wiped = &members[..(count / 2 + 1).min(count - 1)];
                     chores.push(Chore::Wipe(wiped.to_vec()));
-                    chores.extend(wiped.iter().copied().map(Chore::AwaitFence).chain(stays));
+                    chores.extend(wiped.iter().copied().map(Chore::AwaitFence).chain(stay_fenced));
                     chores.extend(wiped.iter().copied().map(Chore::PutBack));
                     chores.extend((count > 2).then_some(Chore::Count(MAJORITY_WIPED)));
                 }
                 1 => {
                     chores.extend([Chore::Copy(node), Chore::Wait(random.below(200 * MS)), Chore::StartCopy(node)]);
-                    chores.extend(stays.into_iter().chain([Chore::PutBack(node), Chore::Count(COPY_STARTED)]));
+                    chores.extend(stay_fenced.into_iter().chain([Chore::PutBack(node), Chore::Count(COPY_STARTED)]));
                 }
                 2 | 3 if is_raised && count > 2 => {
                     chores.push(Chore::Settle);
                     chores.extend(random.percent(70).then_some(Chore::Stop(node)));
-                    chores.extend([Chore::Remove(node), Chore::Return(node)].into_iter().chain(stays));
+                    chores.extend([Chore::Remove(node), Chore::Return(node)].into_iter().chain(stay_fenced));
                     chores.push(Chore::Count(RETURNED));
                     members.remove(0);
                 }
@@ -117,8 +122,8 @@ impl Hosts {
         Hosts { founds, is_explicit, chores }
     }
 
-    /// How many nodes there are in all, if there are `voters` at first.
+    /// Returns the total number of nodes in a run that begins with `voters` nodes.
     pub(crate) fn nodes(&self, voters: usize) -> usize {
-        voters + self.chores.iter().filter(|chore| matches!(chore, Chore::Add(_))).count()
+        voters + self.chores.iter().filter(|step| matches!(step, Chore::Add(_))).count()
     }
 }

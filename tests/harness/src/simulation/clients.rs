@@ -42,12 +42,12 @@ pub(crate) type InSession = Option<(OperationId, u64)>;
 
 /// What a client knows of the cluster when it chooses a request.
 #[derive(Default)]
-pub(crate) struct Seen {
+pub(crate) struct ClusterView {
     /// Every slot below this one is applied at some node.
     pub(crate) applied: Slot,
-    /// The settings there.
+    /// The cluster's settings at the most advanced node.
     pub(crate) settings: Option<Arc<Settings>>,
-    /// The settings with which clients raise the feature level, if they do so in this life.
+    /// The settings with which clients raise the feature level, if they do so in this run.
     pub(crate) raised_to: Option<Arc<Settings>>,
 }
 
@@ -80,7 +80,7 @@ pub(crate) struct Attempt {
     /// Which process of the node took the request. A node that is started again does not answer it.
     pub(crate) process: u64,
     pub(crate) answer: oneshot::Receiver<ClientAnswer<Mvcc>>,
-    /// Whether the client goes on before the node has to answer.
+    /// Whether the client gives up on this attempt before the node's deadline.
     pub(crate) hasty: bool,
 }
 
@@ -96,7 +96,7 @@ pub(crate) struct Task {
     /// The node of the latest attempt.
     pub(crate) node: usize,
     pub(crate) attempt: Option<Attempt>,
-    /// Whether attempts have the form of feature level 2, although `request` has the released one.
+    /// Whether attempts have the form of feature level 2, although `request` has the legacy form.
     pub(crate) is_raised: bool,
 }
 
@@ -114,7 +114,8 @@ pub(crate) struct Client {
     pub(crate) task: Option<Task>,
     /// When the client acts next, if no answer arrives before.
     pub(crate) next: Option<Time>,
-    /// Only for the client that writes at each node after all faults: the node whose turn it is.
+    /// The node to write at next. Set only for the client that writes at every node after the
+    /// faults have ended.
     pub(crate) probes: Option<usize>,
     /// Only for the clients of feature level 2.
     pub(crate) script: Option<Script>,
@@ -162,13 +163,13 @@ impl Client {
         if self.probes.is_some() { PROBE_MS } else { self.random.within(TIMEOUT_MS) as u32 }
     }
 
-    /// Chooses the next request. `seen` describes the applied state of the most advanced node.
+    /// Chooses the next request. `view` describes the applied state of the most advanced node.
     /// `shown` has, for each node, the highest applied slot at which that node has answered a local
     /// read.
-    pub(crate) fn think(&mut self, now: Time, seen: &Seen, shown: &[Slot]) {
-        let applied = seen.applied;
+    pub(crate) fn think(&mut self, now: Time, view: &ClusterView, shown: &[Slot]) {
+        let applied = view.applied;
         let mut node = self.random.below(shown.len() as u64) as usize;
-        let changes = if seen.raised_to.is_some() && self.random.percent(8) { self.change_members(seen) } else { None };
+        let changes = if view.raised_to.is_some() && self.random.percent(8) { self.change_members(view) } else { None };
         let (mut doing, mut request) = match self.random.below(100) {
             _ if changes.is_some() => changes.expect("it is there"),
             0..30 => self.write_counted(),
@@ -201,15 +202,15 @@ impl Client {
         if let Some(probed) = self.probes {
             node = probed;
             // This client must write at every node after the faults have ended. A node whose disk
-            // was nearly full refuses to write values, and notices that it has room again only at
-            // its next commit. So the client also sends a harmless command that causes a commit.
+            // was nearly full refuses to write values, and notices the free space only at its next
+            // commit. So the client also sends a harmless command that causes a commit.
             let nothing = (Doing::Upkeep, Request::Write { session: None, act: Act::ExpireUnused(0) });
             (doing, request) = if self.random.percent(70) { self.write_probe() } else { nothing };
         }
         self.task = Some(Task::new(doing, request, now, node));
     }
 
-    /// Makes it the present request to open a session at `node`.
+    /// Sets the client's current request to one that opens a session at `node`.
     pub(crate) fn open_session(&mut self, now: Time, node: usize) {
         let request = Request::Write { session: None, act: Act::OpenSession };
         self.task = Some(Task::new(Doing::OpenSession, request, now, node));
@@ -219,14 +220,15 @@ impl Client {
         self.session.is_some()
     }
 
-    /// The next operation of the session, if there is one. No earlier one is applied after it.
+    /// Returns the next operation ID of the session, if the client has one. It acknowledges all
+    /// earlier operations, so none of them can be applied later.
     pub(crate) fn next_acknowledging_all(&mut self) -> InSession {
         let (session, sequence) = self.session.as_mut()?;
         *sequence += 1;
         Some((OperationId { session: *session, sequence: *sequence }, *sequence))
     }
 
-    /// Often the next operation of the session, if there is one.
+    /// Returns the next operation ID of the session in 60 % of the calls, and otherwise `None`.
     pub(crate) fn next_in_session(&mut self) -> InSession {
         let (id, sequence) = self.random.percent(60).then(|| self.next_acknowledging_all())??;
         // The client could acknowledge all its earlier requests, since they have finished. It
@@ -234,8 +236,9 @@ impl Client {
         Some((id, sequence.saturating_sub(*self.random.pick(&[0, 0, 1, 5])).max(1)))
     }
 
-    /// Turns the present request into one that submits `act`, without repeating it. As in
-    /// [`Self::change_members`] that needs a session, which the client opens first.
+    /// Replaces the current request by one that submits `act` and is not retried. As in
+    /// [`Self::change_members`], this needs a session. A client without a session opens one
+    /// instead.
     pub(crate) fn submit_instead(&mut self, act: Act<Command>) {
         let session = self.next_acknowledging_all();
         let task = self.task.as_mut().expect("the client has a request");
@@ -253,10 +256,10 @@ impl Client {
     /// Returns `None` if the client has no session. Without one, the request would run in the
     /// session that the node shares among its clients. There it could block their writes, because
     /// the leader delays a membership change or a `RaiseLevel` until other nodes have responded.
-    fn change_members(&mut self, seen: &Seen) -> Option<(Doing, Request)> {
+    fn change_members(&mut self, view: &ClusterView) -> Option<(Doing, Request)> {
         let session = Some(self.next_acknowledging_all()?);
-        let act = match &seen.settings {
-            None => Act::RaiseLevel(seen.raised_to.clone()?),
+        let act = match &view.settings {
+            None => Act::RaiseLevel(view.raised_to.clone()?),
             Some(settings) => {
                 let nodes: Vec<Id> = settings.latest().members.keys().copied().collect();
                 let voter = *self.random.pick(&nodes);
@@ -324,16 +327,16 @@ impl Client {
         self.session = None;
     }
 
-    /// Takes a new session into use.
+    /// Starts using a newly opened session.
     pub(crate) fn has_session(&mut self, session: SessionId) {
         self.session = Some((session, 0));
     }
 
     /// Adds an operation on `key` to the history.
-    pub(crate) fn record(&mut self, key: &str, task: &Task, end: Time, act: Asked, came: Came) {
-        if let Came::Applied(ver) | Came::Seen(Entry { ver, .. }) = came {
+    pub(crate) fn record(&mut self, key: &str, task: &Task, end: Time, act: Asked, outcome: Came) {
+        if let Came::Applied(ver) | Came::Seen(Entry { ver, .. }) = outcome {
             self.versions.insert(key.to_owned(), ver);
         }
-        self.history.push(key, Operation { node: task.node, begin: task.begin, end, act, outcome: came });
+        self.history.push(key, Operation { node: task.node, begin: task.begin, end, act, outcome });
     }
 }

@@ -1,5 +1,5 @@
-//! The store of a simulated node: the storage that ships, with small thresholds, in memory or on a
-//! real disk. The simulation decides when a checkpoint ends. It can make the store full or
+//! The store of a simulated node: the production storage code, with small thresholds, in memory or
+//! on a real disk. The simulation decides when a checkpoint ends. It can make the store full or
 //! nearly full, or fail a commit. It also detects outputs that leave a node before the state that
 //! they depend on is saved.
 
@@ -30,13 +30,13 @@ pub const OF_RING: [&str; 3] = ["checkpoints", "growths of a journal", "wraps of
 pub(super) const TORN: &str = "torn records";
 pub(super) const CRASH_IN_CHECKPOINT: &str = "crashes within a checkpoint";
 
-/// What the disk has no room for.
+/// What the disk has no free space for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Full {
-    /// No room for further log entries or a snapshot. The promised ballot and the number of decided
-    /// slots can still be saved.
+    /// No space for further log entries or a snapshot. The promised ballot and the number of
+    /// decided slots can still be saved.
     Log,
-    /// No room for anything.
+    /// No space for anything.
     All,
 }
 
@@ -53,9 +53,10 @@ pub(crate) struct Disk {
     random: Random,
     /// The members in the node's configuration file.
     pub(crate) file: Configurations,
-    /// The level for which the store gets the founder's mark when it is first opened.
+    /// If set, the store is marked as that of an initial member when it is first opened. The value
+    /// is the new cluster's feature level.
     founds: Option<u32>,
-    /// What the disk has no room for at present.
+    /// What the disk currently has no free space for.
     pub(crate) full: Option<Full>,
     /// Whether the disk reports that it is nearly full.
     pub(crate) nearly_full: bool,
@@ -91,8 +92,9 @@ impl Outputs {
 }
 
 impl Disk {
-    /// An empty store for node `node`. It lies below `directory` if there is one, and in memory
-    /// otherwise. With `founds`, it is created for a new cluster at that level.
+    /// Creates an empty store for `node`, in a subdirectory of `directory` if there is one, and in
+    /// memory otherwise. If `founds` is set, the store is created for a new cluster at that feature
+    /// level.
     pub(crate) fn new(directory: Option<&Path>, node: u64, founds: Option<u32>, seed: u64) -> Disk {
         let under = match directory {
             Some(directory) => Under::Lmdb(None, directory.join(node.to_string()), node),
@@ -155,7 +157,7 @@ impl Disk {
         }
     }
 
-    /// The power fails while `value` is written, so that the store keeps the value before.
+    /// Simulates a power failure while `value` is written. The store keeps its previous value.
     pub(crate) fn tear(&mut self, value: &Stored) {
         if let Under::Memory(store) = &mut self.under {
             store.files.loses_power = true;

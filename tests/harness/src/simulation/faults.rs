@@ -1,4 +1,4 @@
-//! The faults of a simulated life, and the times at which they happen.
+//! The faults of a simulation run, and the times at which they happen.
 
 use super::Time;
 use super::disk::Full;
@@ -28,7 +28,11 @@ pub(crate) enum Fault {
     Full(Whom, Full),
     NearlyFull(Whom),
     /// The links of a node are cut: those by which it sends, those by which it receives, or both.
-    Isolate(Whom, bool, bool),
+    Isolate {
+        target: Whom,
+        outbound: bool,
+        inbound: bool,
+    },
     /// Restores all links, and then cuts the leader's links. When this happens repeatedly, each
     /// leader in turn is cut off, and comes back with entries that the others do not know.
     Rotate,
@@ -52,7 +56,7 @@ pub(crate) enum Whom {
     Leader,
 }
 
-/// Draws the faults of a life, with their times.
+/// Chooses the faults of a run and their times.
 pub(crate) fn schedule(plan: &Plan, random: &mut Random) -> Vec<(Time, Fault)> {
     let mut steps = vec![(plan.faults_until, Fault::End)];
     for _ in 0..plan.faults {
@@ -75,22 +79,22 @@ pub(crate) fn schedule(plan: &Plan, random: &mut Random) -> Vec<(Time, Fault)> {
 
 fn draw(plan: &Plan, random: &mut Random) -> Fault {
     let nodes = plan.nodes;
-    let whom = if random.percent(40) { Whom::Leader } else { Whom::Node(random.below(nodes as u64) as usize) };
+    let target = if random.percent(40) { Whom::Leader } else { Whom::Node(random.below(nodes as u64) as usize) };
     let written = *random.pick(&[Written::Nothing, Written::All]);
     match random.below(16) {
-        0..4 => Fault::Crash(whom, written),
+        0..4 => Fault::Crash(target, written),
         4 => Fault::CrashAll(written),
-        5 => Fault::FailCommit(whom, random.percent(50)),
-        6 => Fault::Pause(whom, random.within(20..800) * MS),
-        7 => Fault::Slow(whom, random.within(3..100)),
-        8 => Fault::Full(whom, *random.pick(&[Full::Log, Full::All])),
+        5 => Fault::FailCommit(target, random.percent(50)),
+        6 => Fault::Pause(target, random.within(20..800) * MS),
+        7 => Fault::Slow(target, random.within(3..100)),
+        8 => Fault::Full(target, *random.pick(&[Full::Log, Full::All])),
         // After this fault ends, a node notices the free space only at its next disk commit. A
         // learner seldom commits, so it could keep refusing writes. The fault is therefore used
         // only in clusters without learners.
-        9 if plan.hosts.is_none() && plan.nodes == plan.configuration.voters().count() => Fault::NearlyFull(whom),
+        9 if plan.hosts.is_none() && plan.nodes == plan.configuration.voters().count() => Fault::NearlyFull(target),
         10..12 => {
-            let (out, inward) = *random.pick(&[(true, true), (true, false), (false, true)]);
-            Fault::Isolate(whom, out, inward)
+            let (outbound, inbound) = *random.pick(&[(true, true), (true, false), (false, true)]);
+            Fault::Isolate { target, outbound, inbound }
         }
         12 => Fault::CutAtRandom(random.within(10..70)),
         13..15 => Fault::Split(random.within(1..nodes.max(2) as u64) as usize),

@@ -1,5 +1,6 @@
-//! Who may talk and vote, in runs with identities. [`Identity`] decides that, and this file does
-//! for it what the transport and the tasks of a real node do.
+//! Controls which nodes may connect and vote, in runs whose nodes have identities. [`Identity`]
+//! makes the decisions. This module performs the handshakes and the background tasks that a real
+//! node performs for it.
 //!
 //! A handshake takes no time, and a changed record is durable at once. A connection outlives its
 //! sender: frames of a process that has ended still arrive, until the next handshake.
@@ -19,15 +20,20 @@ use stateright::actor::Id;
 use std::collections::BTreeMap;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
-/// How long a node waits before it calls a peer again.
+/// How long a node waits before it dials a peer again.
 const REDIAL: std::ops::Range<Time> = 5 * MS..60 * MS;
-/// How long a node listens at its first start.
+/// How long a node listens for an existing cluster at its first start.
 const LISTENING: Time = 60 * MS;
 
-/// One end of a connection: the number of the connection, and the greeting of the other end.
-type End = (u64, Greeting);
+/// One end of a connection.
+struct End {
+    /// The number of the connection.
+    number: u64,
+    /// The handshake message of the other end.
+    peer: Greeting,
+}
 
-/// The read that must precede the admission of a new store.
+/// The linearizable read that must precede the admission of a new disk.
 enum Barrier {
     Asked(oneshot::Receiver<ClientAnswer<Mvcc>>),
     At(Slot),
@@ -41,7 +47,7 @@ pub(super) struct Gate {
     /// The connections by which it sends, and those by which it receives.
     dialed: BTreeMap<usize, End>,
     accepted: BTreeMap<usize, End>,
-    /// The new stores that wait to be admitted in place of lost ones.
+    /// The new disks that wait to be admitted in place of lost ones, by node and disk ID.
     successors: BTreeMap<(usize, StoreNumber), Option<Barrier>>,
 }
 
@@ -53,12 +59,12 @@ impl Gate {
 
     /// The connection by which a message to `dst` leaves.
     pub(super) fn sends_by(&self, dst: usize) -> Option<u64> {
-        self.dialed.get(&dst).map(|(number, _)| *number)
+        self.dialed.get(&dst).map(|end| end.number)
     }
 
     /// The connection by which messages of `src` arrive.
     pub(super) fn receives_by(&self, src: usize) -> Option<u64> {
-        self.accepted.get(&src).map(|(number, _)| *number)
+        self.accepted.get(&src).map(|end| end.number)
     }
 
     fn calls(&self, peer: usize) -> bool {
@@ -93,13 +99,13 @@ impl Life {
         let Some(Up { driver, gate: Some(gate), .. }) = &mut node.up else { return Ok(()) };
         let Gate { identity, view, dialed, accepted, .. } = gate;
         let seen = driver.view();
-        if seen != *view || node.record.as_ref() != Some(identity.record()) {
+        if seen != *view || node.identity_record.as_ref() != Some(identity.record()) {
             *view = seen;
             identity.observe(view);
             for ends in [dialed, accepted] {
-                ends.retain(|_, (_, peer)| identity.admit(peer, contact(), view).is_ok());
+                ends.retain(|_, end| identity.admit(&end.peer, contact(), view).is_ok());
             }
-            node.record = Some(identity.record().clone());
+            node.identity_record = Some(identity.record().clone());
         }
         driver.set_participation(identity.participation(view));
         match identity.record().fence {
@@ -108,7 +114,7 @@ impl Life {
         }
     }
 
-    /// A node calls the peers to which it has no connection.
+    /// Makes node `id` dial each peer to which it has no connection.
     pub(super) fn dial(&mut self, id: usize) -> Result<(), String> {
         let at = self.now + self.random.within(REDIAL);
         self.push(at, Event::Dial(id));
@@ -116,7 +122,8 @@ impl Life {
         if !is_awake(self, id) {
             return Ok(());
         }
-        // The wait is best effort. A wiped node is taken to hear a witness before it is over.
+        // Listening is best effort. The simulation assumes that a wiped node hears from a peer that
+        // knew its old disk before the wait ends.
         if self.nodes[id].health == Health::Healthy && self.now >= self.gate_mut(id).started + LISTENING {
             self.gate_mut(id).identity.listened();
         }
@@ -135,33 +142,37 @@ impl Life {
         self.follow(id)
     }
 
-    fn shake_hands(&mut self, caller: usize, callee: usize) -> Result<(), String> {
-        let gate = self.gate_mut(caller);
-        let greeting = gate.identity.greet(callee.into(), contact(), &gate.view);
-        let gate = self.gate_mut(callee);
-        let verdict = gate.identity.meet(&greeting, contact(), &gate.view);
-        let answer = gate.identity.greet(caller.into(), contact(), &gate.view);
-        gate.note(&greeting, verdict);
-        let gate = self.gate_mut(caller);
-        let own = gate.identity.answered((&answer, verdict), contact(), &gate.view);
-        gate.note(&answer, own);
-        self.record.event(self.now, ("call", caller, callee, verdict, own), || {
-            format!("node {caller} calls node {callee}, which says {verdict:?}; itself it says {own:?}")
+    fn shake_hands(&mut self, dialer: usize, listener: usize) -> Result<(), String> {
+        let gate = self.gate_mut(dialer);
+        let request = gate.identity.greet(listener.into(), contact(), &gate.view);
+        let gate = self.gate_mut(listener);
+        let verdict = gate.identity.meet(&request, contact(), &gate.view);
+        let answer = gate.identity.greet(dialer.into(), contact(), &gate.view);
+        gate.note(&request, verdict);
+        let gate = self.gate_mut(dialer);
+        let own_verdict = gate.identity.answered((&answer, verdict), contact(), &gate.view);
+        gate.note(&answer, own_verdict);
+        self.record.event(self.now, ("call", dialer, listener, verdict, own_verdict), || {
+            format!("node {dialer} dials node {listener}, which says {verdict:?}; the dialer says {own_verdict:?}")
         });
-        for (id, peer) in [(caller, &answer), (callee, &greeting)] {
-            if peer.testimony.as_ref().is_some_and(|told| told.history != History::Blank && !told.is_excluded) {
+        for (id, peer) in [(dialer, &answer), (listener, &request)] {
+            if peer
+                .testimony
+                .as_ref()
+                .is_some_and(|evidence| evidence.history != History::Blank && !evidence.is_excluded)
+            {
                 self.gate_mut(id).identity.listened();
             }
         }
-        if verdict.is_ok() && own.is_ok() {
+        if verdict.is_ok() && own_verdict.is_ok() {
             let number = self.record.events;
-            self.gate_mut(caller).dialed.insert(callee, (number, answer));
-            self.gate_mut(callee).accepted.insert(caller, (number, greeting));
+            self.gate_mut(dialer).dialed.insert(listener, End { number, peer: answer });
+            self.gate_mut(listener).accepted.insert(dialer, End { number, peer: request });
         } else {
             self.record.count("refused handshakes");
         }
-        self.follow(caller)?;
-        self.follow(callee)
+        self.follow(dialer)?;
+        self.follow(listener)
     }
 
     fn ask_for_barriers(&mut self, id: usize) {
@@ -191,8 +202,9 @@ impl Life {
         }
     }
 
-    /// The acts that the tasks of a node would submit: to register its store, to admit a successor,
-    /// and to promote a learner. Any write saves what is decided, and the clients make enough.
+    /// Returns the acts that a node's background tasks would submit: registering its disk ID,
+    /// admitting a replacement disk, and promoting a learner. No act is needed to save decided
+    /// slots, because the clients' writes do that.
     pub(super) fn acts_of_node(&mut self, id: usize) -> Result<Vec<Act<Command>>, String> {
         let joined = self.plan.file(id).members.is_empty();
         let Some(Up { gate: Some(gate), .. }) = &mut self.nodes[id].up else { return Ok(Vec::new()) };

@@ -1,4 +1,4 @@
-//! Applies the faults of a simulated life to its nodes and links.
+//! Injects the faults of a simulation run into its nodes and links.
 
 use super::clients::Client;
 use super::faults::{Fault, Whom, Written};
@@ -8,9 +8,9 @@ use paxos::node::Job;
 use paxos::storage::Store;
 
 impl Life {
-    fn find(&self, whom: Whom) -> usize {
+    fn find(&self, target: Whom) -> usize {
         let leads = |node: &Node| node.up.as_ref().is_some_and(|up| up.driver.status().role == "leader");
-        match whom {
+        match target {
             Whom::Node(node) => node,
             Whom::Leader => self.nodes.iter().position(leads).unwrap_or(0),
         }
@@ -20,40 +20,40 @@ impl Life {
         self.record.event(self.now, fault, || format!("FAULT {fault:?}"));
         let all = 0..self.nodes.len();
         match *fault {
-            Fault::Crash(whom, written) => {
+            Fault::Crash(target, written) => {
                 self.record.count("crashes");
-                self.crash(self.find(whom), written)?;
+                self.crash(self.find(target), written)?;
             }
             Fault::CrashAll(written) => {
                 self.record.count("crashes of all");
                 all.into_iter().try_for_each(|node| self.crash(node, written))?;
             }
-            Fault::FailCommit(whom, written) => {
-                let node = self.find(whom);
+            Fault::FailCommit(target, written) => {
+                let node = self.find(target);
                 self.nodes[node].disk.fails = Some(written);
             }
-            Fault::Pause(whom, time) => {
-                let node = self.find(whom);
+            Fault::Pause(target, time) => {
+                let node = self.find(target);
                 // A node that pauses already may have a later end to wait for.
                 self.nodes[node].paused = self.nodes[node].paused.max(self.now + time);
             }
-            Fault::Slow(whom, times) => {
-                let node = self.find(whom);
+            Fault::Slow(target, times) => {
+                let node = self.find(target);
                 self.nodes[node].slow = times;
             }
-            Fault::Full(whom, full) => {
-                let node = self.find(whom);
+            Fault::Full(target, full) => {
+                let node = self.find(target);
                 self.nodes[node].disk.full = Some(full);
             }
-            Fault::NearlyFull(whom) => {
-                let node = self.find(whom);
+            Fault::NearlyFull(target) => {
+                let node = self.find(target);
                 self.nodes[node].disk.nearly_full = true;
             }
-            Fault::Isolate(whom, out, inward) => {
-                let node = self.find(whom);
+            Fault::Isolate { target, outbound, inbound } => {
+                let node = self.find(target);
                 for other in all {
-                    self.network.set_cut(node, other, out);
-                    self.network.set_cut(other, node, inward);
+                    self.network.set_cut(node, other, outbound);
+                    self.network.set_cut(other, node, inbound);
                 }
             }
             Fault::Rotate => {
@@ -104,20 +104,20 @@ impl Life {
         }
     }
 
-    /// One more client writes at every healthy node, which shows that all of them work again.
+    /// Adds a client that writes at every healthy node, to show that all of them work again.
     pub(super) fn probe(&mut self) {
         self.ended = true;
         let number = self.clients.len();
-        let mut probe = Client::new(number as u64, 0);
-        probe.probes = Some(0);
-        self.clients.push(probe);
+        let mut client = Client::new(number as u64, 0);
+        client.probes = Some(0);
+        self.clients.push(client);
         self.call(number, self.now);
     }
 
     /// Ends the process of a node, and starts it again after a while.
     pub(super) fn go_down(&mut self, id: usize) -> Result<(), String> {
         self.nodes[id].up = None;
-        self.watch.ended(id);
+        self.watch.process_ended(id);
         self.record.count("ends of nodes");
         self.record.event(self.now, ("down", id), || format!("node {id} is down"));
         let at = self.now + self.random.below(DOWN);

@@ -1,4 +1,4 @@
-//! What nodes and operators do from feature level 2 on: raise the level, and time the leases.
+//! Simulates the background work of feature level 2: raising the level, and expiring leases.
 
 use super::life::{Event, Life};
 use super::node::{Node, Up};
@@ -13,7 +13,7 @@ use paxos_runtime::machine::Hosted;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot::{Receiver, error::TryRecvError};
 
-pub(super) const FOUNDED: &str = "clusters founded at the newest level";
+pub(super) const FOUNDED: &str = "clusters bootstrapped at the newest level";
 pub(super) const RAISED: &str = "clusters raised to level 2";
 pub(super) const WENT_BACK: &str = "restarts that go back below level 2";
 pub(super) const OUTDATED_WRITE: &str = "outdated writes submitted again";
@@ -24,7 +24,8 @@ pub(super) const REPORTS: &str = "reports of the ages of leases";
 
 /// How long a node waits for the outcome of an expiry, as a real one does.
 const TIMEOUT_MS: u32 = 5000;
-/// When the task first looks for the end of its barrier. A real one is woken by it.
+/// How soon the task first polls its read barrier. In a real node, the barrier's answer wakes the
+/// task.
 const BARRIER_WAIT: Duration = Duration::from_millis(20);
 
 /// The task of a process that expires leases.
@@ -55,8 +56,8 @@ impl Life {
         let Some(Node { up: Some(up), .. }) = self.awake(id, process, Event::Tick) else { return };
         let status = up.driver.status();
         let submit = |up: &mut Up, request: &Request, timeout_ms| {
-            let has_room = up.requests.len() < inputs_max;
-            let (number, answer) = has_room.then(|| up.router.clients().begin(request, timeout_ms, now).ok())??;
+            let has_capacity = up.requests.len() < inputs_max;
+            let (number, answer) = has_capacity.then(|| up.router.clients().begin(request, timeout_ms, now).ok())??;
             up.requests.push_back((number, request.clone()));
             Some(answer)
         };
@@ -111,12 +112,12 @@ impl Life {
         self.push(at, Event::Tick(id, process));
     }
 
-    /// The act that brings the cluster nearer to the newest level, once it is time for that.
+    /// Returns the act that raises the feature level by one, if the planned time has come.
     pub(super) fn raise(&self) -> Option<Act<Command>> {
         self.plan.revisions.as_ref().filter(|plan| plan.raised_at <= self.now)?;
         let state = self.foremost()?;
         let settings = match state.settings.as_deref() {
-            // With identities, the operator has a chore for level 1.
+            // In a run with identities, the operator raises the level to 1.
             None if self.plan.hosts.is_none() => self.plan.raised_to(),
             Some(present) if present.level < NEWEST_LEVEL => {
                 let mut raised = Settings { level: present.level + 1, ..present.clone() };

@@ -1,5 +1,5 @@
-//! One simulation run of a cluster, called a life: its nodes, the messages between them, and a
-//! queue of events in the order of simulated time.
+//! One simulation run of a cluster: its nodes, the messages between them, and a queue of events in
+//! the order of simulated time.
 
 use super::ON_DISK;
 use super::Time;
@@ -50,23 +50,29 @@ const LOOK: Time = 50 * MS;
 /// An event of the simulation. Nodes and clients are given by their numbers.
 pub(super) enum Event {
     Start(usize),
-    /// A frame arrives, from the first node at the second. In a run with identities it names its
-    /// connection.
-    Arrive(usize, usize, Option<u64>, Vec<u8>),
+    /// A frame from `src` arrives at `dst`.
+    Arrive {
+        src: usize,
+        dst: usize,
+        /// The frame's connection, in a run with identities.
+        connection: Option<u64>,
+        frame: Vec<u8>,
+    },
     Dial(usize),
     Chore,
     Turn(usize),
-    /// The disk of a node has done its work. The second number tells the process that asked for it.
+    /// The disk of a node has finished a job. The second number is the incarnation that requested
+    /// it.
     Disk(usize, u64),
-    /// The loop of a node hears from its disk. The second number tells the process.
+    /// The loop of a node receives the result of a disk job. The second number is the incarnation.
     Report(usize, u64),
-    /// A process looks at its lease timers. The second number tells the process.
+    /// A node checks its lease timers. The second number is the incarnation.
     Tick(usize, u64),
     Client(usize),
     Fault(Fault),
 }
 
-/// The state of a life.
+/// The state of a simulation run.
 pub(crate) struct Life {
     pub(super) plan: Plan,
     began: Instant,
@@ -84,7 +90,7 @@ pub(crate) struct Life {
     pub(super) auditor: Auditor,
     /// The highest ballot in which a node was seen to lead.
     led: Option<Ballot>,
-    /// The first slot in which the latest members rule.
+    /// The first slot in which the latest membership is in effect.
     ruling: Slot,
     pub(super) record: Record,
     pub(super) ended: bool,
@@ -97,18 +103,22 @@ pub(crate) struct Life {
 /// delivers messages in order.
 const ENCRYPTED: u64 = 2;
 /// Of this many runs, two have nodes whose stores were created for a new cluster.
-const FOUNDED: u64 = 7;
+const BOOTSTRAP_SEED_PERIOD: u64 = 7;
 
 impl Life {
     #[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
     pub(crate) fn new(seed: u64, plan: Plan, random: Random, record: Record) -> Life {
-        let directory = plan.on_disk.then(|| tempfile::tempdir().expect("there is room for a temporary directory"));
+        let directory = plan.on_disk.then(|| tempfile::tempdir().expect("a temporary directory can be created"));
         let path = directory.as_ref().map(tempfile::TempDir::path);
         // All nodes have stores for a new cluster, or all but node 0, or none.
         let level = plan.founders_level();
-        let founds = |id| level == NEWEST_LEVEL || seed.is_multiple_of(FOUNDED) || seed % FOUNDED == 1 && id > 0;
+        let is_initial_member = |id| {
+            level == NEWEST_LEVEL
+                || seed.is_multiple_of(BOOTSTRAP_SEED_PERIOD)
+                || seed % BOOTSTRAP_SEED_PERIOD == 1 && id > 0
+        };
         // LMDB has no ring below feature level 2, so node 0 is always in memory.
-        let node = |id| Node::new(Disk::new(path.filter(|_| id > 0), id, founds(id).then_some(level), seed));
+        let node = |id| Node::new(Disk::new(path.filter(|_| id > 0), id, is_initial_member(id).then_some(level), seed));
         let scripts = plan.revisions.iter().flat_map(|revisions| Script::all(revisions, plan.clients, seed));
         let scripts = (0..plan.clients).map(|_| None).chain(scripts.map(Some));
         let client = |(script, number)| {
@@ -143,7 +153,7 @@ impl Life {
         }
     }
 
-    /// Runs the life to its end, and judges it.
+    /// Runs the simulation to its end, and checks the result.
     pub(crate) fn live(&mut self) -> Result<(), String> {
         self.plan.options.validate()?;
         if self.plan.on_disk && self.plan.nodes > 1 {
@@ -165,7 +175,7 @@ impl Life {
             self.now = at;
             self.happen(event)?;
             if self.ended && self.is_over() {
-                return self.judge();
+                return self.check_histories();
             }
             if self.now > self.plan.faults_until + RECOVERY {
                 return Err(format!("progress: {}", self.why_not_over()));
@@ -176,12 +186,13 @@ impl Life {
 
     /// The simulated duration, the number of operations, and the record of events.
     pub(crate) fn end(self) -> (Time, u64, Record) {
-        let of = |client: &Client| client.history.operations() + client.script.as_ref().map_or(0, Script::operations);
-        let operations = self.clients.iter().map(of).sum::<usize>() as u64;
+        let count =
+            |client: &Client| client.history.operations() + client.script.as_ref().map_or(0, Script::operations);
+        let operations = self.clients.iter().map(count).sum::<usize>() as u64;
         (self.now, operations, self.record)
     }
 
-    fn judge(&mut self) -> Result<(), String> {
+    fn check_histories(&mut self) -> Result<(), String> {
         let mut history = History::default();
         for client in &self.clients {
             history.merge(client.history.clone());
@@ -189,7 +200,7 @@ impl Life {
         // As a read of every key, the final state shows an answered write that is lost.
         let last = self.foremost().ok_or("progress: no node runs")?;
         history.cuts.push(cut(0, self.now..self.now, last)?);
-        for (name, verdict) in judge::judge(&history, true) {
+        for (name, verdict) in judge::check_history(&history, true) {
             verdict.map_err(|why| format!("{name}: {why}"))?;
         }
         self.judge_scripts()
@@ -200,7 +211,7 @@ impl Life {
         self.queue.insert((at.max(self.now), self.queued), event);
     }
 
-    /// Has a client act at time `at`, unless it is answered before.
+    /// Schedules the client's next action for time `at`. An earlier answer reschedules it.
     pub(super) fn call(&mut self, client: usize, at: Time) {
         self.clients[client].next = Some(at);
         self.push(at, Event::Client(client));
@@ -213,15 +224,15 @@ impl Life {
     fn happen(&mut self, event: Event) -> Result<(), String> {
         match event {
             Event::Start(node) => self.start(node),
-            Event::Arrive(src, dst, connection, frame) => {
+            Event::Arrive { src, dst, connection, frame } => {
                 self.arrive((src, dst), connection, &frame);
                 Ok(())
             }
             Event::Dial(node) => self.dial(node),
             Event::Chore => self.do_chores(),
-            Event::Turn(node) => self.turn(node),
-            Event::Disk(node, process) => self.disk(node, process),
-            Event::Report(node, process) => self.report(node, process),
+            Event::Turn(node) => self.iterate(node),
+            Event::Disk(node, process) => self.run_disk_job(node, process),
+            Event::Report(node, process) => self.complete_disk_job(node, process),
             Event::Tick(node, process) => {
                 self.tick(node, process);
                 Ok(())
@@ -271,8 +282,10 @@ impl Life {
                 "restarts that go back to level 0"
             });
         }
-        let gate =
-            node.record.clone().map(|record| Gate::new(Identity::start(id.into(), record, Some(seed)), self.now));
+        let gate = node
+            .identity_record
+            .clone()
+            .map(|saved| Gate::new(Identity::start(id.into(), saved, Some(seed)), self.now));
         let order = None;
         let report = None;
         let turn = None;
@@ -349,7 +362,7 @@ impl Life {
 
     /// Runs the loop of a node once. This is what the actor thread of a real node does between two
     /// waits.
-    fn turn(&mut self, id: usize) -> Result<(), String> {
+    fn iterate(&mut self, id: usize) -> Result<(), String> {
         let time = self.now;
         let now = self.instant();
         let node = &mut self.nodes[id];
@@ -361,21 +374,21 @@ impl Life {
             self.wake_at(id, until);
             return Ok(());
         }
-        let had = up.driver.status().snapshot;
+        let snapshot_before = up.driver.status().snapshot;
         let installed = up.drain(now);
         up.driver.run_timers(now);
         let order = up.driver.next_job(now);
         if installed {
             self.record.count("snapshots installed");
-        } else if up.driver.status().snapshot != had {
+        } else if up.driver.status().snapshot != snapshot_before {
             self.record.count("snapshots taken");
         }
         let busy = up.driver.has_own() && !up.driver.is_stalled();
         let wake = up.driver.next_wake().map(|at| at.saturating_duration_since(self.began));
         let wake = wake.map(|at| at.as_nanos().div_ceil(1000) as Time);
         // Requests that the replica does not admit yet do not wake the loop by themselves.
-        let look = (!up.requests.is_empty()).then_some(time + LOOK);
-        let next = [wake, look].into_iter().flatten().min();
+        let retry = (!up.requests.is_empty()).then_some(time + LOOK);
+        let next = [wake, retry].into_iter().flatten().min();
         let process = node.processes;
         let slow = node.slow;
         if let Some(order) = order {
@@ -409,7 +422,7 @@ impl Life {
     }
 
     /// Does the work of the disk thread of a real node.
-    fn disk(&mut self, id: usize, process: u64) -> Result<(), String> {
+    fn run_disk_job(&mut self, id: usize, process: u64) -> Result<(), String> {
         let now = self.instant();
         let Some(Node { disk, up: Some(up), .. }) = self.awake(id, process, Event::Disk) else { return Ok(()) };
         let order = up.order.take().expect("the disk is done with what it was asked");
@@ -444,11 +457,11 @@ impl Life {
         Ok(())
     }
 
-    /// Tells the loop of a node what its disk has done.
-    fn report(&mut self, id: usize, process: u64) -> Result<(), String> {
+    /// Passes the result of a disk job to the loop of a node.
+    fn complete_disk_job(&mut self, id: usize, process: u64) -> Result<(), String> {
         let now = self.instant();
         let Some(Node { up: Some(up), .. }) = self.awake(id, process, Event::Report) else { return Ok(()) };
-        let report = up.report.take().expect("the disk reports each order once");
+        let report = up.report.take().expect("the disk reports each job once");
         let stops = up.driver.complete(report, now);
         self.record.event(self.now, ("report", id), || format!("node {id} hears of its disk"));
         if stops.is_err() {
@@ -461,7 +474,8 @@ impl Life {
         Ok(())
     }
 
-    /// Puts messages of a node onto the network, and answers to clients into their hands.
+    /// Sends a node's outgoing messages, delivers its answers to clients, and checks the
+    /// invariants.
     pub(super) fn settle(&mut self, id: usize) -> Result<(), String> {
         self.follow(id)?;
         let Some(up) = &mut self.nodes[id].up else { return Ok(()) };
@@ -505,15 +519,15 @@ impl Life {
             let connection = self.gate(id).map(|gate| gate.sends_by(dst));
             if dst < self.nodes.len() && connection != Some(None) {
                 for (at, frame) in self.network.carry((id, dst), &body, self.now, &mut self.random, &mut self.record) {
-                    self.push(at, Event::Arrive(id, dst, connection.flatten(), frame));
+                    self.push(at, Event::Arrive { src: id, dst, connection: connection.flatten(), frame });
                 }
             }
         }
-        // The decision that raises the level is saved lazily, so a crash right after it takes it
-        // back.
+        // The decision that raises the level is saved lazily, so a crash right after it can undo
+        // it. Provoke that case.
         let node = &mut self.nodes[id];
         if std::mem::replace(&mut node.level, status.level) < status.level
-            && (node.record.is_some() || status.level >= LEVEL)
+            && (node.identity_record.is_some() || status.level >= LEVEL)
             && self.now < self.plan.faults_until
             && self.random.percent(25)
         {
@@ -552,18 +566,19 @@ impl Life {
     }
 
     fn why_not_over(&self) -> String {
-        let told = |client: &Client| {
+        let describe = |client: &Client| {
             client.task.as_ref().map(|task| format!("client {} is at {:?}", client.number, task.request))
         };
         let probes =
             self.clients.iter().filter_map(|client| client.probes).map(|node| format!("{node} nodes did a write"));
-        let clients = self.clients.iter().filter_map(told);
+        let clients = self.clients.iter().filter_map(describe);
         let statuses = self.nodes.iter().map(|node| format!("{:?}", node.up.as_ref().map(|up| up.driver.status())));
-        let chore = self.operator.chores.front().map(|chore| format!("the operator is at {chore:?}"));
-        let records = self.nodes.iter().filter_map(|node| Some(format!("{:?}", node.record.as_ref()?)));
-        let told = chore.into_iter().chain(probes).chain(clients).chain(self.agree().err());
-        let told: Vec<String> = told.chain(statuses).chain(records).collect();
-        format!("{} s after the last fault {}", RECOVERY / MS / 1000, told.join("; "))
+        let operator_step =
+            self.operator.chores.front().map(|operator_step| format!("the operator is at {operator_step:?}"));
+        let records = self.nodes.iter().filter_map(|node| Some(format!("{:?}", node.identity_record.as_ref()?)));
+        let parts = operator_step.into_iter().chain(probes).chain(clients).chain(self.agree().err());
+        let parts: Vec<String> = parts.chain(statuses).chain(records).collect();
+        format!("{} s after the last fault {}", RECOVERY / MS / 1000, parts.join("; "))
     }
 }
 

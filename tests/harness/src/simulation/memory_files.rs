@@ -1,5 +1,5 @@
-//! A journal and a database in memory, under the storage that ships. A crash loses some of the
-//! unsynced sectors, and a checkpoint that has not ended.
+//! An in-memory journal and database for the production storage code to run on. A crash loses some
+//! of the unsynced sectors, and may lose an unfinished checkpoint.
 
 use super::Stored;
 use crate::random::Random;

@@ -1,6 +1,6 @@
-//! Runs short simulated lives of clusters, each from a seed. In a *life*, a few nodes serve a few
+//! Runs short simulations of clusters, each determined by a seed. In a run, a few nodes serve a few
 //! clients. Faults disturb the nodes, their links and disks, and then end. Afterwards all nodes
-//! must work again, and the histories of the clients are judged.
+//! must work again, and the histories of the clients are checked.
 //!
 //! The simulation uses the real node's code for the replica, the logic of the event loop, the
 //! stores and the codec. It simulates time, the threads and channels of the runtime, the
@@ -14,7 +14,7 @@
 //!
 //! In the runs of [`costs`], links have a bandwidth, and the load does not wait for answers.
 //!
-//! A life depends only on its seed and on the source code. So the same seed gives the same events
+//! A run depends only on its seed and on the source code. So the same seed gives the same events
 //! and the same digest every time.
 
 pub(crate) mod answers;
@@ -58,7 +58,7 @@ type Outcome = paxos::OutcomeOf<Mvcc>;
 type Request = paxos::RequestOf<Mvcc>;
 type Stored = paxos::StoredOf<Mvcc>;
 
-/// The counter of lives whose nodes store their data in LMDB, on a real disk.
+/// The counter of runs whose nodes store their data in LMDB, on a real disk.
 pub const ON_DISK: &str = "runs with stores of LMDB";
 /// Counters that must rise within the simulation runs of a test. If one does not, then either a
 /// fault has no effect, or the runs have become less varied than intended.
@@ -134,10 +134,10 @@ pub const EFFECTS: &[&str] = &[
     "iterations put off by a pause",
 ];
 
-/// How many events are printed of a life that failed.
+/// The number of events that are printed for a failed run.
 const TOLD: usize = 60;
 
-/// The outcome of a life.
+/// The result of a simulation run.
 #[derive(Debug)]
 pub struct Lived {
     pub seed: u64,
@@ -147,12 +147,12 @@ pub struct Lived {
     /// The simulated duration, in microseconds.
     pub time: Time,
     pub operations: u64,
-    /// How many times certain events happened that need not happen in every life.
+    /// Counts of noteworthy events, by name. Not every run has each of them.
     pub counts: BTreeMap<&'static str, u64>,
     pub verdict: Result<(), String>,
 }
 
-/// Runs the life of a seed.
+/// Runs the simulation for `seed`.
 pub fn live(seed: u64) -> Lived {
     attempt(seed, 0).0
 }
@@ -167,15 +167,15 @@ pub fn drawn(seed: u64) -> u64 {
     hasher.finish()
 }
 
-/// Runs the life of a seed. Also returns its last `keep` events in words.
+/// Runs the simulation for `seed`. Also returns descriptions of its last `keep` events.
 fn attempt(seed: u64, keep: usize) -> (Lived, Vec<String>) {
     let mut random = Random::new(seed, 0);
     let plan = Plan::draw(seed, &mut random);
     let mut life = Life::new(seed, plan, random, Record::new(keep));
-    // A failed assertion of a node fails the life.
+    // A failed assertion of a node fails the run.
     let verdict = catch_unwind(AssertUnwindSafe(|| life.live())).unwrap_or_else(|panic| {
-        let said = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
-        Err(format!("no panic: {}", said.unwrap_or("it does not say why")))
+        let message = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+        Err(format!("no panic: {}", message.unwrap_or("it does not say why")))
     });
     let (time, operations, record) = life.end();
     let digest = record.digest();
@@ -184,11 +184,11 @@ fn attempt(seed: u64, keep: usize) -> (Lived, Vec<String>) {
     (Lived { seed, digest, events, time, operations, counts, verdict }, record.last())
 }
 
-/// A life that failed. It prints its seed, its verdict, its settings, and its last events.
+/// A failed run. It prints its seed, its verdict, its settings, and its last events.
 pub struct Failure(Lived);
 
 impl Lived {
-    /// The life as a [`Failure`], if it failed.
+    /// Converts the result to a [`Failure`], if the run failed.
     pub fn failure(self) -> Option<Failure> {
         self.verdict.is_err().then_some(Failure(self))
     }
@@ -197,7 +197,7 @@ impl Lived {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seed = self.0.seed;
-        // The life is run once more, to get its events in words.
+        // Repeat the run, this time keeping descriptions of its last events.
         let (again, events) = attempt(seed, TOLD);
         writeln!(f, "seed {seed}: {}", self.0.verdict.as_ref().err().map_or("", String::as_str))?;
         writeln!(f, "drawn: {:#018x}; {:#?}", drawn(seed), Plan::draw(seed, &mut Random::new(seed, 0)))?;

@@ -32,7 +32,7 @@ impl Encrypted {
         let number = &mut self.number;
         let link = self.link.get_or_insert_with(|| {
             *number += 1;
-            NODES.connect(src, dst).expect("the nodes believe each other")
+            NODES.connect(src, dst).expect("the nodes trust each other")
         });
         let sealed = link.send(frame).expect("the connection works");
         [&self.number.to_le_bytes()[..], &sealed].concat()
@@ -58,12 +58,12 @@ pub(crate) struct Network {
     cut: Vec<bool>,
     /// When the last frame on each link arrives.
     last: Vec<Time>,
-    /// There are none if the links are not encrypted.
+    /// The connection of each link. Empty if the links are not encrypted.
     encrypted: Vec<Encrypted>,
 }
 
 impl Network {
-    /// Links that are encrypted need a weather in which frames arrive in order.
+    /// Creates the links. Encrypted links require that frames arrive in order.
     pub(crate) fn new(nodes: usize, weather: Weather, is_encrypted: bool) -> Network {
         let links = nodes * nodes;
         let encrypted = (0..links).filter(|_| is_encrypted).map(|_| Encrypted::default()).collect();

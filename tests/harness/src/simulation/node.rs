@@ -1,4 +1,4 @@
-//! A simulated node: its running process, and what outlives its processes.
+//! A simulated node: its running process, and the state that survives restarts.
 
 use super::disk::Disk;
 use super::gate::Gate;
@@ -51,9 +51,9 @@ impl Up {
             }
             if let Some((src, message, report)) = message {
                 let part = matches!(message, Message::Part { .. });
-                let had = self.driver.status().snapshot;
+                let snapshot_before = self.driver.status().snapshot;
                 self.driver.take_with_report(src, (message, report), now);
-                installed |= part && self.driver.status().snapshot != had;
+                installed |= part && self.driver.status().snapshot != snapshot_before;
             }
             for request in local_read.into_iter().chain(request) {
                 self.driver.take_request(request, now);
@@ -63,18 +63,18 @@ impl Up {
     }
 }
 
-/// What the operator knows of a node's store.
+/// What the operator knows about a node's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Health {
-    /// It is the store of a member. Nothing may fence it, and it must serve in the end.
+    /// The disk belongs to a member. The node must never be fenced, and must serve in the end.
     Healthy,
-    /// It is being removed, or admitted in place of a lost one.
+    /// The node is being removed, or its disk is being admitted in place of a lost one.
     Changing,
-    /// It is wiped, an old copy, or of no member. It must answer nothing.
+    /// The disk is wiped, is an old copy, or belongs to no member. The node must answer no request.
     Outcast,
 }
 
-/// A node, with what outlives its processes.
+/// A node, with the state that survives restarts.
 pub(super) struct Node {
     pub(super) disk: Disk,
     /// How many times the node has been started. This distinguishes events of the current process
@@ -90,7 +90,7 @@ pub(super) struct Node {
     /// The highest feature level that the node has applied on its present store.
     pub(super) level: u32,
     /// The record of its identity, in a run with identities.
-    pub(super) record: Option<Record>,
+    pub(super) identity_record: Option<Record>,
     pub(super) health: Health,
     /// Whether the operator keeps the node from starting.
     pub(super) is_stopped: bool,
@@ -100,6 +100,17 @@ impl Node {
     pub(super) fn new(disk: Disk) -> Node {
         let health = Health::Healthy;
         let is_stopped = false;
-        Node { disk, processes: 0, up: None, paused: 0, slow: 1, shown: 0, level: 0, record: None, health, is_stopped }
+        Node {
+            disk,
+            processes: 0,
+            up: None,
+            paused: 0,
+            slow: 1,
+            shown: 0,
+            level: 0,
+            identity_record: None,
+            health,
+            is_stopped,
+        }
     }
 }

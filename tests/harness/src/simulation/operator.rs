@@ -1,7 +1,7 @@
-//! Carries out the [chores](super::chores) of a run with identities.
+//! Executes the [operator's steps](super::chores) in a run whose nodes have identities.
 //!
-//! The operator is careless, but stays within what the rules of identity can detect: a disk is
-//! exchanged only once every other node could be a witness of it.
+//! The operator is careless, but makes only mistakes that the identity rules can detect. It
+//! exchanges a disk only after every other node could know that disk.
 
 use super::chores::Chore;
 use super::disk::Disk;
@@ -23,12 +23,16 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 /// All that a data directory holds.
-type Directory = (Stored, Record);
+#[derive(Clone)]
+struct Directory {
+    stored: Stored,
+    record: Record,
+}
 
 #[derive(Default)]
 pub(super) struct Operator {
     pub(super) chores: VecDeque<Chore>,
-    /// The act that the present chore needs.
+    /// The act that the current step needs a client to submit.
     act: Option<Act<Command>>,
     copy: Option<Directory>,
     taken_out: BTreeMap<usize, Directory>,
@@ -36,20 +40,22 @@ pub(super) struct Operator {
 
 impl Node {
     fn directory(&self) -> Directory {
-        self.disk.committed.clone().zip(self.record.clone()).expect("the node has a store")
+        let contents = self.disk.committed.clone().zip(self.identity_record.clone());
+        let (stored, record) = contents.expect("the node has a store");
+        Directory { stored, record }
     }
 }
 
 impl Life {
-    /// Gives the nodes of the file their first stores.
+    /// Gives the initial members their first data directories.
     pub(super) fn install(&mut self) {
         let Some(hosts) = self.plan.hosts.clone() else { return };
         self.operator.chores = hosts.chores.into();
         for id in 0..self.nodes.len() {
             if id < self.plan.configuration.members.len() {
-                let (stored, mut record) = self.empty_directory(id);
+                let Directory { stored, mut record } = self.empty_directory(id);
                 assert!(!hosts.is_explicit || record.init(false), "nobody has fenced a new store");
-                self.mount(id, (stored, record));
+                self.mount(id, Directory { stored, record });
             } else {
                 (self.nodes[id].health, self.nodes[id].is_stopped) = (Health::Outcast, true);
             }
@@ -71,16 +77,14 @@ impl Life {
         let mut record = Record::new(number.into(), origin, is_marked, self.now + 1);
         record.cluster = self.settings().filter(|_| joins).map(|settings| settings.cluster_id);
         let level = self.plan.founders_level();
-        (
-            Arc::new(if is_marked { Durable::of_founder_at(number, level) } else { Durable::of_new_store(number) }),
-            record,
-        )
+        let durable = if is_marked { Durable::of_founder_at(number, level) } else { Durable::of_new_store(number) };
+        Directory { stored: Arc::new(durable), record }
     }
 
-    fn mount(&mut self, id: usize, (stored, record): Directory) {
+    fn mount(&mut self, id: usize, Directory { stored, record }: Directory) {
         self.watch.exchanged(id, &stored);
         self.nodes[id].disk = Disk::holding(id as u64, &stored);
-        (self.nodes[id].record, self.nodes[id].level) = (Some(record), 0);
+        (self.nodes[id].identity_record, self.nodes[id].level) = (Some(record), 0);
     }
 
     /// Ends the process of a node, which then starts with another disk. Returns its old disk.
@@ -121,23 +125,24 @@ impl Life {
 
     /// Whether each healthy node but `id` has stored every slot below `slot`.
     fn have_stored(&self, slot: u64, id: usize) -> bool {
-        self.healthy().all(|(other, node)| other == id || node.directory().0.decided >= slot)
+        self.healthy().all(|(other, node)| other == id || node.directory().stored.decided >= slot)
     }
 
-    /// Whether every other healthy node has pinned the store of `id`; with `run`, its latest run.
+    /// Returns whether every other healthy node has saved the disk ID of `id`. With `run`, they
+    /// must also know its latest incarnation.
     fn is_witnessed(&self, id: usize, run: bool) -> bool {
-        let own = self.nodes[id].directory().1;
+        let own = self.nodes[id].directory().record;
         self.healthy().filter(|(other, _)| *other != id).all(|(_, node)| {
-            let pin = node.record.as_ref().and_then(|record| record.pins.get(&Id::from(id)));
+            let pin = node.identity_record.as_ref().and_then(|record| record.pins.get(&Id::from(id)));
             pin.is_some_and(|pin| pin.holder.store() == Some(own.store) && (!run || pin.runs == own.runs))
         })
     }
 
-    /// Goes on with the chores. After the last one, the run may end.
+    /// Tries the operator's next step. After the last step, the run may end.
     pub(super) fn do_chores(&mut self) -> Result<(), String> {
         let mut pause = 10 * MS;
         self.operator.act = None;
-        let Some(chore) = self.operator.chores.front().cloned() else {
+        let Some(step) = self.operator.chores.front().cloned() else {
             if self.now > self.plan.faults_until {
                 self.plan.faults_until = self.now;
                 self.probe();
@@ -146,18 +151,18 @@ impl Life {
             }
             return Ok(());
         };
-        if self.try_chore(&chore)? {
-            self.record.event(self.now, &chore, || format!("CHORE {chore:?}"));
+        if self.try_chore(&step)? {
+            self.record.event(self.now, &step, || format!("OPERATOR {step:?}"));
             self.operator.chores.pop_front();
-            pause = if let Chore::Wait(time) = chore { time } else { 0 };
+            pause = if let Chore::Wait(time) = step { time } else { 0 };
         }
         self.push(self.now + pause, Event::Chore);
         Ok(())
     }
 
-    /// Returns whether the chore is done.
-    fn try_chore(&mut self, chore: &Chore) -> Result<bool, String> {
-        match *chore {
+    /// Makes progress on one step, and returns whether it is complete.
+    fn try_chore(&mut self, step: &Chore) -> Result<bool, String> {
+        match *step {
             Chore::Wait(_) => {}
             Chore::Count(what) => self.record.count(what),
             Chore::RaiseLevel => {
@@ -176,7 +181,7 @@ impl Life {
             Chore::Settle => {
                 let Some(settings) = self.complete_settings() else { return Ok(false) };
                 return Ok(self.healthy().all(|(id, node)| {
-                    let store = format!("{:032x}", node.directory().1.store);
+                    let store = format!("{:032x}", node.directory().record.store);
                     settings.latest().is_voter(id.into())
                         && settings.registration(id.into()).is_some_and(|known| *known.store == store)
                 }));
@@ -215,7 +220,7 @@ impl Life {
             }
             Chore::StartCopy(id) => {
                 let copy = self.operator.copy.clone().expect("the copy was taken");
-                if copy.1.runs == self.nodes[id].directory().1.runs || !self.is_witnessed(id, true) {
+                if copy.record.runs == self.nodes[id].directory().record.runs || !self.is_witnessed(id, true) {
                     return Ok(false);
                 }
                 let before = self.exchange(id, copy, Health::Outcast)?;
@@ -228,16 +233,16 @@ impl Life {
             Chore::AwaitFence(id) => return Ok(self.gate(id).is_some_and(|gate| gate.identity.is_excluded())),
             Chore::DeclareLost(id, lost) => {
                 self.crash(id, Written::Nothing)?;
-                let (stored, mut record) = self.nodes[id].directory();
+                let Directory { stored, mut record } = self.nodes[id].directory();
                 let replica = Replica::<Mvcc>::new(self.plan.file(id), self.plan.options.clone());
                 let state = replica.on_start(id.into(), &Some(stored), &mut Out::new());
                 record.declare_lost(lost.into(), is_pair(&replica, &state, id.into(), lost.into()));
-                self.nodes[id].record = Some(record);
+                self.nodes[id].identity_record = Some(record);
                 self.nodes[lost].health = Health::Changing;
             }
             Chore::AwaitSuccessor(id) => {
                 self.switch_on(id, Health::Changing);
-                let record = self.nodes[id].directory().1;
+                let record = self.nodes[id].directory().record;
                 if !record.is_replacement || record.floor > 0 || !self.is_witnessed(id, false) {
                     return Ok(false);
                 }
@@ -247,20 +252,20 @@ impl Life {
         Ok(true)
     }
 
-    /// Whether node `id` is a member if it is to have a role, and none otherwise. Asks for that if
-    /// it is not so.
+    /// Returns whether node `id` has been added (`role` is `Some`) or removed (`role` is `None`).
+    /// If not, requests that change.
     fn change_members(&mut self, id: usize, role: Option<Role>) -> bool {
         if let Some(settings) = self.complete_settings() {
             let members = settings.latest().members.alter(|_| role, Id::from(id)).into_iter().collect();
             self.operator.act = Some(Act::ChangeMembers { based_on: settings.since, members });
         }
         let is_member = self.settings().map(|settings| settings.latest().members.contains_key(&Id::from(id)));
-        let is_so = is_member == Some(role.is_some());
-        self.operator.act.take_if(|_| is_so);
-        is_so
+        let is_done = is_member == Some(role.is_some());
+        self.operator.act.take_if(|_| is_done);
+        is_done
     }
 
-    /// One of the acts that the operator and the nodes' own tasks would submit.
+    /// Picks one of the acts that the operator and the nodes' background tasks would submit now.
     pub(super) fn duty(&mut self) -> Result<Option<Act<Command>>, String> {
         let mut acts = Vec::from_iter(self.operator.act.clone().into_iter().chain(self.raise()));
         for id in 0..self.nodes.len() {

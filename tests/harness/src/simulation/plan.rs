@@ -1,4 +1,4 @@
-//! The settings of a life, which are all drawn before it begins.
+//! The parameters of a simulation run. All are chosen at random before the run begins.
 
 use super::Time;
 use super::chores::{Chore, Hosts};
@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 pub(crate) const MS: Time = 1000;
-/// One life in this many has its stores on a real disk.
+/// One run in this many has its stores on a real disk.
 const ON_DISK: u64 = 8;
 /// The nodes have identities if the seed is a multiple of this number.
 const IDENTITIES: u64 = 5;
@@ -20,7 +20,7 @@ const IDENTITIES: u64 = 5;
 /// needs level 0.
 pub const REVISIONS: u64 = 3;
 
-/// The settings of a life.
+/// The parameters of a simulation run.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     /// The number of nodes. One of them can be a learner.
@@ -51,7 +51,7 @@ pub(crate) struct Plan {
     pub(crate) revisions: Option<Revisions>,
 }
 
-/// The settings of a life that reaches feature level 2.
+/// The parameters of a run that reaches feature level 2.
 #[derive(Clone, Debug)]
 pub(crate) struct Revisions {
     /// Whether all stores are created for a new cluster at that level.
@@ -82,7 +82,7 @@ pub(crate) struct Weather {
 }
 
 impl Weather {
-    /// The same links without faults, as they are at the end of a life.
+    /// The same links without faults, as they are at the end of a run.
     pub(crate) fn fair(&self) -> Weather {
         Weather { late: 0, lost: 0, repeated: 0, altered: 0, ..self.clone() }
     }
@@ -97,12 +97,13 @@ impl Plan {
         if seed.is_multiple_of(REVISIONS) && may_raise { plan.with_revisions(random) } else { plan }
     }
 
-    /// The level at which stores for a new cluster want to begin.
+    /// Returns the feature level at which a newly bootstrapped cluster begins.
     pub(crate) fn founders_level(&self) -> u32 {
         if self.revisions.as_ref().is_some_and(|plan| plan.is_founded) { NEWEST_LEVEL } else { 1 }
     }
 
-    /// Such a run outlasts its leases, so its clients are slow, and its limits let nodes catch up.
+    /// Adapts the plan to feature level 2. Such a run must outlast its leases, so it gets slow
+    /// clients, and limits that let nodes catch up.
     fn with_revisions(mut self, random: &mut Random) -> Plan {
         let revisions = Revisions {
             is_founded: self.hosts.as_ref().map_or(random.percent(35), |hosts| hosts.founds),
@@ -150,13 +151,14 @@ impl Plan {
         Settings { horizon: self.options.horizon, ..Settings::of_file(&self.configuration, &self.options) }
     }
 
-    /// Such a run lasts for seconds, so it has few requests, and limits with which nodes catch up.
+    /// Adapts the plan to nodes with identities. Such a run lasts for seconds, so it gets few
+    /// requests, and limits that let nodes catch up.
     fn with_identities(self, random: &mut Random) -> Plan {
         let voters = *random.pick(&[1, 1, 2, 3, 3, 3, 5]);
         let hosts = Hosts::draw(voters, random);
         let mut options = Options { fetch_max: 256, bytes_max: self.options.bytes_max.max(300), ..self.options };
         if hosts.founds {
-            // A founder's horizon is the shipped one.
+            // A cluster that is bootstrapped at level 1 has the default horizon.
             (options.window, options.horizon) = (32, 64);
         }
         Plan {

@@ -1,5 +1,6 @@
-//! Translates the released requests into those of feature level 2, and their answers back, as the
-//! service of a real node does. So the same clients go on across the raise, with one history.
+//! Translates legacy requests into those of feature level 2, and their answers back, as the service
+//! of a real node does. The same clients can therefore continue with one history after the level is
+//! raised.
 
 use super::clients::Doing;
 use super::scripts::root;
@@ -9,7 +10,7 @@ use paxos_model::mvcc::{self, Answer, Call, KeyRange, Query, Range, Read, Record
 use paxos_model::replica::message::{Act, Done};
 use std::sync::Arc;
 
-/// The form of `request` at level 2, if it has another one there.
+/// Returns the level 2 form of `request`, or `None` if it needs no translation.
 pub(super) fn request(doing: &Doing, request: &Request) -> Option<Request> {
     let query = |read| Query::Read(Arc::new((root(), read)));
     Some(match (doing, request) {
@@ -40,7 +41,7 @@ pub(super) fn entry(record: &Record) -> Option<Entry> {
     Some(Entry { key: record.key.as_text()?.into(), val: record.value.as_text()?.into(), ver: record.ver })
 }
 
-/// The released form of an `outcome` of level 2, if it has one. `request` is the released form.
+/// Returns the legacy form of a level 2 `outcome`, if it has one. `request` is the legacy request.
 pub(super) fn outcome(request: &Request, outcome: &Outcome) -> Option<Outcome> {
     match (request, outcome) {
         (_, Outcome::Answer { applied, answer: Answer::Returned(returned) }) => {

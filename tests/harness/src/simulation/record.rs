@@ -1,4 +1,5 @@
-//! The record of a life: a digest of all events, the last events in words, and counters.
+//! The event log of a simulation run: a digest of all events, descriptions of the last events, and
+//! counters.
 
 use super::Time;
 use std::collections::{BTreeMap, VecDeque};
@@ -9,9 +10,9 @@ pub(crate) struct Record {
     digest: DefaultHasher,
     pub(crate) events: u64,
     last: VecDeque<String>,
-    /// How many events are kept in words.
+    /// The number of event descriptions to keep.
     keep: usize,
-    /// How many times certain events happened that need not happen in every life.
+    /// Counts of noteworthy events, by name. Not every run has each of them.
     pub(crate) counts: BTreeMap<&'static str, u64>,
 }
 

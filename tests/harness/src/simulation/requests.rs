@@ -1,7 +1,7 @@
 //! Carries requests from simulated clients to nodes, and answers back.
 
 use super::answers::Attempted;
-use super::clients::{Attempt, Doing, Seen};
+use super::clients::{Attempt, ClusterView, Doing};
 use super::life::Life;
 use super::node::Health;
 use super::plan::MS;
@@ -40,11 +40,11 @@ impl Life {
         if let Some(probed) = &mut client.probes {
             *probed += self.nodes[*probed..].iter().take_while(|node| node.health != Health::Healthy).count();
         }
-        let over = match client.probes {
+        let is_finished = match client.probes {
             Some(probed) => probed >= self.nodes.len(),
             None => self.now > self.plan.faults_until && self.is_calm(),
         };
-        if over {
+        if is_finished {
             if self.clients[index].probes.is_some() {
                 self.recovered = Some(self.now);
             }
@@ -54,12 +54,12 @@ impl Life {
         let states = self.nodes.iter().filter_map(|node| Some(node.up.as_ref()?.driver.applied()));
         let latest = states.max_by_key(|state| state.applied);
         let raised_to = || self.plan.raised_to().into();
-        let seen = Seen {
+        let view = ClusterView {
             applied: latest.map_or(0, |state| state.applied),
             settings: latest.and_then(|state| state.settings.clone()),
             raised_to: (self.plan.changes_members && !self.ended).then(raised_to),
         };
-        self.clients[index].think(self.now, &seen, &shown);
+        self.clients[index].think(self.now, &view, &shown);
         if index == 0
             && let Some(act) = self.duty()?
         {
@@ -118,7 +118,7 @@ impl Life {
         Ok(())
     }
 
-    /// Tells a client the outcome of an attempt, and decides what the client does next.
+    /// Handles the result of a client's attempt, and decides what the client does next.
     fn came(&mut self, index: usize, attempted: Attempted) -> Result<(), String> {
         self.record.event(self.now, ("came", index, format!("{attempted:?}")), || {
             format!("client {index} hears {attempted:?}")

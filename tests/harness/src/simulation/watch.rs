@@ -1,7 +1,8 @@
-//! Invariants that must hold throughout a simulation run, whether or not a client would notice a
-//! violation. No slot has two different decided entries. Two nodes that have applied the same slots
-//! have the same state. No store forgets a promise. No message reports a promise or a vote that its
-//! sender has not stored. No node applies a slot before a quorum has synced its votes there.
+//! Checks invariants that must hold throughout a simulation run, whether or not a client would
+//! notice a violation. No slot has two different decided entries. Two nodes that have applied the
+//! same slots have the same state. No store forgets a promise. No message reports a promise or a
+//! vote that its sender has not stored. No node applies a slot before a quorum has synced its votes
+//! there.
 
 use super::{Command, Msg, Stored};
 use paxos_model::mvcc::Mvcc;
@@ -111,14 +112,14 @@ impl Watch {
 
     /// Notes that a node's process ended. After the restart, the node's applied state is checked
     /// again, even if its applied slot is the same as before.
-    pub(crate) fn ended(&mut self, node: usize) {
+    pub(crate) fn process_ended(&mut self, node: usize) {
         self.applied[node] = None;
     }
 
     /// Checks a message that a node sends.
     pub(crate) fn sent(&self, node: usize, message: &Msg) -> Result<(), String> {
         let stored = self.stored[node].as_deref();
-        let sound = match message {
+        let is_stored = match message {
             Message::Promise { ballot, .. } => stored.is_some_and(|stored| stored.promised >= *ballot),
             Message::Accepted { ballot, slot } => stored.is_some_and(|stored| {
                 stored.decided > *slot || stored.accepted.get(slot).is_some_and(|accepted| accepted >= ballot)
@@ -126,7 +127,7 @@ impl Watch {
             // Only an acceptor's answers in phases 1 and 2 are compared with the store.
             _ => true,
         };
-        let told = || format!("durable before visible: node {node} sends {message:?}, and stored is {stored:?}");
-        if sound { Ok(()) } else { Err(told()) }
+        let violation = || format!("durable before visible: node {node} sends {message:?}, and stored is {stored:?}");
+        if is_stored { Ok(()) } else { Err(violation()) }
     }
 }

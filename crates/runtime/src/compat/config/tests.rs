@@ -17,7 +17,7 @@ fn refused(text: &str) -> String {
 }
 
 #[test]
-fn the_original_is_accepted_as_it_is() {
+fn the_file_of_the_original_go_program_is_accepted() {
     let config = Config::parse(ORIGINAL).unwrap();
     assert_eq!(config.nodes[2].data, Path::new("data/acceptor2"));
     assert_eq!(config.options().election, replica::Options::default().election);
@@ -85,7 +85,7 @@ fn the_address_for_clients_may_be_called_http() {
 }
 
 #[test]
-fn a_port_that_others_must_know_is_not_left_to_the_system() {
+fn port_0_is_refused_where_peers_must_know_the_port() {
     for (from, to, field) in [
         ("localhost:3001", "localhost:0", "nodes[1].rpc: port 0"),
         (
@@ -97,7 +97,7 @@ fn a_port_that_others_must_know_is_not_left_to_the_system() {
         let why = refused(&ORIGINAL.replace(from, to));
         assert!(why.contains(field), "{why}");
     }
-    // A node tells its clients in its first line, and a single one has no peers.
+    // A node prints its client address at startup, and a single node has no peers.
     assert!(Config::parse(&ORIGINAL.replace("localhost:4001", "localhost:0").replace("4002", "0")).is_ok());
     assert!(Config::parse(r#"[{"data": "d", "rpc": "localhost:0", "http": "localhost:0"}]"#).is_ok());
 }
@@ -182,7 +182,7 @@ fn nodes_on_different_hosts_may_have_the_same_directory() {
 }
 
 #[test]
-fn a_node_may_listen_elsewhere_than_it_is_reached() {
+fn the_listen_address_may_differ_from_the_advertised_one() {
     let listens = |listen: &str| {
         let text =
             format!(r#"[{{"data": "d", "rpc": "kv.example:3000", "http": "kv.example:4000", "listen": {listen}}}]"#);
@@ -198,8 +198,8 @@ fn a_node_may_listen_elsewhere_than_it_is_reached() {
     assert_eq!(listens(r#"{"store": "[::1]:5"}"#), Ok([None, Some("[::1]:5".into())]));
     assert_eq!(listens("{}"), Ok([None, None]));
     for (wrong, words) in [
-        (r#""0.0.0.0:3000""#, "no host alone"),
-        (r#""""#, "no host alone"),
+        (r#""0.0.0.0:3000""#, "not a host without a port"),
+        (r#""""#, "not a host without a port"),
         ("null", "a host, or an object"),
         ("7", "a host, or an object"),
         (r#"{"rcp": "a:1"}"#, "unknown field `rcp`"),
@@ -207,7 +207,7 @@ fn a_node_may_listen_elsewhere_than_it_is_reached() {
         (r#"{"http": ":80"}"#, "nodes[0].listen.http"),
         (r#""http://0.0.0.0""#, "is a URL"),
         (r#"{"http": "http://0.0.0.0:4000"}"#, "nodes[0].listen.http: \"http://0.0.0.0:4000\" is a URL"),
-        (r#"{"rpc": "0.0.0.0 "}"#, "nodes[0].listen.rpc: \"0.0.0.0 \" is no address"),
+        (r#"{"rpc": "0.0.0.0 "}"#, "nodes[0].listen.rpc: \"0.0.0.0 \" is not an address"),
     ] {
         let why = listens(wrong).expect_err(wrong);
         assert!(why.contains(words) && why.contains("nodes[0].listen"), "{wrong}: {why}");
@@ -215,7 +215,7 @@ fn a_node_may_listen_elsewhere_than_it_is_reached() {
 }
 
 #[test]
-fn what_people_write_by_hand_is_explained() {
+fn common_json_mistakes_are_explained() {
     for (from, to, words) in [
         ("{\"badger\"", "// the first\n{\"badger\"", &["line 2", "JSON has no comments"][..]),
         ("{\"badger\"", "# the first\n{\"badger\"", &["line 2", "JSON has no comments"]),

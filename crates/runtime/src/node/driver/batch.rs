@@ -19,7 +19,8 @@ use stateright::actor::Id;
 #[derive(Debug, Default)]
 pub(crate) struct Outputs<M: Hosted> {
     pub(crate) messages: Vec<(Id, MessageOf<M>)>,
-    /// Their number, with those that do not leave. The trace counts all.
+    /// The number of messages, including those that flow control has suppressed. The trace counts
+    /// them all.
     pub(crate) count: usize,
 }
 
@@ -47,7 +48,7 @@ impl<M: Hosted> Batch<M> {
         self.save = Some(value);
     }
 
-    /// Records that a step sends a message, which is `None` if it does not leave.
+    /// Records that a step sends a message. `message` is `None` if flow control has suppressed it.
     pub(crate) fn send(&mut self, message: Option<(Id, MessageOf<M>)>) {
         let outputs = if self.save.is_some() { &mut self.after_save } else { &mut self.before_save };
         outputs.messages.extend(message);

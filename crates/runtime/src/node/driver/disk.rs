@@ -11,50 +11,52 @@ use crate::storage::{SaveError, Store, Usage};
 use crate::{MessageOf, StoredOf};
 use std::time::Instant;
 
-/// What the disk is told to do.
+/// A task for the disk thread.
 #[derive(Debug)]
 pub enum Job<M: Hosted> {
     /// Commit the save of this batch, and then release the messages after it.
     Commit(Batch<M>),
-    /// Find out whether a store that was short of space has some again, for this value if any.
+    /// Check whether a store that was full or nearly full has free space again. If a value is
+    /// given, check whether that value fits.
     Probe(Option<StoredOf<M>>),
 }
 
 /// The result of a [`Job`].
 #[derive(Debug)]
 pub struct Completion<M: Hosted> {
-    /// How it has ended.
+    /// How the job ended.
     pub outcome: Outcome<M>,
+    /// How full the store is. `None` if the commit failed.
     pub(crate) usage: Option<Usage>,
-    /// When the disk was done. The loop may hear of that much later.
+    /// When the job finished. The loop may receive the completion much later.
     pub(crate) at: Instant,
+    /// Whether the store wants the applied state with the next commit.
     pub(crate) wants_applied: bool,
 }
 
-/// Unless a save is `Committed`, no message was released.
+/// How a [`Job`] ended. Messages are released only if the outcome is `Committed`.
 #[derive(Debug)]
 #[doc(hidden)]
 pub enum Outcome<M: Hosted> {
-    /// With the messages that the node sent to itself, and the value that is now stored.
+    /// The commit succeeded. Holds the messages that the node sent to itself, and the state that is
+    /// now stored.
     Committed(Vec<MessageOf<M>>, StoredOf<M>),
-    Full {
-        why: String,
-        failed: StoredOf<M>,
-        stored: Option<StoredOf<M>>,
-    },
+    /// The state `failed` did not fit, and the store still holds `stored`.
+    Full { why: String, failed: StoredOf<M>, stored: Option<StoredOf<M>> },
+    /// The disk failed, and the node must stop.
     Failed(Failure),
-    Probed {
-        has_room: bool,
-    },
+    /// The check for free space is done.
+    Probed { has_room: bool },
 }
 
 impl<M: Hosted> Job<M> {
-    /// The value that this job commits, if it is a commit.
+    /// Returns the state that this job saves, or `None` if the job is not a commit.
     pub fn saves(&self) -> Option<&StoredOf<M>> {
         if let Job::Commit(batch) = self { batch.save.as_ref() } else { None }
     }
 
-    /// The messages that wait for a commit leave through `router`, after `store` has synced it.
+    /// Runs the job on `store`. After a commit is synced, sends the messages that waited for it
+    /// through `router`.
     pub fn run<S: Store<M> + ?Sized>(
         self,
         store: &mut S,
@@ -75,6 +77,7 @@ impl<M: Hosted> Job<M> {
     }
 }
 
+/// Commits the save of `batch`, and releases its messages. Also returns when the commit ended.
 fn commit<M: Hosted, S: Store<M> + ?Sized>(
     mut batch: Batch<M>,
     store: &mut S,

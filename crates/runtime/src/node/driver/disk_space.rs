@@ -2,20 +2,20 @@
 //!
 //! The store can be in three conditions:
 //!
-//! 1. *There is room.* Everything is accepted.
-//! 2. *Tight:* nine tenths of the store's limit are in use, or its reserve is spent. The node frees
-//!    its history and its log. If that cannot be enough, clients' writes that store values are
-//!    refused with [`ClientAnswer::Full`](crate::node::ClientAnswer::Full), which is status 503
-//!    over HTTP. Reads and deletes go on.
-//! 3. *Full:* a commit failed because there was no room. The driver drops every step that was not
-//!    committed, and restarts the replica from the stored value, as after a crash. Clients whose
-//!    request the replica had are told that the outcome is unknown. From then on the driver also
-//!    drops each input whose save would need as much room as the one that failed, as if the network
-//!    had lost the message. Saves that need less, such as those of deletes, are still tried.
-//!    The replica [catches up](paxos_model::replica::catching_up) in memory.
+//! 1. *Enough space:* everything is accepted.
+//! 2. *Tight:* nine tenths of the store's limit are in use, or its reserve is used up. The node
+//!    frees its history and its log. If that cannot free enough, client writes that store values
+//!    are refused with [`ClientAnswer::Full`](crate::node::ClientAnswer::Full), which is status 503
+//!    over HTTP. Reads and deletes continue.
+//! 3. *Full:* a commit failed for lack of space. The driver drops every uncommitted step, and
+//!    restarts the replica from the stored state, as after a crash. Clients whose requests had
+//!    reached the replica are told that the outcome is unknown. From then on, the driver also drops
+//!    each input whose save would need as much space as the failed one, as if the network had lost
+//!    the message. Saves that need less, such as those of deletes, are still tried. The replica
+//!    [catches up](paxos_model::replica::catching_up) in memory.
 //!
-//! While the store is tight or full, the disk thread looks for room
-//! ([`Order::Probe`](crate::node::Order::Probe)), since other programs may free some at any time.
+//! While the store is tight or full, the disk thread probes for free space
+//! ([`Order::Probe`](crate::node::Order::Probe)), because other programs may free some at any time.
 
 use super::granted::Granted;
 use crate::StoredOf;
@@ -24,34 +24,36 @@ use crate::storage::{SpaceClass, space_class};
 use paxos_model::replica::catching_up::has_skipped;
 use std::time::{Duration, Instant};
 
-/// The first and the longest time between two probes.
-const PROBE_PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+/// The shortest and the longest pause between two probes for free space.
+const PROBE_PAUSE_MIN: Duration = Duration::from_millis(100);
+const PROBE_PAUSE_MAX: Duration = Duration::from_secs(2);
 
+/// Tracks whether the store is tight or full, and when to probe it for free space.
 pub(crate) struct DiskSpace<M: Hosted> {
-    /// What the disk thread has last said.
+    /// The free space and the credit, as the disk thread last reported them.
     pub(crate) granted: Granted,
-    /// Set from a commit that found no room until a probe finds some.
+    /// Set when a commit fails for lack of space, and cleared when a probe finds space.
     full: Option<Full<M>>,
     /// When to probe, if the store is tight or full.
     probe_at: Instant,
     /// The backoff between probes for free space. It doubles with each probe or commit that finds
-    /// the store short of space, up to the maximum in `PROBE_PAUSE`. It is reset to the minimum
-    /// only if the store had room for longer than that maximum.
+    /// the store short of space, up to `PROBE_PAUSE_MAX`. It is reset to the minimum only if the
+    /// store had enough space for longer than that maximum.
     pause: Duration,
 }
 
 struct Full<M: Hosted> {
-    /// The value that the store holds.
+    /// The state that the store holds.
     stored: StoredOf<M>,
-    /// Saves are classed by how much room they need. This is the least demanding class of which a
-    /// save did not fit. Saves of an even less demanding class may still fit, since the store
-    /// reserves a little room for them.
+    /// Saves are classed by how much space they need. This is the least demanding class of which a
+    /// save did not fit. Saves of an even less demanding class may still fit, because the store
+    /// reserves a little space for them.
     lacks: SpaceClass,
 }
 
 impl<M: Hosted> DiskSpace<M> {
     pub(crate) fn new(granted: Granted, now: Instant) -> Self {
-        DiskSpace { granted, full: None, probe_at: now + PROBE_PAUSE.0, pause: PROBE_PAUSE.0 }
+        DiskSpace { granted, full: None, probe_at: now + PROBE_PAUSE_MIN, pause: PROBE_PAUSE_MIN }
     }
 
     /// Whether the store is full, so that an input must be dropped if its save does not fit.
@@ -59,29 +61,30 @@ impl<M: Hosted> DiskSpace<M> {
         self.full.is_some()
     }
 
-    /// The size of the largest value that this node takes from a client.
+    /// Returns the size of the largest value that this node accepts from a client, in bytes.
     pub(crate) fn free(&self) -> u64 {
         if self.is_full() { 0 } else { self.granted.grant.report.free }
     }
 
-    /// Whether the store is full, and `value` needs as much room as a save that did not fit.
+    /// Whether the store is full, and `value` needs at least as much space as a save that failed.
     pub(crate) fn lacks_room_for(&self, value: &StoredOf<M>) -> bool {
         let Some(Full { stored, lacks }) = &self.full else { return false };
-        // A snapshot of slots that the store never had may bring any number of values, whatever is
-        // left in the log. Only a probe can tell whether it fits.
-        let has_missed = value.first() > stored.decided && !stored.accepted.contains_key(&(value.first() - 1));
-        has_missed || space_class(stored, value, self.granted.grant.owed) >= *lacks
+        // A snapshot that covers slots which the store never held may contain any number of values,
+        // however little is left in the log. Only a probe can determine whether it fits.
+        let covers_missed_slots = value.first() > stored.decided && !stored.accepted.contains_key(&(value.first() - 1));
+        covers_missed_slots || space_class(stored, value, self.granted.grant.owed) >= *lacks
     }
 
-    /// `value`, if the replica has learned more than the full store could take. A probe must then
-    /// say whether that fits: a save that fails would restart the replica, and lose it all.
+    /// Returns `value` if it holds decisions or values that the full store could not save. A probe
+    /// must then determine whether they fit, because a failed save would restart the replica and
+    /// lose them.
     pub(crate) fn unsaved(&self, value: &StoredOf<M>) -> Option<StoredOf<M>> {
         let stored = &self.full.as_ref()?.stored;
         let owed = self.granted.grant.owed;
         (has_skipped(stored, value) || space_class(stored, value, owed) == SpaceClass::Values).then(|| value.clone())
     }
 
-    /// Records that a commit of `failed` found no room in the store, which holds `stored`.
+    /// Records that the state `failed` did not fit in the store, which holds `stored`.
     pub(crate) fn found_full(&mut self, stored: Option<&StoredOf<M>>, failed: &StoredOf<M>, now: Instant) {
         let stored = stored.cloned().unwrap_or_default();
         let needs = space_class(&stored, failed, self.granted.grant.owed);
@@ -97,7 +100,7 @@ impl<M: Hosted> DiskSpace<M> {
         }
     }
 
-    /// When to probe the store for room. None if it has enough.
+    /// Returns when to probe the store for free space, or `None` if it has enough.
     pub(crate) fn next_probe(&self) -> Option<Instant> {
         (self.is_full() || self.granted.is_tight()).then_some(self.probe_at)
     }
@@ -109,16 +112,16 @@ impl<M: Hosted> DiskSpace<M> {
     }
 
     fn back_off(&mut self, now: Instant) {
-        if now > self.probe_at + PROBE_PAUSE.1 {
-            self.pause = PROBE_PAUSE.0;
+        if now > self.probe_at + PROBE_PAUSE_MAX {
+            self.pause = PROBE_PAUSE_MIN;
         }
         self.probe_at = now + self.pause;
-        self.pause = (self.pause * 2).min(PROBE_PAUSE.1);
+        self.pause = (self.pause * 2).min(PROBE_PAUSE_MAX);
     }
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
+#[allow(clippy::disallowed_methods, reason = "tests need an arbitrary `Instant`")]
 mod tests {
     use super::*;
     use crate::Stored;
@@ -129,7 +132,7 @@ mod tests {
     use std::sync::Arc;
 
     #[test]
-    fn a_store_that_is_full_of_values_tries_no_snapshot_of_slots_that_it_has_missed() {
+    fn a_full_store_does_not_try_to_save_a_snapshot_of_missed_slots() {
         let now = Instant::now();
         let mut space = DiskSpace::<Kv>::new(Granted::default(), now);
         space.full = Some(Full { stored: Arc::default(), lacks: SpaceClass::Values });
@@ -147,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_store_still_tries_saves_that_need_less_room() {
+    fn a_full_store_still_tries_saves_that_need_less_space() {
         let now = Instant::now();
         let mut space = DiskSpace::new(Granted::default(), now);
         let stored: Stored = Arc::default();
@@ -156,17 +159,17 @@ mod tests {
             change(&mut value);
             Arc::new(value)
         };
-        let marks = changed(|value| value.incarnation += 1);
+        let metadata = changed(|value| value.incarnation += 1);
         let entry = changed(|value| drop(value.log.insert(1, Entry::Noop)));
         let snapshot = changed(|value| value.snapshot.applied = 1);
         assert!(space.free() > 0 && !space.lacks_room_for(&snapshot));
         space.found_full(Some(&stored), &snapshot, now);
         assert!(space.lacks_room_for(&snapshot) && space.free() == 0);
-        assert!(!space.lacks_room_for(&entry) && !space.lacks_room_for(&marks));
+        assert!(!space.lacks_room_for(&entry) && !space.lacks_room_for(&metadata));
         space.found_full(Some(&stored), &entry, now);
-        assert!(space.lacks_room_for(&snapshot) && space.lacks_room_for(&entry) && !space.lacks_room_for(&marks));
-        space.found_full(Some(&stored), &marks, now);
-        assert!(space.lacks_room_for(&marks), "there is no room even for marks");
+        assert!(space.lacks_room_for(&snapshot) && space.lacks_room_for(&entry) && !space.lacks_room_for(&metadata));
+        space.found_full(Some(&stored), &metadata, now);
+        assert!(space.lacks_room_for(&metadata), "even metadata does not fit");
         let first = space.next_probe().unwrap();
         space.probed(false, first);
         assert!(space.next_probe().unwrap() - first > first - now, "it probes less and less often");
@@ -174,9 +177,9 @@ mod tests {
         space.probed(true, first);
         assert!(!space.is_full() && space.free() == 0, "nearly full");
         assert!(space.next_probe().is_some(), "another program may free space");
-        let later = first + 3 * PROBE_PAUSE.1;
-        space.found_full(Some(&stored), &marks, later);
-        assert_eq!(space.next_probe().unwrap() - later, PROBE_PAUSE.0, "after a time with room, it soon probes again");
+        let later = first + 3 * PROBE_PAUSE_MAX;
+        space.found_full(Some(&stored), &metadata, later);
+        assert_eq!(space.next_probe().unwrap() - later, PROBE_PAUSE_MIN, "the backoff is reset");
         space.granted.follow(Usage { used: 89, limit: 100 });
         space.probed(true, later);
         assert!(space.free() > 0 && space.next_probe().is_none());

@@ -1,5 +1,5 @@
-//! The space that a node has, and the credit that it has granted for it. The rules are in
-//! [`paxos_model::replica::room`].
+//! Tracks a node's free disk space, and the space credit that it has granted to the leader. The
+//! rules are in [`paxos_model::replica::room`].
 
 use crate::machine::Hosted;
 use crate::memory::Gauge;
@@ -9,10 +9,10 @@ use crate::storage::{Store, Usage};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::room::{Grant, Report, Room};
 
-/// What the disk thread tells the actor thread and the peers.
+/// The free space and the credit, which the disk thread reports to the node loop and to the peers.
 #[derive(Clone, Copy)]
 pub(crate) struct Granted {
-    /// `None` for a store that holds no space back.
+    /// The store's free space. `None` for a store that reserves no space.
     pub(crate) room: Option<Room>,
     /// See [`Store::compacts`].
     pub(crate) compacts: bool,
@@ -36,6 +36,7 @@ impl Default for Granted {
 }
 
 impl Granted {
+    /// Grants the first credit of `store`, which holds `stored`.
     pub(crate) fn start<M: Hosted, S: Store<M> + ?Sized>(&mut self, store: &mut S, stored: &Durable<M>) {
         if let Some(room) = store.room() {
             self.grant = Grant::at_start(stored, room);
@@ -43,8 +44,8 @@ impl Granted {
         self.renew(store, None);
     }
 
-    /// Asks `store` for its space, and tells it what it owes. `change` is what it held and what
-    /// it holds, after a commit.
+    /// Reads the free space of `store`, updates the credit, and tells the store how much space it
+    /// must keep reserved. After a commit, `change` holds the stored states before and after it.
     pub(crate) fn renew<M: Hosted, S: Store<M> + ?Sized>(&mut self, store: &mut S, change: Option<[&Durable<M>; 2]>) {
         store.expect_entries(self.entry_bytes);
         (self.room, self.compacts) = (store.room(), store.compacts());
@@ -56,7 +57,8 @@ impl Granted {
         store.set_granted_credit(self.grant.owed);
     }
 
-    /// A store that holds no space back takes values until it is nearly full.
+    /// Updates the report of a store that reserves no space. Such a store accepts values until it
+    /// is nearly full.
     pub(crate) fn follow(&mut self, usage: Usage) {
         if self.room.is_none() {
             let report = if usage.is_nearly_full() { Report::default() } else { Report::UNLIMITED };
@@ -64,18 +66,19 @@ impl Granted {
         }
     }
 
-    /// The report for the peers.
+    /// Returns the report of free space to send to the peers.
     pub(crate) fn report(&self, memory: Gauge) -> Report {
         let mut report = self.grant.report;
-        // A value that needs this node's vote, and that it then drops, would block the deletes.
+        // Without memory, this node would drop a proposed value. If the value needed this node's
+        // vote, it would block the deletes behind it. So grant no credit.
         if memory.headroom() != Headroom::Enough && memory.pressure() == Pressure::Exhausted {
             report.credit.bytes = 0;
         }
-        // It may have caught up in memory alone, beside a store that is nearly empty.
+        // A full learner may have caught up only in memory, while its store is still nearly empty.
         Report { free: if self.is_full_learner { 0 } else { report.free }, ..report }
     }
 
-    /// Whether the store needs the space of its history and its log.
+    /// Whether space is so low that the history and the log must be freed.
     pub(crate) fn is_tight(&self) -> bool {
         self.room.map_or(self.grant.report.free == 0, |room| room.is_tight)
     }

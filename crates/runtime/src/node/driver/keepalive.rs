@@ -1,55 +1,58 @@
-//! Keeps peers from taking a node for dead while it does a long piece of work.
+//! Keeps peers from considering a node dead while it is busy with a long operation.
 //!
-//! No message leaves while the replica is in one step, or while the disk commits. A large command,
-//! a snapshot or a slow disk can make that take longer than an election timeout. Meanwhile a thread
-//! of its own repeats the last heartbeat, or the last acknowledgement of one.
+//! No message is sent during a replica step or a disk commit. With a large command, a snapshot or a
+//! slow disk, that can take longer than an election timeout. Meanwhile, a separate thread repeats
+//! the last heartbeat, or the last heartbeat acknowledgement.
 //!
-//! That is safe, since the network of the check may duplicate any message, too. The repeats end
-//! after a while, so that a leader whose disk hangs is replaced.
+//! This is safe, because the model checker's network may duplicate any message too. The repeats
+//! stop after a time limit, so that a leader whose disk hangs is replaced.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
-/// While a snapshot is written, a message is repeated for this much longer.
+/// The extra time for which a message is repeated while a snapshot is being written.
 const REPEATED_MAX: Duration = Duration::from_secs(5);
-/// The limit during one step, which waits for no disk, and may delete millions of keys.
+/// How long a message is repeated during a single step. A step never waits for the disk, but may
+/// delete millions of keys.
 const STEP_MAX: Duration = Duration::from_secs(30);
 
-/// What the node is doing.
+/// Tracks whether the node is busy, for the keepalive thread.
 #[derive(Default)]
 pub(crate) struct Keepalive {
     /// Changes with each iteration of the node loop, and is 0 while the loop sleeps.
     iteration: AtomicU64,
-    /// The iteration at the last look.
+    /// The value of `iteration` when the keepalive thread last checked.
     seen: AtomicU64,
+    /// How long to repeat messages during the running commit, in milliseconds. 0 if none is
+    /// running.
     commit_ms: AtomicU64,
     writes_snapshot: AtomicBool,
 }
 
 impl Keepalive {
-    /// Notes that the node loop begins the iteration with this number, or with 0 that it sleeps.
+    /// Records the number of the loop iteration that begins. 0 means that the loop goes to sleep.
     pub(crate) fn begin_iteration(&self, iteration: u64) {
         self.iteration.store(iteration, Relaxed);
     }
 
-    /// Notes whether the commit that is under way changes a snapshot.
+    /// Records whether the running commit writes a snapshot.
     pub(crate) fn set_writes_snapshot(&self, writes: bool) {
         self.writes_snapshot.store(writes, Relaxed);
     }
 
-    /// Says for how long messages are repeated during the commit that begins; zero when it ends.
+    /// Sets how long messages are repeated during the commit that begins. Pass zero when it ends.
     pub(crate) fn allow_commit(&self, time: Duration) {
         self.commit_ms.store(time.as_millis() as u64, Relaxed);
     }
 
-    /// The age up to which a message is repeated. Call this once between two heartbeats.
+    /// Returns the age up to which a message is repeated. Call this once per heartbeat interval.
     pub(super) fn age_max(&self) -> Duration {
         let iteration = self.iteration.load(Relaxed);
         let is_in_long_iteration = self.seen.swap(iteration, Relaxed) == iteration && iteration != 0;
-        let of_snapshot = if self.writes_snapshot.load(Relaxed) { REPEATED_MAX } else { Duration::ZERO };
-        let of_commit = of_snapshot + Duration::from_millis(self.commit_ms.load(Relaxed));
-        if is_in_long_iteration { STEP_MAX } else { of_commit }
+        let snapshot_allowance = if self.writes_snapshot.load(Relaxed) { REPEATED_MAX } else { Duration::ZERO };
+        let commit_allowance = snapshot_allowance + Duration::from_millis(self.commit_ms.load(Relaxed));
+        if is_in_long_iteration { STEP_MAX } else { commit_allowance }
     }
 }
 
@@ -63,7 +66,7 @@ mod tests {
     use stateright::actor::Id;
 
     #[test]
-    fn a_heartbeat_is_repeated_only_during_work_and_not_for_long() {
+    fn a_heartbeat_is_repeated_only_while_the_node_is_busy_and_up_to_a_limit() {
         let keepalive = Keepalive::default();
         let pause = Duration::from_secs(1);
         let peer = Id::from(1);

@@ -9,13 +9,15 @@ use paxos_model::replica::message::Act;
 use paxos_model::replica::{Role, State, Timer};
 use std::time::Instant;
 
-/// So much of the log's tail stays, however small the state is.
+/// The minimum size limit of the log's tail, however small the state is.
 const TAIL_BYTES_MIN: usize = 4 << 20;
 
 impl<M: Hosted> ReplicaDriver<M> {
-    /// What the links, the memory and the space on the disks allow the replica in `step`.
+    /// Returns the limits that the links, the memory and the disk space put on the replica in
+    /// `step`.
     pub(super) fn measure(&mut self, step: &Step<M>, state: &State<M>, now: Instant) -> Measurements {
-        // The tail spares a lagging peer the snapshot, so it need not be larger than the state.
+        // The tail saves a lagging peer from fetching a snapshot, so it need not exceed the state's
+        // size.
         let tail_bytes = state.executor.machine.state_bytes().map(|bytes| TAIL_BYTES_MIN.max(bytes as usize));
         let mut measured = Measurements {
             is_full: self.space.is_full(),
@@ -25,7 +27,8 @@ impl<M: Hosted> ReplicaDriver<M> {
             tail_bytes: tail_bytes.filter(|bytes| *bytes < self.replica.options.tail_bytes),
             ..Measurements::default()
         };
-        // The rest belongs to an event: a tick finds repeats due, and a fetch opens a window.
+        // The other measurements depend on the input: a resend tick determines which messages to
+        // repeat, and a fetch opens a catch-up window.
         match step {
             Step::Timer(Timer::Flush) => {
                 measured.flow = self.flow.as_ref().map(|flow| flow.flush(state, now));
@@ -34,8 +37,9 @@ impl<M: Hosted> ReplicaDriver<M> {
                 if has_entries || !state.gateway.writes.is_empty() || !Common::of(&state.executor).is_complete {
                     measured.credit = self.reports.credit(&self.replica, state);
                 }
-                // A value that this node has admitted cannot be refused any more, and would wait
-                // until its deadline. Memory is kept free for it, and no further one is admitted.
+                // A write that this node has already admitted can no longer be refused, and would
+                // wait until its deadline. So let it proceed: memory is reserved for it, and no
+                // further value is admitted.
                 let is_value = |act: &Act<M::Command>| matches!(act, Act::Apply(it) if M::brings_values(it));
                 measured.lacks_memory =
                     measured.lacks_memory && !state.gateway.writes.values().any(|write| is_value(&write.act));
@@ -46,7 +50,8 @@ impl<M: Hosted> ReplicaDriver<M> {
                 measured.flow = self.flow.as_mut().map(|flow| flow.tick(&self.replica, state, admitted, vitals, now));
                 measured.saves_decisions |= self.unsaved.tick(self.replica.mode(), &self.stored, &state.durable);
                 measured.takes_snapshot = std::mem::take(&mut self.frees_log);
-                // A transfer keeps a whole old state, so it gets no more time while memory lacks.
+                // A snapshot transfer keeps a whole old state in memory, so it gets no extra time
+                // while memory is exhausted.
                 measured.flow.iter_mut().for_each(|flow| flow.awaits_chunk &= !measured.lacks_memory);
                 self.router.granted().is_full_learner =
                     (measured.is_full || measured.lacks_memory) && is_learner(state, self.id);

@@ -1,9 +1,9 @@
-//! The node loop without threads, channels or a clock.
+//! The logic of the node loop, without threads, channels or a clock.
 //!
 //! [`ReplicaDriver`] feeds inputs to the replica and collects the outputs in a [`Batch`]. The
-//! caller tells the driver the time, carries out the driver's orders for the disk, and hands the
-//! reports back. In a running node the caller is the actor thread (`run.rs`), in tests a
-//! simulation. The same seed, inputs, times and reports always give the same outputs.
+//! caller supplies the time, runs the driver's disk jobs, and passes their results back. In a
+//! running node the caller is the actor thread (`run.rs`); in tests it is a simulation. The same
+//! seed, inputs, times and disk results always give the same outputs.
 
 pub(crate) mod batch;
 pub(crate) mod disk;
@@ -47,17 +47,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use timers::Timers;
 
-/// The source of clients' requests, as the replica sees it. No node has this number.
+/// The sender ID under which the replica receives client requests. No node has this number.
 const CLIENT: usize = u32::MAX as usize;
 /// When this many messages wait for the disk, the driver takes no more inputs until a commit is
 /// done.
 const WAITING_MAX: usize = 16 * 1024;
-/// How long a timer is postponed if the store had no room for the save of its step.
+/// How long a timer is postponed if the save of its step did not fit in the store.
 const FULL_PAUSE: Duration = Duration::from_millis(500);
-/// How long a timer is postponed while the node may not act on it. Nodes differ by chance.
+/// How long a timer is postponed while the node is not allowed to act on it. The delay is random,
+/// so that nodes do not retry at the same time.
 const HELD_PAUSE: Range<Duration> = Duration::from_millis(20)..Duration::from_millis(200);
 
-/// What a node is started with.
+/// The parameters with which a node starts.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The node's number.
@@ -86,25 +87,26 @@ pub struct ReplicaDriver<M: Hosted = Kv> {
     /// place instead of cloning it.
     state: Option<State<M>>,
     timers: Timers,
-    /// `None` with a transport that measures nothing.
+    /// `None` if the transport does not measure its links.
     flow: Option<FlowControl<M>>,
     batch: Batch<M>,
     to_self: OwnMessages<M>,
     awaits_disk: bool,
     space: DiskSpace<M>,
-    /// What the nodes have said about their space.
+    /// The latest free-space report of each node.
     reports: Reports,
-    /// [`Reports::free`], until a report or a step may change it. A client's request does not.
+    /// Caches [`Reports::free`]. Every report and every step clears the cache, except for client
+    /// requests.
     free_at_quorum: Option<u64>,
     retained: Retained<M>,
     router: Arc<OutputRouter<M>>,
-    /// What the store holds.
+    /// The state that the store holds.
     stored: StoredOf<M>,
     unsaved: Unsaved,
     participation: Participation,
     /// See [`ReplicaDriver::take_progress`].
     has_progressed: bool,
-    /// Of the applied state, as it was last published.
+    /// The request constraints of the applied state, as last published.
     request_constraints: RequestConstraints,
     /// See [`ReplicaDriver::free_log`].
     frees_log: bool,
@@ -116,6 +118,7 @@ fn is_learner<M: Hosted>(state: &State<M>, node: Id) -> bool {
     state.executor.settings.as_ref().is_some_and(|it| !it.latest().is_voter(node))
 }
 
+/// The input of one replica step.
 enum Step<M: Hosted> {
     Message(Id, MessageOf<M>),
     Timer(Timer),
@@ -194,13 +197,13 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.carry_out(out, now);
     }
 
-    /// Restarts the replica from `stored` after a commit that found no room. As in a crash, the
-    /// steps since `stored` are lost. This is safe because the messages that depend on their saves
-    /// were held back, and have not left the node.
+    /// Restarts the replica from `stored` after a commit failed for lack of space. As in a crash,
+    /// the steps since `stored` are lost. This is safe because the messages that depend on their
+    /// saves were held back, and have not left the node.
     fn restart_from_store(&mut self, stored: &Option<StoredOf<M>>, why: &str, now: Instant) {
         tracing::warn!(
             why,
-            "the store is full: the replica restarts from what is stored, and drops inputs whose save does not fit"
+            "the store is full: the replica restarts from its saved state, and drops inputs that cannot be saved"
         );
         self.batch = Batch::default();
         self.to_self = OwnMessages::default();
@@ -217,18 +220,19 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.step(Step::Message(Id::from(CLIENT), Message::Request { number: 0, timeout_ms: 1, request }), now);
     }
 
-    /// Hands one input to the replica, and returns whether the step took effect. If the store has
-    /// no room for what the step would save, undoes the step, drops the input and returns false.
+    /// Hands one input to the replica, and returns whether the step took effect. If the step's save
+    /// does not fit in the store, undoes the step, drops the input and returns false.
     fn step(&mut self, step: Step<M>, now: Instant) -> bool {
         let state = self.state.take().expect("the state is back after every step");
         let measured = self.measure(&step, &state, now);
         let is_from_peer = matches!(step, Step::Message(src, _) if src != Id::from(CLIENT));
         self.free_at_quorum.take_if(|_| !matches!(step, Step::Message(_, Message::Request { .. })));
         self.replica.measure(measured);
-        let followed = state.following;
-        let applied = state.executor.applied;
+        let previous_leader = state.following;
+        let applied_before = state.executor.applied;
         let was_leaving = is_leaving_leader(self.id, &state);
-        let before = self.space.is_full().then(|| state.clone());
+        // Only a full store can require undoing the step, so only then is the state cloned.
+        let state_before = self.space.is_full().then(|| state.clone());
         let mut cow = Cow::Owned(state);
         let mut out = Out::new();
         let traced = self.router.trace().map(|trace| (trace, step.input()));
@@ -237,10 +241,10 @@ impl<M: Hosted> ReplicaDriver<M> {
             Step::Timer(timer) => self.replica.on_timeout(self.id, &mut cow, &timer, &mut out),
         }
         let lacks_room = |output: &_| matches!(output, Output::Save(value) if self.space.lacks_room_for(value));
-        if let Some(before) = before
+        if let Some(state_before) = state_before
             && out.iter().any(lacks_room)
         {
-            self.state = Some(before);
+            self.state = Some(state_before);
             dropped("store_full", "an input whose save does not fit into the store");
             return false;
         }
@@ -254,10 +258,11 @@ impl<M: Hosted> ReplicaDriver<M> {
         if measured.credit.is_some() {
             self.reports.note_proposals(&state);
         }
-        // Until a slot is applied, the view also tells whether the replica has voted.
-        self.has_progressed |= applied == 0 || state.executor.applied != applied;
-        let waits = !state.gateway.writes.is_empty() || !state.gateway.reads.is_empty();
-        if state.following != followed {
+        // Until the first slot is applied, the identity view also shows whether the replica has
+        // voted, so any step may change it.
+        self.has_progressed |= applied_before == 0 || state.executor.applied != applied_before;
+        let has_waiting_requests = !state.gateway.writes.is_empty() || !state.gateway.reads.is_empty();
+        if state.following != previous_leader {
             self.router.outbound.lock().follow(state.following);
             self.flow.iter_mut().for_each(|flow| flow.follow(&state, now));
         }
@@ -265,21 +270,22 @@ impl<M: Hosted> ReplicaDriver<M> {
             self.flow.iter_mut().for_each(FlowControl::answered);
         }
         // The previous leader may have lost the requests that this node forwarded to it.
-        let asks_again = waits && state.following.is_some() && state.following != followed;
-        // With fast disks a removal is complete before the next tick. Then the peers would refuse
-        // the hand-over, and wait for an election timeout.
-        let mark_saves_submitted = !was_leaving && is_leaving_leader(self.id, &state);
+        let must_resend_requests =
+            has_waiting_requests && state.following.is_some() && state.following != previous_leader;
+        // With fast disks, the leader's own removal completes before the next tick. The peers would
+        // then refuse its handover, and wait for an election timeout.
+        let must_hand_over = !was_leaving && is_leaving_leader(self.id, &state);
         self.state = Some(state);
         self.carry_out(out, now);
-        self.count_operations(applied);
-        // The replica does both on a resend tick.
-        if (asks_again || mark_saves_submitted) && self.timers.cancel(&Timer::Resend) {
+        self.count_operations(applied_before);
+        // The replica resends requests and hands over on a resend tick, so fire that timer now.
+        if (must_resend_requests || must_hand_over) && self.timers.cancel(&Timer::Resend) {
             self.timers.set(Timer::Resend, Duration::ZERO..Duration::ZERO, now);
         }
         true
     }
 
-    /// Takes over what the disk thread has found out about the space of the store.
+    /// Adopts the disk thread's latest information about the store's free space.
     fn follow_space(&mut self, usage: Usage) {
         self.space.granted = *self.router.granted();
         self.reports.note(self.id, self.space.granted.grant.report);
@@ -287,7 +293,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.router.vitals.set_space(usage, self.space.granted.room);
     }
 
-    /// Puts the replica into the `mode` of a counterexample that is to be repeated.
+    /// Sets the replica's `mode`, to reproduce a counterexample that was found in that mode.
     #[doc(hidden)]
     pub fn set_mode(&mut self, mode: Mode) {
         self.replica = self.replica.clone().in_mode(mode);
@@ -299,19 +305,19 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.frees_log = true;
     }
 
-    /// Keeps to [`Options::pipeline`] on every link, although it has the default value.
+    /// Applies [`Options::pipeline`] on every link, even if it has the default value.
     pub(super) fn fix_pipeline(&mut self) {
         self.flow.iter_mut().for_each(|flow| flow.has_fixed_pipeline = true);
     }
 
-    /// Says how short of memory the node is from now on.
+    /// Sets the current memory pressure.
     #[doc(hidden)]
     pub fn set_pressure(&mut self, pressure: Pressure) {
         self.pressure = pressure;
     }
 
-    /// Goes on with `options`, which differ only in how many bytes the replica keeps and proposes.
-    /// A restart may change those as well, so safety does not depend on them.
+    /// Switches to `options`, which may differ only in how many bytes the replica keeps and
+    /// proposes. A restart may change those limits too, so safety does not depend on them.
     pub(super) fn set_options(&mut self, options: &Options) {
         self.replica.options = options.clone();
         self.flow.iter_mut().for_each(|flow| flow.set_options(options));
@@ -320,6 +326,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         }
     }
 
+    /// Publishes the request constraints of the applied state, if they have changed.
     fn publish_intake(&mut self) {
         let request_constraints = M::request_constraints(self.applied());
         if std::mem::replace(&mut self.request_constraints, request_constraints) != request_constraints {
@@ -349,15 +356,15 @@ impl<M: Hosted> ReplicaDriver<M> {
                 Output::Send(client, reply @ Message::Reply { .. }) => self.batch.send(Some((client, reply))),
                 Output::Send(dst, message) => {
                     let measured = self.flow.as_mut().map(|flow| flow.note_sent(dst, &message, state));
-                    let leaves = dst == self.id || self.router.outbound.lock().admits((dst, &message), state, measured);
-                    self.batch.send(leaves.then_some((dst, message)));
+                    let is_sent = dst == self.id || self.router.outbound.lock().admits(dst, &message, state, measured);
+                    self.batch.send(is_sent.then_some((dst, message)));
                 }
                 Output::ChooseRandom(..) => unreachable!("a replica makes no random choice"),
             }
         }
     }
 
-    /// Says which inputs reach the replica from now on. At first all do.
+    /// Sets which inputs reach the replica from now on. Initially, all do.
     pub fn set_participation(&mut self, participation: Participation) {
         if participation == Participation::Excluded && self.participation != participation {
             self.router.clients().interrupt_admitted();
@@ -373,7 +380,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         std::mem::take(&mut self.has_progressed)
     }
 
-    /// Hands a message to the replica, unless this node does not take part in it.
+    /// Hands a message to the replica, unless the node's current participation excludes it.
     fn deliver(&mut self, src: Id, message: MessageOf<M>, now: Instant) {
         if self.participation.takes_message(&message) {
             self.step(Step::Message(src, message), now);
@@ -407,7 +414,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.to_self.ready.iter()
     }
 
-    /// Saves the decisions that a recovery from this disk would lack, since the node is stopping.
+    /// Saves any unsaved decisions, which a recovery from this disk would otherwise lack. Call this
+    /// when the node stops.
     pub(super) fn save_learned(&mut self, now: Instant) {
         self.router.outbound.lock().is_closed = true;
         let durable = self.state().durable.clone();
@@ -416,7 +424,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         }
     }
 
-    /// Drops the node's messages to itself, since the node is stopping.
+    /// Drops the node's messages to itself. Call this when the node stops.
     pub(super) fn drop_own(&mut self) {
         self.to_self = OwnMessages::default();
     }
@@ -426,7 +434,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.take_with_report(src, (message, None), now);
     }
 
-    /// The same for a message that may have come with its sender's `report`.
+    /// Like [`take_message`](Self::take_message), for a message that may carry its sender's
+    /// free-space `report`.
     #[doc(hidden)]
     pub fn take_with_report(&mut self, src: Id, (message, report): Envelope<M>, now: Instant) {
         if room::Report::goes_with::<M>(&message) {
@@ -440,7 +449,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.deliver(src, message, now);
     }
 
-    /// Asks the replica to let another node lead: `to`, or the nearest voter that has caught up.
+    /// Asks the replica to hand the leadership over to `to`, or else to the nearest voter that has
+    /// caught up.
     pub fn hand_over(&mut self, mut to: Option<Id>, now: Instant) {
         if let (Some(flow), Some(state)) = (&mut self.flow, &self.state) {
             flow.begin_handover(to, state, now);
@@ -450,15 +460,15 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.deliver(Id::from(CLIENT), Message::HandOver { to }, now);
     }
 
-    /// Handles the timers that have run out by `now`, and answers the client requests that have
-    /// timed out. Timers that are set during this call wait for the next call, even those without a
+    /// Fires the timers that have expired by `now`, and answers the client requests that have timed
+    /// out. Timers that are set during this call wait for the next call, even those without a
     /// delay.
     pub fn run_timers(&mut self, now: Instant) {
         for (at, timer) in self.timers.due(now) {
             if self.is_stalled() {
                 break;
             }
-            // An earlier step of this loop may have cancelled the timer, or set it anew.
+            // An earlier step of this loop may have cancelled or reset the timer.
             if self.timers.is_set(&timer, at) && !self.postpones(&timer, now) {
                 self.run_out(&timer, now);
             }
@@ -467,23 +477,23 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.router.clients().end_overdue(now);
     }
 
-    /// Sets `timer` again if the links or the disks need more time.
+    /// Postpones `timer` if the links or the disks need more time. Returns whether it did.
     fn postpones(&mut self, timer: &Timer, now: Instant) -> bool {
         let (Some(flow), Some(state)) = (&mut self.flow, &self.state) else { return false };
-        let left = match timer {
+        let time_left = match timer {
             Timer::Election => flow.postpone_election(&self.replica, state, now),
             Timer::Deadline(number) => self.extend_deadline(*number, now),
             Timer::Flush | Timer::Resend => None,
         };
-        left.map(|left| self.timers.set(timer.clone(), left..left, now)).is_some()
+        time_left.map(|time_left| self.timers.set(timer.clone(), time_left..time_left, now)).is_some()
     }
 
-    /// All timers that are set, whether they have run out or not.
+    /// Returns all timers that are set, whether they have expired or not.
     pub fn timers(&self) -> impl Iterator<Item = &Timer> {
         self.timers.active()
     }
 
-    /// Lets `timer` run out at `now`, even if it is not due yet. Returns false if it is not set.
+    /// Fires `timer` at `now`, even if it is not due yet. Returns false if it is not set.
     pub fn run_out(&mut self, timer: &Timer, now: Instant) -> bool {
         if !self.timers.cancel(timer) {
             return false;
@@ -509,12 +519,13 @@ impl<M: Hosted> ReplicaDriver<M> {
             flow.probes(state, now).into_iter().for_each(|(peer, probe)| self.router.peers.send_probe(peer, probe));
         }
         if self.awaits_disk {
+            // This releases nothing of the batch, only a held heartbeat whose wait is over.
             self.router.release(&mut Default::default(), now);
             return None;
         }
         self.to_self.ready.extend(self.router.release(&mut self.batch.before_save, now));
         // A probe goes before a commit. Otherwise a steady load of small saves would never let the
-        // disk look for room.
+        // disk check for free space.
         let job = if self.space.next_probe().is_some_and(|at| at <= now) {
             Job::Probe(self.space.unsaved(&self.state().durable))
         } else if let Some(value) = &self.batch.save {
@@ -544,7 +555,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.awaits_disk
     }
 
-    /// How long a commit may take, by the recent ones.
+    /// Returns the time after which a commit counts as hung, based on the recent commits.
     pub(super) fn hang_time(&self) -> Duration {
         self.flow.as_ref().map_or(Duration::ZERO, FlowControl::hang_time)
     }
@@ -554,14 +565,15 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.batch.save.is_some() || self.batch.len() > 0
     }
 
-    /// Takes the result of the job that the disk was given. An error says why the node must stop.
+    /// Handles the result of the disk's job. An error says why the node must stop.
     #[doc(hidden)]
     pub fn complete(&mut self, completion: Completion<M>, now: Instant) -> Result<(), Failure> {
         assert!(self.awaits_disk, "there is one completion for each job");
         self.awaits_disk = false;
         self.router.keepalive.set_writes_snapshot(false);
         self.router.keepalive.allow_commit(Duration::ZERO);
-        // For the machine of a user, `kept_log.rs` weighs the cost of an early snapshot.
+        // For an embedded user-defined machine, `kept_log.rs` decides whether an early snapshot is
+        // worth its cost.
         self.store_wants_applied = completion.wants_applied && (M::IS_BUILT_IN || !M::IS_EMBEDDED);
         self.flow.iter_mut().for_each(|flow| flow.end_commit(completion.at));
         let was_refusing = self.space.free() == 0;
@@ -591,7 +603,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         Ok(())
     }
 
-    /// The time at which the driver has something to do, unless an input arrives earlier.
+    /// Returns when the driver next has work to do, unless an input arrives earlier.
     pub fn next_wake(&self) -> Option<Instant> {
         let timer = if self.is_stalled() { None } else { self.timers.next() };
         let probe = self.space.next_probe().filter(|_| !self.awaits_disk);
@@ -605,5 +617,5 @@ impl<M: Hosted> ReplicaDriver<M> {
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
+#[allow(clippy::disallowed_methods, reason = "tests need an arbitrary `Instant`")]
 mod tests;

@@ -24,7 +24,7 @@ use stateright::actor::Id;
 use std::sync::{Arc, MutexGuard};
 use std::time::Instant;
 
-/// A message as it travels between nodes, with its sender's report if it has one.
+/// A message between nodes, with its sender's free-space report if it carries one.
 #[doc(hidden)]
 pub type Envelope<M> = (MessageOf<M>, Option<Report>);
 
@@ -41,38 +41,40 @@ pub trait Peers<M: Hosted = Kv>: Send + Sync + 'static {
         }
     }
 
-    /// The same, with the sender's `report` for the messages that carry one.
+    /// Like [`Peers::send_all`], and attaches the free-space `report` to the messages that carry
+    /// one.
     #[doc(hidden)]
     fn send_with_report(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>, _report: Report) {
         self.send_all(messages);
     }
 
-    /// The same for lists that need no allocation.
+    /// Like [`Peers::send_with_report`], for lists that avoid heap allocation.
     #[doc(hidden)]
     fn send_addressed(&self, messages: Addressed<M>, report: Report) {
         self.send_with_report(messages.into_iter().map(|(to, message)| (to.into_vec(), message)).collect(), report);
     }
 
-    /// What the transport measures. Without that there is no flow control: the transport gets every
-    /// message of the replica, which repeats all that is unanswered on each resend tick.
+    /// Returns the transport's link measurements. `None` disables flow control: the transport then
+    /// gets every message of the replica, which repeats all unanswered messages on each resend
+    /// tick.
     #[doc(hidden)]
     fn links(&self) -> Option<Arc<Links>> {
         None
     }
 
-    /// Sends a frame with `body` to node `dst`, in order with the large messages.
+    /// Sends the encoded probe `body` to node `dst`, in order with the large messages.
     #[doc(hidden)]
     fn send_probe(&self, _dst: Id, _body: Vec<u8>) {}
 
-    /// Sends a frame of a delegation to node `dst`, ahead of the queued messages. Returns false if
-    /// it is not sent, as to a peer that cannot read it.
+    /// Sends the encoded delegation `body` to node `dst`, ahead of the queued messages. Returns
+    /// false if it is not sent, for example because the peer does not support delegations.
     #[doc(hidden)]
     fn send_delegation(&self, _dst: Id, _body: Vec<u8>) -> bool {
         false
     }
 }
 
-/// Where released messages go.
+/// Sends released messages to peers, to clients, or back to this node.
 pub struct OutputRouter<M: Hosted = Kv> {
     id: Id,
     pub(crate) peers: Arc<dyn Peers<M>>,
@@ -116,7 +118,8 @@ impl<M: Hosted> OutputRouter<M> {
         }
     }
 
-    /// The space of the store as of its last commit, which the messages that leave tell the peers.
+    /// Locks the store's free space and credit as of its last commit. Outgoing messages report them
+    /// to the peers.
     pub(crate) fn granted(&self) -> MutexGuard<'_, Granted> {
         self.granted.lock()
     }
@@ -128,7 +131,7 @@ impl<M: Hosted> OutputRouter<M> {
     }
 
     /// Repeats heartbeats or their acknowledgements if the node is busy: see `keepalive.rs`. Call
-    /// this after each `pause` between heartbeats.
+    /// this once every `pause`, the interval between heartbeats.
     #[doc(hidden)]
     pub fn keep_alive(&self, pause: std::time::Duration, now: Instant) {
         let repeats = self.outbound.lock().repeats(pause..self.keepalive.age_max(), now);
@@ -140,41 +143,41 @@ impl<M: Hosted> OutputRouter<M> {
         self.trace.as_ref()
     }
 
-    /// The clients that wait for an answer of this node.
+    /// Returns the table of client requests that wait for an answer from this node.
     pub fn clients(&self) -> &Arc<PendingRequests<M>> {
         &self.clients
     }
 
-    /// Releases `messages` in order, and a heartbeat that has waited until `now`. Returns those
-    /// that the node sent to itself.
+    /// Sends `messages` in order, and any held heartbeat whose wait is over at `now`. Returns the
+    /// messages that the node sent to itself.
     pub(crate) fn release(&self, Outputs { messages, count }: &mut Outputs<M>, now: Instant) -> Vec<MessageOf<M>> {
         let count = std::mem::take(count);
         if let Some(trace) = self.trace.as_ref().filter(|_| count > 0) {
             trace.releases(count);
         }
-        let mut mine = Vec::new();
+        let mut to_self = Vec::new();
         let mut answers = Vec::new();
         // Equal messages to several nodes are joined, so that they are encoded once.
-        let mut others = Addressed::<M>::new();
+        let mut to_peers = Addressed::<M>::new();
         for (dst, message) in messages.drain(..) {
             match message {
                 Message::Reply { number, outcome } => answers.push((number, ClientAnswer::Outcome(outcome))),
-                message if dst == self.id => mine.push(message),
+                message if dst == self.id => to_self.push(message),
                 message => {
                     self.round_trips.sent::<M>(dst, &message, now);
-                    match others.last_mut() {
-                        Some((to, same)) if *same == message => to.push(dst),
-                        _ => others.push((smallvec::smallvec![dst], message)),
+                    match to_peers.last_mut() {
+                        Some((to, previous)) if *previous == message => to.push(dst),
+                        _ => to_peers.push((smallvec::smallvec![dst], message)),
                     }
                 }
             }
         }
         messages.shrink_to(64);
-        let leaving = self.outbound.lock().release(others, now);
+        let leaving = self.outbound.lock().release(to_peers, now);
         self.send(leaving);
         // Answer the clients after sending to the peers. Waking many clients takes time, and the
         // messages to the peers can travel meanwhile.
         self.clients.answer_all(answers);
-        mine
+        to_self
     }
 }

@@ -1,4 +1,5 @@
-//! The messages of a node to itself that are released and not yet handled.
+//! Queues the messages that a node has sent to itself, from their release until the replica handles
+//! them.
 
 use crate::MessageOf;
 use crate::machine::Hosted;
@@ -10,14 +11,16 @@ use std::collections::{BTreeMap, VecDeque};
 #[derive(Default)]
 pub(super) struct OwnMessages<M: Hosted> {
     pub(super) ready: VecDeque<MessageOf<M>>,
-    /// The leader's votes that wait for their slot to be the next; at most one horizon of them. The
-    /// replica would ignore them now. After one lost vote, a follower under a steady load would
-    /// then ignore all later ones, and stay a round trip behind.
+    /// Votes of the leader for slots beyond the first undecided one; at most one horizon of them.
+    /// They wait here until their slot is next, because the replica would ignore them now.
+    /// Otherwise, after one lost vote, a follower under steady load would ignore all later votes
+    /// and stay a round trip behind.
     early: BTreeMap<Slot, MessageOf<M>>,
 }
 
 impl<M: Hosted> OwnMessages<M> {
-    /// The next message for node `id`, which has decided the slots below `decided`.
+    /// Returns the next message to handle at node `id`, which has decided the slots below
+    /// `decided`.
     pub(super) fn pop(&mut self, id: Id, decided: Slot) -> Option<MessageOf<M>> {
         loop {
             match self.ready.pop_front()? {
@@ -29,7 +32,7 @@ impl<M: Hosted> OwnMessages<M> {
         }
     }
 
-    /// Notes that the slots below `decided` are decided.
+    /// Releases the early votes that are due now that the slots below `decided` are decided.
     pub(super) fn advance(&mut self, decided: Slot) {
         while let Some(vote) = self.early.first_entry().filter(|vote| *vote.key() <= decided) {
             self.ready.push_front(vote.remove());
@@ -42,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_vote_of_another_leader_waits_for_its_slot() {
+    fn a_vote_waits_for_its_slot_only_if_another_node_leads() {
         let vote = |slot| Message::Accepted { ballot: Default::default(), slot };
         let mut own = OwnMessages::<paxos_model::kv::Kv>::default();
         own.ready.extend([vote(5), vote(1), vote(2)]);

@@ -1,5 +1,5 @@
-//! Which steps take only microseconds. A small message can decide a large delete, so that depends
-//! on the undecided entries, too.
+//! Recognizes *quick* steps, which take only microseconds, so that any thread may run them. A small
+//! message can decide a large delete, so this also depends on the undecided entries.
 
 use super::ReplicaDriver;
 use crate::machine::Hosted;
@@ -7,7 +7,8 @@ use crate::{MessageOf, RequestOf};
 use paxos_model::replica::Role;
 use paxos_model::replica::message::{Act, Entry, Message, Operation, Payload, Request};
 
-/// With more operations, entries or requests than this, it pays to collect inputs in a queue.
+/// With more operations, entries or requests than this, it is faster to queue inputs for the actor
+/// thread.
 const FEW: usize = 2;
 
 fn are_quick<M: Hosted>(operations: &[Operation<M::Command>]) -> bool {
@@ -34,18 +35,19 @@ impl<M: Hosted> ReplicaDriver<M> {
     pub(in crate::node) fn has_only_quick_work(&self) -> bool {
         let state = self.state();
         let is_quick = |entry: &Entry<_>| are_quick::<M>(entry.operations());
-        let is_settled = match &state.role {
+        let is_steady = match &state.role {
             Role::Leading(it) => it.proposals.len() <= FEW && it.proposals.values().all(|it| is_quick(&it.entry)),
             _ => state.following.is_some() && state.durable.arriving.is_none(),
         };
         let unapplied = state.executor.applied..state.durable.log.get_max().map_or(0, |(slot, _)| slot + 1);
-        // A snapshot frees the log before it, and its commit frees the old snapshot.
-        let every = state.executor.snapshot_every(&self.replica.options);
-        let is_between_snapshots = unapplied.start % every + 1 + (FEW as u64) < every
+        // Snapshots are slow: taking one frees the log before it, and committing it frees the old
+        // snapshot.
+        let snapshot_interval = state.executor.snapshot_every(&self.replica.options);
+        let is_between_snapshots = unapplied.start % snapshot_interval + 1 + (FEW as u64) < snapshot_interval
             && self.stored.snapshot.applied == state.durable.snapshot.applied;
         M::HAS_QUICK_QUERIES
             && is_between_snapshots
-            && is_settled
+            && is_steady
             && state.gateway.writes.len() + state.gateway.reads.len() <= FEW
             && unapplied
                 .enumerate()

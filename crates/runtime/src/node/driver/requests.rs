@@ -1,4 +1,4 @@
-//! Which requests of clients the driver hands to the replica, and how long they may take there.
+//! Decides which client requests the driver hands to the replica, and manages their deadlines.
 
 use super::{CLIENT, ReplicaDriver, Step};
 use crate::RequestOf;
@@ -12,11 +12,11 @@ use paxos_model::replica::message::{Act, Message, Outcome, Refusal, Request};
 use stateright::actor::Id;
 use std::time::{Duration, Instant};
 
-/// The time for a request of the driver itself.
+/// The timeout of the requests that the driver submits itself.
 const OWN_TIMEOUT_MS: u32 = 30_000;
 
 impl<M: Hosted> ReplicaDriver<M> {
-    /// Whether the driver takes another write of a client now. Reads are always taken.
+    /// Whether the driver accepts another client write now. Reads are always accepted.
     pub fn admits(&self) -> bool {
         self.router.clients().admits(|admitted| {
             self.flow.as_ref().map_or(admitted.bytes < UNMEASURED_BYTES, |flow| flow.admits(self.state(), admitted))
@@ -26,7 +26,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// Hands a client's request to the replica. Refuses the request if its deadline has passed, or
     /// if it writes a value for which this node or a quorum has no space.
     pub fn take_request(&mut self, (number, request): NumberedRequest<M>, now: Instant) {
-        let Some(left) = self.router.clients().admit(number, now) else { return };
+        let Some(time_left) = self.router.clients().admit(number, now) else { return };
         if let Request::LocalRead(query) = &request
             && self.participation != Participation::Excluded
             && let Some(outcome) = self.retained.answer(self.state(), query)
@@ -39,7 +39,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             return;
         }
         // Rounded up, so that the replica's deadline is never earlier than the client's.
-        let timeout_ms = u32::try_from(left.as_millis() + 1).unwrap_or(u32::MAX);
+        let timeout_ms = u32::try_from(time_left.as_millis() + 1).unwrap_or(u32::MAX);
         let message = Message::Request { number, timeout_ms, request };
         if !self.participation.takes_message(&message) {
             self.router.clients().answer(number, ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline)));
@@ -48,7 +48,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         }
     }
 
-    /// Whether `request` brings a value for which this node or a quorum has no space or no memory.
+    /// Whether `request` writes a value for which this node or a quorum lacks space or memory.
     fn lacks_space_for(&mut self, request: &RequestOf<M>) -> bool {
         let Request::Write { act: Act::Apply(command), .. } = request else { return false };
         let at_quorum = self.free_at_quorum.unwrap_or_else(|| self.reports.free(&self.replica, self.state()));
@@ -58,25 +58,30 @@ impl<M: Hosted> ReplicaDriver<M> {
         M::brings_values(command) && (lacks_memory || M::size(command) as u64 >= free)
     }
 
-    /// Extends the deadline of the write that has `number` in the replica, if it may be extended.
-    /// Returns the new time that is left.
+    /// Extends the deadline of the write that the replica knows as `number`, if that is allowed.
+    /// Returns the time until the new deadline.
     pub(super) fn extend_deadline(&self, number: u64, now: Instant) -> Option<Duration> {
         let write = self.state().gateway.writes.get(&number)?;
         self.router.clients().extend(write.client.number, now, self.timeouts().extension().filter(|_| write.handed_on))
     }
 
-    /// Tells the waiting requests on each resend tick whether they are advancing.
+    /// Updates the pending requests on a resend tick, including whether this node is making
+    /// progress.
     pub(super) fn tick_requests(&self, now: Instant) {
-        let takes_entries = !self.space.is_full() && self.pressure != Pressure::Exhausted;
-        let is_receiving = takes_entries && self.flow.as_ref().is_some_and(|flow| flow.is_receiving(self.state()));
+        let can_store_entries = !self.space.is_full() && self.pressure != Pressure::Exhausted;
+        let is_receiving = can_store_entries && self.flow.as_ref().is_some_and(|flow| flow.is_receiving(self.state()));
         self.router.clients().tick(self.timeouts(), &self.router.vitals.write_queues, is_receiving, now);
     }
 
-    /// Asks for the setting that flow control needs, if any. No client waits for number 0.
+    /// Submits the change of settings that flow control needs, if any. The request has number 0,
+    /// for which no client waits.
     pub(super) fn adapt_settings(&mut self, now: Instant) {
         let (Some(flow), Some(state)) = (&mut self.flow, &self.state) else { return };
         let Some(change) = flow.wanted_change(state, Duration::from_millis(OWN_TIMEOUT_MS.into())) else { return };
-        tracing::info!(to = change.value(), "raising replies_max: on these links and disks it holds back writes");
+        tracing::info!(
+            to = change.value(),
+            "raising replies_max: its current value limits the write rate on these links and disks"
+        );
         let request = Request::Write { session: None, act: Act::ChangeSettings(vec![change]) };
         self.deliver(Id::from(CLIENT), Message::Request { number: 0, timeout_ms: OWN_TIMEOUT_MS, request }, now);
     }

@@ -1,4 +1,4 @@
-//! What the driver shows of its replica to the rest of the node.
+//! Reports the replica's state to the rest of the node.
 
 use super::ReplicaDriver;
 use crate::machine::Hosted;
@@ -12,18 +12,19 @@ use paxos_model::replica::message::{Act, Done, Entry, Operation};
 use paxos_model::replica::{Role, State};
 
 impl<M: Hosted> ReplicaDriver<M> {
-    /// What the rules of identity read of the replica.
+    /// Returns the part of the replica's state that the identity checks need.
     pub fn view(&self) -> identity::View {
         identity::View::of(self.replica.configurations.at(0).members.len(), self.state(), &self.stored)
     }
 
-    /// The applied state. It holds decided entries only, and a decision is never undone, so it may
-    /// be shown even before this node has saved it, or after the save has found no space.
+    /// Returns the applied state. It reflects only decided entries, and a decision is never undone.
+    /// So it may be exposed before this node has saved it, or after the save has failed for lack of
+    /// space.
     pub fn applied(&self) -> &Executor<M> {
         self.retained.latest_state(self.state())
     }
 
-    /// The timeouts in force.
+    /// Returns the current timeouts.
     #[doc(hidden)]
     pub fn timeouts(&self) -> Timeouts {
         self.router.vitals.timeouts()
@@ -32,7 +33,8 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// Counts the operations that the latest step has applied, from slot `first` on.
     pub(super) fn count_operations(&self, first: Slot) {
         let State { durable, executor, .. } = self.state();
-        // A snapshot leaves no entries.
+        // Slots that were applied by installing a snapshot have no log entries, so stop at the
+        // first gap.
         let entries = (first..executor.applied).rev().map_while(|slot| durable.log.get(&slot));
         for operation in entries.flat_map(Entry::operations) {
             if let Operation::InSession { id, by_node, act: Act::Apply(command), .. } = operation {
@@ -42,13 +44,13 @@ impl<M: Hosted> ReplicaDriver<M> {
         }
     }
 
-    /// What the replica says about its leader.
+    /// Returns the leader that the replica follows, and the ballot that it has promised.
     pub(in crate::node) fn leadership(&self) -> View {
         let state = self.state();
         View { following: state.following, promised: state.durable.promised }
     }
 
-    /// What the node reports about itself.
+    /// Returns the node's current status.
     pub fn status(&self) -> Status {
         let state = self.state();
         let role = match state.role {

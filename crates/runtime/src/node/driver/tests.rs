@@ -7,9 +7,9 @@ use paxos_model::kv::{Command, Put};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::{Act, Entry, Outcome};
 
-/// Small saves still fit into a full store. If commits had priority over the probe for free
-/// space, a steady stream of small commits would keep the node from noticing that there is
-/// room. So a probe that is due must go first.
+/// Small saves still fit into a full store. If commits had priority over the probe for free space,
+/// a steady stream of small commits would keep the node from noticing that there is space again. So
+/// a probe that is due must go first.
 #[test]
 fn a_full_store_is_probed_in_time_even_if_there_is_something_to_commit() {
     let begin = Instant::now();
@@ -23,11 +23,11 @@ fn a_full_store_is_probed_in_time_even_if_there_is_something_to_commit() {
     let mut failed = Durable::default();
     failed.log.insert(0, Entry::Noop);
     let report = Report::Full { why: "full".into(), failed: failed.into(), stored: Some(Stored::default()) };
-    driver.take_report(report, begin).expect("it goes on");
-    assert!(driver.batch.save.is_some(), "the replica saves its new incarnation, which needs little room");
+    driver.take_report(report, begin).expect("the node continues");
+    assert!(driver.batch.save.is_some(), "the replica saves its new incarnation, which needs little space");
     let due = driver.space.next_probe().expect("it is full");
     assert!(matches!(driver.next_order(due), Some(Order::Probe)));
-    driver.take_report(Report::Room(false, Usage { used: 100, limit: 100 }), due).expect("it goes on");
+    driver.take_report(Report::Room(false, Usage { used: 100, limit: 100 }), due).expect("the node continues");
     assert!(matches!(driver.next_order(due), Some(Order::Commit(_))), "after the probe comes the commit");
 }
 

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-#[allow(clippy::disallowed_methods, reason = "the loop is where the clock enters")]
+#[allow(clippy::disallowed_methods, reason = "the node loop reads the clock only here")]
 pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// The timers that are set, and when each runs out.
+/// The timers that are set, and when each expires.
 #[derive(Debug)]
 pub(crate) struct Timers {
     at: BTreeMap<Timer, Instant>,
@@ -21,17 +21,17 @@ pub(crate) struct Timers {
 }
 
 impl Timers {
-    /// No timer is set at first. Delays are drawn with `seed`.
+    /// Creates an empty set of timers. `seed` seeds the random delays.
     pub(crate) fn new(seed: u64) -> Self {
         Timers { at: BTreeMap::new(), due: BTreeMap::new(), random: StdRng::seed_from_u64(seed) }
     }
 
-    /// Sets `timer` to run out after a random delay from `range`. If it is set already, this
-    /// replaces the earlier time, unless both times have come. Returns the delay.
+    /// Sets `timer` to expire after a random delay from `range`, and returns the delay. This
+    /// replaces the timer's earlier expiry time, unless that has passed and the new delay is zero.
     pub(crate) fn set(&mut self, timer: Timer, range: Range<Duration>, now: Instant) -> Duration {
         let delay = if range.is_empty() { range.start } else { self.random.random_range(range) };
         let at = now + delay;
-        // Each request sets the flush timer, which has usually run out already.
+        // Every request sets the flush timer, which has usually expired already.
         if delay.is_zero() && self.at.get(&timer).is_some_and(|before| *before <= now) {
             return delay;
         }
@@ -47,17 +47,17 @@ impl Timers {
         self.at.remove(timer).is_some_and(|at| self.due.remove(&(at, timer.clone())).is_some())
     }
 
-    /// When the next timer runs out.
+    /// Returns when the next timer expires.
     pub(crate) fn next(&self) -> Option<Instant> {
         self.due.first_key_value().map(|((at, _), ())| *at)
     }
 
-    /// The timers that have run out by `now`, earliest first. They stay set.
+    /// Returns the timers that have expired by `now`, earliest first. They stay set.
     pub(crate) fn due(&self, now: Instant) -> smallvec::SmallVec<[(Instant, Timer); 2]> {
         self.due.keys().take_while(|(at, _)| *at <= now).cloned().collect()
     }
 
-    /// Whether `timer` is set to run out at `at`.
+    /// Whether `timer` is set to expire at `at`.
     pub(crate) fn is_set(&self, timer: &Timer, at: Instant) -> bool {
         self.at.get(timer) == Some(&at)
     }
@@ -79,8 +79,8 @@ mod tests {
     use super::*;
 
     #[test]
-    #[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
-    fn timers_run_out_in_order_and_once() {
+    #[allow(clippy::disallowed_methods, reason = "tests need an arbitrary `Instant`")]
+    fn timers_expire_in_order_and_once() {
         let now = Instant::now();
         let second = Duration::from_secs(1);
         let minute = Duration::from_secs(60);
@@ -104,8 +104,8 @@ mod tests {
     }
 
     #[test]
-    #[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
-    fn the_delays_of_a_seed_are_the_same_each_time() {
+    #[allow(clippy::disallowed_methods, reason = "tests need an arbitrary `Instant`")]
+    fn the_same_seed_gives_the_same_delays() {
         let now = Instant::now();
         let second = Duration::from_secs(1);
         let delays = |seed| {

@@ -1,4 +1,4 @@
-//! The window of chunks that are in flight to one member that is behind.
+//! Limits the chunks of log entries or snapshot items that are in flight to a lagging member.
 
 use super::conditions::{Conditions, carried};
 use super::retry::Retry;
@@ -16,37 +16,40 @@ use std::time::Duration;
 
 /// How long chunks may delay the live traffic on their link.
 const QUEUE_TIME: Duration = Duration::from_millis(100);
-/// A faster link gets no larger window: the chunks would only wait in the member's memory.
+/// The window does not grow beyond this bandwidth, in bytes per second. Further chunks would only
+/// wait in the member's memory.
 const BANDWIDTH_MAX: u64 = 32 << 20;
 const WINDOW_BYTES_MIN: usize = 64 << 10;
 const WINDOW_BYTES_MAX: usize = 16 << 20;
-/// A window is divided into at least so many chunks, so that it never runs empty.
+/// The minimum number of chunks into which a window is divided, so that it never runs empty.
 const CHUNKS_MIN: usize = 4;
-/// A member with little memory drops what it cannot queue. The window then begins with one chunk,
-/// and grows by one for so many that arrive.
+/// A member with little memory drops the chunks that it cannot queue. After such a loss, the window
+/// restarts at one chunk, and grows by one each time that this many chunks have arrived.
 const CHUNKS_PER_STEP: usize = 16;
 
 struct Chunk<M: Hosted> {
-    /// A member that has decided the slots below this one needs the chunk no more.
+    /// A member that has decided all slots below this one no longer needs the chunk.
     end: Slot,
-    /// For a snapshot: the number of items, and the key of the last.
+    /// For a chunk of a snapshot: the number of items, and the key of the last item.
     items: Option<(usize, Option<SnapshotKeyOf<M>>)>,
     bytes: usize,
 }
 
+/// The chunks that are in flight to one member.
 #[derive(Default)]
 pub(super) struct Transfer<M: Hosted> {
     in_flight: VecDeque<Chunk<M>>,
-    /// For the first chunk that is in flight.
+    /// The retry state of the oldest chunk in flight.
     retry: Option<Retry>,
-    /// Whether the last chunk ended before the decided entries did.
+    /// Whether more data remains to be sent after the last chunk.
     has_more: bool,
-    /// How many chunks have arrived since the member last dropped one on this connection.
+    /// How many chunks have arrived since the member last dropped one on this connection. `None` if
+    /// it has dropped none.
     since_loss: Option<usize>,
 }
 
 impl<M: Hosted> Transfer<M> {
-    /// Whether the member will fetch new entries anyway, so that proposals would arrive twice.
+    /// Whether the member will fetch new entries anyway, so that proposals would reach it twice.
     pub(super) fn is_behind(&self) -> bool {
         self.has_more && !self.in_flight.is_empty()
     }
@@ -59,8 +62,9 @@ impl<M: Hosted> Transfer<M> {
         self.in_flight.iter().map(|chunk| chunk.bytes).sum()
     }
 
-    /// What may be sent to `member`, which has decided the slots below `from`, and has received a
-    /// snapshot as far as `arrived`. Only progress opens the window.
+    /// Returns how much may be sent to `member`, which has decided the slots below `from`, and has
+    /// received a snapshot up to `arrived`. While chunks are in flight, the window opens only if
+    /// some of them have arrived.
     pub(super) fn open(
         &mut self,
         member: Id,
@@ -68,28 +72,31 @@ impl<M: Hosted> Transfer<M> {
         arrived: Option<&Arrived<M::Place>>,
         conditions: &Conditions,
     ) -> Window {
-        let before = self.in_flight.len();
+        let chunks_before = self.in_flight.len();
         self.in_flight.retain(|chunk| match (&chunk.items, arrived) {
             (Some((_, last)), Some(arrived)) if arrived.slot == chunk.end => arrived.after < *last,
             _ => from < chunk.end,
         });
-        self.since_loss = self.since_loss.map(|count| count + before - self.in_flight.len());
-        if self.in_flight.len() < before {
+        self.since_loss = self.since_loss.map(|count| count + chunks_before - self.in_flight.len());
+        if self.in_flight.len() < chunks_before {
             self.retry = (!self.in_flight.is_empty()).then(|| Retry::new(member, conditions));
-        } else if before > 0 {
+        } else if chunks_before > 0 {
             return Window::default();
         }
         let link = conditions.link(member);
         let bytes_max = conditions.options.bytes_max;
-        let time = QUEUE_TIME + link.distance * 3 / 2 + 2 * (conditions.sync(member) + conditions.sync(conditions.id));
-        let bytes = link.bandwidth_out().map_or(bytes_max, |bandwidth| carried(bandwidth.min(BANDWIDTH_MAX), time));
+        let window_time =
+            QUEUE_TIME + link.distance * 3 / 2 + 2 * (conditions.sync(member) + conditions.sync(conditions.id));
+        let bytes =
+            link.bandwidth_out().map_or(bytes_max, |bandwidth| carried(bandwidth.min(BANDWIDTH_MAX), window_time));
         let bytes = bytes.min(conditions.memory.share(shares::CATCH_UP, WINDOW_BYTES_MAX)).max(WINDOW_BYTES_MIN);
         let chunk_bytes = bytes_max.min(bytes / CHUNKS_MIN);
         let mut window =
             Window { chunks: bytes.saturating_sub(self.bytes()) / chunk_bytes, chunk_bytes, ..Window::default() };
-        // An entry may be much larger than a chunk, so the window opens by two chunks at a time.
-        // It always has two, so that the link works while the member stores one.
-        window.chunks = window.chunks.min(2 * (before - self.in_flight.len()).max(1));
+        // An entry may be much larger than a chunk, so the window opens by only two chunks for each
+        // that has arrived. At least two are in flight, so that the link stays busy while the
+        // member stores one.
+        window.chunks = window.chunks.min(2 * (chunks_before - self.in_flight.len()).max(1));
         window.chunks = window.chunks.max(2usize.saturating_sub(self.in_flight.len()));
         let chunks_max = self.since_loss.map_or(usize::MAX, |count| 1 + count / CHUNKS_PER_STEP);
         window.chunks = window.chunks.min(chunks_max.saturating_sub(self.in_flight.len()));
@@ -102,8 +109,7 @@ impl<M: Hosted> Transfer<M> {
         window
     }
 
-    /// Notes that `message` goes to `member`, while this node has decided the slots below
-    /// `decided`.
+    /// Records that `message` is sent to `member`. This node has decided the slots below `decided`.
     pub(super) fn sent(&mut self, member: Id, message: &MessageOf<M>, decided: Slot, conditions: &Conditions) {
         let (end, items) = match message {
             Message::Decided { from, entries } if !entries.is_empty() => (from + entries.len() as u64, None),
@@ -122,9 +128,10 @@ impl<M: Hosted> Transfer<M> {
         self.in_flight.push_back(Chunk { end, items, bytes: sizes::of_message::<M>(message) });
     }
 
-    /// Takes the chunks for lost if their answer is overdue. The member's next fetch repeats them.
+    /// Treats the chunks as lost if their answer is overdue. They are sent again on the member's
+    /// next fetch.
     pub(super) fn tick(&mut self, conditions: &Conditions) {
-        assert!(self.in_flight.is_empty() || self.retry.is_some(), "a lost chunk would block its window for good");
+        assert!(self.in_flight.is_empty() || self.retry.is_some(), "a lost chunk would block its window forever");
         let bytes = self.bytes();
         if self.retry.as_mut().is_some_and(|retry| retry.is_due(conditions, bytes, conditions.options.resend)) {
             self.since_loss = self.retry.as_ref().is_some_and(Retry::was_ignored).then_some(0);

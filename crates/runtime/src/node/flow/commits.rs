@@ -1,42 +1,55 @@
-//! What a node measures about its disk, from the duration and the size of its commits.
+//! Estimates the latency and bandwidth of a node's disk from the duration and size of its commits.
 
 use super::links::since;
 use super::probe::{DiskSpeed, Micros};
 use crate::node::health::timeouts::transfer_time;
 use std::time::{Duration, Instant};
 
-/// A disk hangs if a commit takes this time, plus so many usual ones. A commit may wait for a
-/// checkpoint, and may take several syncs itself.
+/// A disk counts as hung if a commit takes longer than this time plus `HANG_COMMITS` usual commits.
+/// A commit may wait for a checkpoint, and may take several syncs itself.
 pub(super) const COMMIT_TIME_MAX: Duration = Duration::from_millis(2500);
 const HANG_COMMITS: u32 = 15;
-/// No disk writes fewer bytes per second. What a commit takes beyond that is latency.
+/// The lowest plausible disk bandwidth, in bytes per second. Any further time that a commit takes
+/// is attributed to latency.
 pub(super) const DISK_BANDWIDTH_MIN: u64 = 2 << 20;
-/// The bandwidth is an average with this time constant, which spans a checkpoint.
+/// The time constant of the bandwidth's moving average. It is long enough to span a checkpoint.
 const AVERAGED_SECONDS: f64 = 10.0;
-/// The bytes and the seconds that the average starts from, so that small commits say little.
-const ASSUMED: (f64, f64) = (8e6, 0.1);
+/// A prior that is added to the measured writes, so that small commits have little effect.
+const ASSUMED: WriteTotals = WriteTotals { bytes: 8e6, seconds: 0.1 };
 
-/// The commits of this node.
+/// An amount of written data, and the time that it took beyond the disk's latency.
+#[derive(Default)]
+struct WriteTotals {
+    bytes: f64,
+    seconds: f64,
+}
+
+/// Statistics about this node's commits.
 #[derive(Default)]
 pub(super) struct Commits {
+    /// The number of completed commits.
     pub(super) done: u64,
     pub(super) running_since: Option<Instant>,
-    /// The bytes of the votes that wait for the next commit, and of those in the running one.
+    /// The size of the votes that wait for the next commit, in bytes.
     pub(super) waiting_bytes: usize,
+    /// The size of the votes in the running commit, in bytes.
     running_bytes: usize,
+    /// The durations of the last two commits.
     latest: [Duration; 2],
-    /// The longest recent commit, and until when it counts. One stall says little about the next
-    /// commit, but its peers may be in the same stall.
+    /// The duration of the longest recent commit, and when that value expires. One stall says
+    /// little about this node's next commit, but its peers may be in the same stall.
     pub(super) peak: Option<(Duration, Instant)>,
-    /// What an empty commit would take, and the lower bounds on that from the latest commits.
+    /// The estimated duration of an empty commit.
     latency: Duration,
+    /// The lower bounds on `latency` that the last two commits gave.
     latency_bounds: Option<[Duration; 2]>,
-    /// The bytes that were written lately, and the seconds that they took beyond the latency.
-    written: (f64, f64),
+    /// The recent writes. Older ones decay with [`AVERAGED_SECONDS`].
+    written: WriteTotals,
     ended: Option<Instant>,
 }
 
 impl Commits {
+    /// Returns the usual duration of a commit: the shorter of the last two.
     pub(super) fn usual(&self) -> Duration {
         self.latest[0].min(self.latest[1])
     }
@@ -46,12 +59,13 @@ impl Commits {
     }
 
     pub(super) fn speed(&self) -> DiskSpeed {
-        let bandwidth = (self.written.0 + ASSUMED.0) / (self.written.1 + ASSUMED.1);
+        let bandwidth = (self.written.bytes + ASSUMED.bytes) / (self.written.seconds + ASSUMED.seconds);
         DiskSpeed { latency: Micros::of(self.latency), bandwidth: bandwidth as u32 }
     }
 
     pub(super) fn begin(&mut self, now: Instant) {
-        (self.running_since, self.running_bytes) = (Some(now), std::mem::take(&mut self.waiting_bytes));
+        self.running_since = Some(now);
+        self.running_bytes = std::mem::take(&mut self.waiting_bytes);
     }
 
     pub(super) fn end(&mut self, at: Instant) {
@@ -64,30 +78,33 @@ impl Commits {
         }
     }
 
-    /// A disk with a high latency needs more bytes in flight, and one with a low bandwidth fewer.
-    /// In doubt it is the bandwidth: then commits get smaller, until they show the latency.
+    /// Splits the `time` of a commit into latency and bandwidth. A disk with a high latency needs
+    /// more bytes in flight, and one with a low bandwidth needs fewer. When in doubt, the time is
+    /// attributed to bandwidth: commits then get smaller until they reveal the latency.
     fn measure_speed(&mut self, time: Duration, at: Instant) {
-        let writing_max = transfer_time(self.running_bytes, DISK_BANDWIDTH_MIN);
-        let bound = time.saturating_sub(writing_max);
-        // The first commit counts alone. Under load, no three small ones may follow.
+        let writing_time_max = transfer_time(self.running_bytes, DISK_BANDWIDTH_MIN);
+        let bound = time.saturating_sub(writing_time_max);
+        // The first commit sets the latency by itself, because under load there may never be three
+        // small commits in a row.
         let [last, before] = self.latency_bounds.unwrap_or([bound; 2]);
         self.latency_bounds = Some([bound, last]);
         self.latency = self.latency.max(bound.min(last).min(before)).min(time);
         let decay = 1.0 + since(self.ended.replace(at), at).as_secs_f64() / AVERAGED_SECONDS;
-        // A small commit may wait for the checkpoint of the large ones before it. That is a cost of
-        // their bytes, so only the sum is bounded.
-        let bytes = self.written.0 / decay + self.running_bytes as f64;
-        let seconds = self.written.1 / decay + (time - self.latency).as_secs_f64();
-        self.written = (bytes, seconds.min(bytes / DISK_BANDWIDTH_MIN as f64));
+        // A small commit may wait for the checkpoint of the large ones before it. That time is a
+        // cost of their bytes, so the minimum bandwidth bounds only the sum, not each commit.
+        let bytes = self.written.bytes / decay + self.running_bytes as f64;
+        let seconds = self.written.seconds / decay + (time - self.latency).as_secs_f64();
+        self.written = WriteTotals { bytes, seconds: seconds.min(bytes / DISK_BANDWIDTH_MIN as f64) };
     }
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
+#[allow(clippy::disallowed_methods, reason = "tests need an arbitrary `Instant`")]
 mod tests {
     use super::*;
 
-    /// The estimate in MiB/s after many rounds of commits, each with its KiB and milliseconds.
+    /// Returns the estimated bandwidth in MiB/s after 20 repetitions of `round`, which gives each
+    /// commit's size in KiB and its duration in milliseconds.
     fn bandwidth_after(round: &[(usize, u64)]) -> u32 {
         let mut commits = Commits::default();
         let mut now = Instant::now();
@@ -101,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_for_a_checkpoint_counts_whichever_commit_has_it() {
+    fn a_checkpoint_lowers_the_bandwidth_whichever_commit_waits_for_it() {
         assert_eq!(bandwidth_after(&[(64, 8), (8192, 2500)]), 3);
         assert_eq!(bandwidth_after(&[(8192, 1000), (64, 1508)]), 3);
     }

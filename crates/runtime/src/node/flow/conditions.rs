@@ -1,4 +1,4 @@
-//! The state of the links and of the disk at one resend tick, and the times that follow from it.
+//! The measured state of the links and the disk at one resend tick, and the times derived from it.
 
 use super::commits::{COMMIT_TIME_MAX, Commits, DISK_BANDWIDTH_MIN};
 use super::links::{Link, since};
@@ -9,11 +9,11 @@ use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// An idle node sends probes on every so many ticks.
+/// The number of ticks between two probes of an idle node.
 pub(super) const IDLE_TICKS: u32 = 4;
-/// TCP needs about this many round trips to repair a packet that is lost twice.
+/// TCP needs about this many round trips to recover a packet that is lost twice.
 pub(super) const STALL_ROUND_TRIPS: u32 = 4;
-/// The shortest timeout after which TCP repeats a packet, with a margin.
+/// TCP's minimum retransmission timeout, plus a margin.
 const RETRANSMISSION_TIME: Duration = Duration::from_millis(300);
 /// How long values may wait in the queues of a saturated link.
 const QUEUE_TIME: Duration = Duration::from_millis(300);
@@ -40,7 +40,8 @@ impl Conditions {
         self.running_commit() > self.commits.hang_time()
     }
 
-    /// How long a commit of `node` takes. A peer that does not tell is taken to be like this node.
+    /// Returns how long a commit takes at `node`. A peer that has not reported this is assumed to
+    /// be as fast as this node.
     pub(super) fn sync(&self, node: Id) -> Duration {
         let own = || {
             let peak = self.commits.peak.filter(|(_, until)| self.now < *until).map(|(time, _)| time);
@@ -50,31 +51,32 @@ impl Conditions {
         self.link(node).probe().map_or_else(own, |probe| probe.load.sync.get()).min(COMMIT_TIME_MAX)
     }
 
-    /// A round trip to `peer` without queues, and a sync at the slower end.
+    /// Returns the time of one *round* with `peer`: a round trip without queueing, plus a sync at
+    /// the slower node.
     pub(super) fn round(&self, peer: Id) -> Duration {
         self.link(peer).distance + self.sync(peer).max(self.sync(self.id))
     }
 
-    /// The longest silence of a healthy link.
+    /// Returns the longest time for which a healthy link to `peer` can be silent.
     pub(super) fn silence(&self, peer: Id) -> Duration {
         RETRANSMISSION_TIME + IDLE_TICKS * self.options.resend + STALL_ROUND_TRIPS * self.link(peer).round_trip()
     }
 
-    /// Whether bytes get through in both directions, as far as this node can tell.
+    /// Whether data gets through to and from `peer`, as far as this node can determine.
     pub(super) fn reaches(&self, peer: Id) -> bool {
         let link = self.link(peer);
         let quiet = link.probe().map(|probe| probe.quiet.get().max(since(link.heard, self.now)));
         link.is_connected && quiet.is_none_or(|quiet| quiet < self.silence(peer))
     }
 
-    /// How long a write may take that passes the link to `peer` while it is saturated. The bytes
-    /// that the link carries in this time keep it busy.
+    /// Returns how long a write may take over the link to `peer` while it is saturated. The bytes
+    /// that the link carries in this time are enough to keep it busy.
     pub(super) fn target_latency(&self, peer: Id) -> Duration {
         QUEUE_TIME + 3 * self.link(peer).distance + 5 * self.sync(peer).max(self.sync(self.id))
     }
 
-    /// The same bytes for the disks of this node and of `peer`. Their latency counts in place of
-    /// the time of their commits, which grows with the bytes in flight.
+    /// Returns how many bytes in flight keep the disks of this node and `peer` busy. This uses the
+    /// disks' latency instead of their commit time, which itself grows with the bytes in flight.
     pub(super) fn disk_target(&self, peer: Id) -> usize {
         let link = self.link(peer);
         let own = self.commits.speed();
@@ -83,14 +85,14 @@ impl Conditions {
         carried(bandwidth, QUEUE_TIME + 3 * link.distance + 5 * own.latency.get().max(other.latency.get()))
     }
 
-    /// Whether the queues to `peer` are so much longer than the expected `backlog` that further
-    /// values should wait outside them.
+    /// Whether the queueing delay to `peer` exceeds the expected `backlog` by so much that further
+    /// values should be held back.
     pub(super) fn is_congested(&self, peer: Id, backlog: Duration) -> bool {
         self.link(peer).queue_time(self.now) > backlog + self.silence(peer) + 4 * self.target_latency(peer)
             && self.reaches(peer)
     }
 
-    /// The worst peer of the best quorum, where a lower `cost` is better. `None` if this node
+    /// Returns the peer with the highest `cost` in the cheapest quorum. Returns `None` if this node
     /// needs no peer, or reaches none.
     pub(super) fn limiting_peer<T: Ord>(&self, members: &Configuration, cost: impl Fn(Id) -> T) -> Option<Id> {
         let needed = members.voters().count() / 2 + usize::from(!members.is_voter(self.id));
@@ -99,13 +101,13 @@ impl Conditions {
         peers.into_iter().take(needed).next_back()
     }
 
-    /// The round of the best quorum.
+    /// Returns the time of one round with the fastest quorum.
     pub(super) fn quorum_round(&self, members: &Configuration) -> Duration {
         self.round(self.limiting_peer(members, |peer| self.round(peer)).unwrap_or(self.id))
     }
 }
 
-/// The bytes that `bandwidth` bytes per second carry in `time`.
+/// Returns how many bytes are transferred in `time` at `bandwidth` bytes per second.
 pub(super) fn carried(bandwidth: u64, time: Duration) -> usize {
     (bandwidth as f64 * time.as_secs_f64()) as usize
 }

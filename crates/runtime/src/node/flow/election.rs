@@ -1,6 +1,6 @@
-//! Decides when the election timer really fires. The replica sets it to the configured time, which
-//! is the floor. Measured rounds and the [`Backoff`] add to it, and it starts again while the
-//! awaited node shows signs of life.
+//! Decides when the election timer actually fires. The replica sets it to the configured timeout,
+//! which is the minimum. The measured rounds and the [`Backoff`] lengthen it, and it restarts while
+//! the awaited node shows signs of life.
 
 use super::conditions::{Conditions, STALL_ROUND_TRIPS};
 use super::links::since;
@@ -15,73 +15,87 @@ use paxos_model::replica::{Replica, Role, State};
 use stateright::actor::Id;
 use std::time::{Duration, Instant};
 
-/// A ballot needs a sync at the candidate and one at an acceptor, and each may wait for another.
+/// The rounds allowed for a ballot. It needs a sync at the candidate and one at an acceptor, and
+/// each of them may wait for an earlier sync.
 const BALLOT_ROUNDS: u32 = 4;
-/// The backoff adds at most so many rounds, beside the transfer time of the votes.
+/// The most rounds that the backoff adds, in addition to the transfer time of the votes.
 const BACKOFF_ROUNDS: u32 = 8;
-/// The round to a peer that sends no probes, for the cap of the backoff.
+/// The assumed time of a round with a peer that sends no probes. It is used only to cap the
+/// backoff.
 const UNMEASURED_ROUND: Duration = Duration::from_millis(300);
-/// The backoff shrinks after so many timeouts with one leader.
+/// The backoff shrinks after this many timeouts have passed under the same leader.
 const STABLE_TIMEOUTS: u32 = 10;
 
 pub(super) struct ElectionTimer {
     backoff: Backoff,
-    /// When the timer last started, and the time that was drawn for it.
+    /// When the timer last started.
     started: Instant,
+    /// The random timeout that was drawn at that start.
     drawn: Duration,
-    /// The leader, and since when the backoff has not changed under it.
-    stable: (Option<Ballot>, Instant),
+    /// The leader that this node followed at the last tick.
+    stable_leader: Option<Ballot>,
+    /// When that leader was first seen, or when the backoff last shrank under it.
+    stable_since: Instant,
 }
 
 impl ElectionTimer {
     pub(super) fn new(now: Instant) -> Self {
-        ElectionTimer { backoff: Backoff::default(), started: now, drawn: Duration::ZERO, stable: (None, now) }
+        ElectionTimer {
+            backoff: Backoff::default(),
+            started: now,
+            drawn: Duration::ZERO,
+            stable_leader: None,
+            stable_since: now,
+        }
     }
 
     pub(super) fn start(&mut self, drawn: Duration, now: Instant) {
-        (self.started, self.drawn) = (now, drawn);
+        self.started = now;
+        self.drawn = drawn;
     }
 
-    /// `first`, as far as it has grown.
+    /// Returns `base_timeout`, lengthened by the backoff.
     fn grown<M: Hosted>(
         &self,
-        first: Duration,
+        base_timeout: Duration,
         state: &State<M>,
         members: &Configuration,
         conditions: &Conditions,
     ) -> Duration {
-        if self.backoff.timeout(first, Duration::MAX) == first {
-            return first;
+        if self.backoff.timeout(base_timeout, Duration::MAX) == base_timeout {
+            return base_timeout;
         }
         let is_unmeasured = |peer: Id| conditions.reaches(peer) && conditions.link(peer).probe().is_none();
-        // Such peers are no reason to wait longer for a leader that has worked.
+        // Unmeasured peers are no reason to wait longer for a leader that was working.
         let is_guessed = state.following.is_none() && members.voters().any(is_unmeasured);
         let round = conditions.quorum_round(members) + if is_guessed { UNMEASURED_ROUND } else { Duration::ZERO };
-        let votes = state.durable.accepted.keys().map(|slot| entry_bytes::<M>(&state.durable.log[slot])).sum();
+        let vote_bytes = state.durable.accepted.keys().map(|slot| entry_bytes::<M>(&state.durable.log[slot])).sum();
         let bandwidth = members.voters().filter_map(|peer| conditions.link(peer).bandwidth_out()).min();
-        let transfer = 2 * transfer_time(votes, bandwidth.filter(|_| !is_guessed).unwrap_or(ASSUMED_BANDWIDTH));
-        self.backoff.timeout(first, first + BACKOFF_ROUNDS * round + transfer)
+        let transfer = 2 * transfer_time(vote_bytes, bandwidth.filter(|_| !is_guessed).unwrap_or(ASSUMED_BANDWIDTH));
+        self.backoff.timeout(base_timeout, base_timeout + BACKOFF_ROUNDS * round + transfer)
     }
 
-    /// Call this on each tick. Returns the longest timeout in force.
+    /// Shrinks the backoff under a stable leader, and returns the longest current election timeout.
+    /// Call this on each tick.
     pub(super) fn tick<M: Hosted>(
         &mut self,
         state: &State<M>,
         members: &Configuration,
         conditions: &Conditions,
     ) -> Duration {
-        let first = conditions.options.election.end + BALLOT_ROUNDS * conditions.quorum_round(members);
-        if state.following.is_none() || state.following != self.stable.0 {
-            self.stable = (state.following, conditions.now);
-        } else if conditions.now >= self.stable.1 + STABLE_TIMEOUTS * first {
+        let base_timeout = conditions.options.election.end + BALLOT_ROUNDS * conditions.quorum_round(members);
+        if state.following.is_none() || state.following != self.stable_leader {
+            self.stable_leader = state.following;
+            self.stable_since = conditions.now;
+        } else if conditions.now >= self.stable_since + STABLE_TIMEOUTS * base_timeout {
             self.backoff.on_stable();
-            self.stable.1 = conditions.now;
+            self.stable_since = conditions.now;
         }
-        self.grown(first, state, members, conditions)
+        self.grown(base_timeout, state, members, conditions)
     }
 
-    /// Call this when the configured time is over. Returns the time that is left, or `None` if the
-    /// timer fires.
+    /// Returns how much longer to wait, or `None` if the timer must fire. Call this when the
+    /// configured timeout has expired.
     pub(super) fn time_left<M: Hosted>(
         &mut self,
         replica: &Replica<M>,
@@ -91,7 +105,8 @@ impl ElectionTimer {
         let members = state.executor.configurations(&replica.configurations).at(state.durable.decided);
         let grown = |expected| self.grown(self.drawn + expected, state, members, conditions);
         let timeout = match (&state.role, state.following) {
-            // A leader's heartbeats go on during its syncs.
+            // A leader keeps sending heartbeats during its syncs, so only the link's delay is
+            // added.
             (Role::Following, Some(leader)) => grown(STALL_ROUND_TRIPS * conditions.link(leader.node).round_trip()),
             (Role::Polling { .. }, _) => self.drawn + conditions.quorum_round(members),
             _ => {
@@ -109,7 +124,7 @@ impl ElectionTimer {
     }
 }
 
-/// When the awaited nodes were last seen to be at work, although no whole message has shown it.
+/// Returns when the awaited nodes last showed activity, even if no complete message has arrived.
 fn sign_of_life<M: Hosted>(
     state: &State<M>,
     members: &Configuration,
@@ -128,7 +143,7 @@ fn sign_of_life<M: Hosted>(
             }
         }
         Role::Polling { .. } => None,
-        // A promise is arriving, or the entries that the candidate lacks.
+        // A large message may be arriving: a promise, or the entries that the candidate lacks.
         Role::Preparing(_) => {
             let acceptors = conditions.links.values().filter(|link| link.role() == Some(PeerRole::Leaderless));
             acceptors.filter_map(|link| link.heard_large).max()
@@ -138,13 +153,13 @@ fn sign_of_life<M: Hosted>(
             let is_busy = |peer: &Id| {
                 let link = conditions.link(*peer);
                 let quiet = link.probe().map(|it| it.large_quiet.get().min(since(link.heard_large, conditions.now)));
-                let is_willing = link.role() != Some(PeerRole::Hanging);
-                is_willing && conditions.reaches(*peer) && quiet.is_some_and(|quiet| quiet < timeout)
+                let is_disk_working = link.role() != Some(PeerRole::Hanging);
+                is_disk_working && conditions.reaches(*peer) && quiet.is_some_and(|quiet| quiet < timeout)
             };
             let mut alive = leader.contacts.iter().copied().chain([conditions.id]).collect();
-            let is_heard = members.is_quorum(&alive);
+            let has_heard_quorum = members.is_quorum(&alive);
             alive.extend(members.voters().filter(is_busy));
-            (!is_heard && members.is_quorum(&alive)).then_some(conditions.now)
+            (!has_heard_quorum && members.is_quorum(&alive)).then_some(conditions.now)
         }
     }
 }

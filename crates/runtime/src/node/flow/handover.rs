@@ -1,7 +1,8 @@
 //! Chooses the successor of a leader that hands over without naming one.
 //!
-//! The leader asks the nearest voter that has caught up. A voter may ignore that or hang, so the
-//! others are asked in turn. Only one is asked at a time, because two candidates would duel.
+//! The leader asks the nearest voter that has caught up. That voter may ignore the request or hang,
+//! so the others are asked in turn. Only one is asked at a time, because two candidates would
+//! compete.
 
 use super::FlowControl;
 use super::links::since;
@@ -13,20 +14,28 @@ use paxos_model::replica::{Role, State};
 use stateright::actor::Id;
 use std::time::{Duration, Instant};
 
-/// The time for a voter's answer beside its link and its disk.
+/// The time allowed for a voter's answer, in addition to the delays of its link and its disk.
 const ANSWER_TIME: Duration = Duration::from_millis(75);
 
-/// A hand-over that is in flight.
+/// A handover in progress.
 pub(super) struct Handover {
     ballot: Ballot,
-    /// Who was asked and when, the latest last.
+    /// The voters that were asked, each with the time of the request, oldest first.
     asked: Vec<(Id, Instant)>,
     /// Whether the caller has named the successor, so that no other is asked.
     is_named: bool,
 }
 
+/// How suitable a voter is as the next leader. The fields compare in order, and lower is better.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct SuccessorRank {
+    is_down: bool,
+    is_behind: bool,
+    write_latency: Duration,
+}
+
 impl<M: Hosted> FlowControl<M> {
-    /// Begins a hand-over to `to`. With `None`, one that is in flight goes on with any voter.
+    /// Begins a handover to `to`. With `None`, a handover in progress continues with any voter.
     pub(in crate::node) fn begin_handover(&mut self, to: Option<Id>, state: &State<M>, now: Instant) {
         let Role::Leading(leader) = &state.role else { return };
         let earlier = self.handover.take().filter(|it| it.ballot == leader.ballot).map(|it| it.asked);
@@ -34,7 +43,8 @@ impl<M: Hosted> FlowControl<M> {
         self.handover = Some(Handover { ballot: leader.ballot, asked, is_named: to.is_some() });
     }
 
-    /// The voter to ask now, if any. The hand-over ends when each has had its time.
+    /// Returns the voter to ask now, if any. The handover ends once every voter has been asked and
+    /// has timed out.
     pub(in crate::node) fn next_successor(&mut self, state: &State<M>, vitals: &Vitals, now: Instant) -> Option<Id> {
         let handover = self.handover.take()?;
         let Role::Leading(leader) = &state.role else { return None };
@@ -55,16 +65,15 @@ impl<M: Hosted> FlowControl<M> {
             self.handover = Some(handover);
             return None;
         }
-        let is_left = |voter: &Id| *voter != own && handover.asked.iter().all(|(asked, _)| asked != voter);
-        let best = voters.filter(is_left).min_by_key(|voter| self.rank(*voter, vitals));
+        let is_unasked = |voter: &Id| *voter != own && handover.asked.iter().all(|(asked, _)| asked != voter);
+        let best = voters.filter(is_unasked).min_by_key(|voter| self.rank(*voter, vitals));
         let next = best.filter(|_| !handover.is_named)?;
         handover.asked.push((next, now));
         self.handover = Some(handover);
         Some(next)
     }
 
-    /// The best successor has the lowest rank.
-    fn rank(&self, voter: Id, vitals: &Vitals) -> (bool, bool, Duration) {
+    fn rank(&self, voter: Id, vitals: &Vitals) -> SuccessorRank {
         let conditions = &self.conditions;
         let link = self.conditions.link(voter);
         // The last probe and the last tick may date from before the voter was back from a restart.
@@ -73,10 +82,12 @@ impl<M: Hosted> FlowControl<M> {
             || link.role() == Some(PeerRole::Hanging);
         let is_behind = self.outbound.lock().peers(true).any(|peer| peer == voter)
             || conditions.is_congested(voter, self.capacity.backlog);
-        (is_down, is_behind, self.remoteness(voter, vitals).unwrap_or(Duration::MAX))
+        let write_latency = self.remoteness(voter, vitals).unwrap_or(Duration::MAX);
+        SuccessorRank { is_down, is_behind, write_latency }
     }
 
-    /// The round trip to `voter`, plus the latency of its disk, which would delay each write too.
+    /// Returns the round trip to `voter` plus the latency of its disk, which would also delay each
+    /// write.
     fn remoteness(&self, voter: Id, vitals: &Vitals) -> Option<Duration> {
         let link = self.conditions.link(voter);
         match link.probe().filter(|_| link.confirmed.is_some()) {
@@ -86,12 +97,13 @@ impl<M: Hosted> FlowControl<M> {
         }
     }
 
-    /// The request may wait for a commit at each end, and the voter then syncs its own promise.
+    /// Returns how long to wait for `voter` to take over. The request may wait for a commit at each
+    /// end, and the voter then syncs its own promise.
     fn answer_time(&self, voter: Id, vitals: &Vitals) -> Duration {
         let conditions = &self.conditions;
         let syncs = 2 * (conditions.sync(conditions.id) + conditions.sync(voter));
-        let way = self.remoteness(voter, vitals).unwrap_or_default().min(conditions.options.election.end);
-        ANSWER_TIME + way + syncs + conditions.link(voter).queue_time(conditions.now)
+        let latency = self.remoteness(voter, vitals).unwrap_or_default().min(conditions.options.election.end);
+        ANSWER_TIME + latency + syncs + conditions.link(voter).queue_time(conditions.now)
     }
 }
 
@@ -127,7 +139,7 @@ mod tests {
         let replica = Replica::<Kv>::new(Configuration::of_voters(6), Default::default());
         let mut state = replica.on_start(0.into(), &None, &mut Out::new());
         std::sync::Arc::make_mut(&mut state.durable).decided = 9;
-        assert!(flow.outbound.lock().admits((behind, &chunk), &state, Some((&flow.conditions, None))));
+        assert!(flow.outbound.lock().admits(behind, &chunk, &state, Some((&flow.conditions, None))));
         flow.handover = Some(Handover { ballot: Ballot::default(), asked: Vec::new(), is_named: false });
         let asked = Vec::from_iter((100..2000).step_by(50).filter_map(|at| {
             (1..6).for_each(|peer| flow.links.arrived(peer.into(), (1, 1), Duration::ZERO, start + ms(at)));

@@ -1,5 +1,5 @@
-//! What a node measures about the links to and from each peer. The transport reports what it
-//! sees, and the node loop reads the result on each resend tick.
+//! Measures the links to and from each peer. The transport reports its observations, and the node
+//! loop reads the results on each resend tick.
 
 use super::probe::{Load, Micros, PeerRole, Probe};
 use crate::node::health::timeouts::ASSUMED_BANDWIDTH;
@@ -12,74 +12,85 @@ use std::collections::BTreeMap;
 use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
-/// Heartbeats, votes and probes are smaller. They say nothing about the bandwidth.
+/// The minimum size of a *large* message, which counts toward the bandwidth estimate. Heartbeats,
+/// votes and probes are smaller.
 const LARGE_BYTES: usize = 256;
-/// The bandwidth is an average over the bytes of the last second, but at least so many, and over
-/// at most so many seconds of receiving.
+/// The bandwidth is averaged over the bytes of the last second, but over at least this many bytes.
 const AVERAGED_BYTES_MIN: f64 = (128 << 10) as f64;
+/// The bandwidth is averaged over at most this many seconds of receiving.
 const AVERAGED_SECONDS: f64 = 1.0;
-/// An outage in the middle of a message looks like a bandwidth of zero.
+/// The lowest bandwidth estimate, in bytes per second. An outage in the middle of a message would
+/// otherwise look like a bandwidth of zero.
 const BANDWIDTH_MIN: u64 = 32 << 10;
-/// The time constant of the utilization.
+/// The time constant of the utilization's moving average.
 const UTILIZATION_SECONDS: f64 = 2.0;
-/// A second one notices a queue before it is long.
+/// The time constant of a second, faster average, which detects a queue before it grows long.
 const BURST_SECONDS: f64 = 0.2;
-/// A connection that carries little has a small congestion window, whatever the link could do. It
-/// is trusted with this multiple of its present rate, plus so many bytes in each round trip.
+/// A connection with little traffic has a small congestion window, however fast the link is. So the
+/// bandwidth estimate is capped at this multiple of the current rate, plus `IDLE_WINDOW_BYTES` per
+/// round trip.
 const GROWTH: f64 = 4.0;
 const IDLE_WINDOW_BYTES: f64 = (32 << 10) as f64;
-/// From this utilization on, round trips include the time in queues.
+/// At this utilization or above, a link counts as saturated: its round trips include queueing
+/// delay.
 const QUEUES_FROM: f64 = 0.6;
-/// A longer sample comes from a queue or an outage, not from distance.
+/// The cap on a round-trip sample. A longer one is caused by a queue or an outage, not by distance.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
-/// A lost datagram costs about ten rounds, and a lost packet of TCP one round trip. With slower
-/// rounds than this, requests would miss their deadlines.
+/// Datagrams are used only if a round is faster than this. A lost datagram costs about ten rounds,
+/// but a lost TCP packet only one round trip. With slower rounds, requests would miss their
+/// deadlines.
 const DATAGRAM_ROUND_MAX: Duration = Duration::from_millis(150);
 
-/// The links of one node.
+/// The measurements of a node's links, by peer.
 #[derive(Default)]
 pub struct Links(Mutex<BTreeMap<Id, Link>>);
 
-/// Both directions between this node and one peer.
+/// The measurements of both directions between this node and one peer.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Link {
     /// How many connections this node has made to the peer.
     pub(super) connections: u64,
     pub(super) is_connected: bool,
-    /// When a peer moves, the connections to its old and its new address overlap in any order.
+    /// The number of open connections. When a peer moves, the connections to its old and new
+    /// address may open and close in any order.
     open: u32,
     reads_probes: bool,
-    /// The stamp of the last probe that was sent, and when that was.
+    /// The timestamp in the last probe that was sent, and when it was sent.
     sent: Option<(u64, Instant)>,
-    /// The last probe of the peer, and when it arrived. Releases up to 0.3.0 send none.
+    /// The peer's last probe, and when it arrived. Releases up to 0.3.0 send none.
     received: Option<(Probe, Instant)>,
-    /// When the last probe was sent that the peer has echoed.
+    /// The send time of the latest probe that the peer has echoed.
     pub(super) confirmed: Option<Instant>,
-    /// When a byte last arrived, and a byte of a large message.
+    /// When the last byte arrived.
     pub(super) heard: Option<Instant>,
+    /// When the last byte of a large message arrived.
     pub(super) heard_large: Option<Instant>,
     /// The size of the frame that is arriving, or has arrived last.
     pub(super) arriving: usize,
+    /// The latest round-trip samples, newest first.
     round_trips: [Option<Duration>; 4],
-    /// The round trip when the queues were last empty.
+    /// The round-trip time without queueing delay, as last measured on an unsaturated link.
     pub(super) distance: Duration,
-    /// By how many microseconds the peer's clock was then ahead of the stamps that it received.
+    /// How far the peer's clock was ahead of this node's timestamps at that measurement, in
+    /// microseconds.
     offset: u64,
     meter: Meter,
-    /// When the last probe was sent before a message that fits in no datagram.
+    /// Just after the send time of the last probe that preceded a message too large for a datagram.
+    /// Once `confirmed` reaches this time, that message has arrived.
     streamed_after: Option<Instant>,
 }
 
-/// Measures the incoming direction by the time between the first and the last byte of large
-/// messages. Unlike a rate of acknowledgements, that does not depend on the opposite direction.
+/// Measures the incoming bandwidth from the time between the first and the last byte of large
+/// messages. Unlike a rate of acknowledgements, this does not depend on the opposite direction.
 #[derive(Clone, Copy)]
 struct Meter {
     bytes: f64,
     seconds: f64,
-    /// The seconds of receiving and the bytes received. Both decay with [`UTILIZATION_SECONDS`].
+    /// The seconds spent receiving. The value decays with [`UTILIZATION_SECONDS`].
     busy: f64,
+    /// The bytes received. The value decays with [`UTILIZATION_SECONDS`].
     recent: f64,
-    /// Like `busy`, with [`BURST_SECONDS`].
+    /// Like `busy`, but decays with [`BURST_SECONDS`].
     burst: f64,
 }
 
@@ -122,7 +133,7 @@ impl Meter {
     }
 }
 
-/// The time since `event`, which may never have happened.
+/// Returns the time since `event`, or `Duration::MAX` if it never happened.
 pub(super) fn since(event: Option<Instant>, now: Instant) -> Duration {
     event.map_or(Duration::MAX, |at| now.saturating_duration_since(at))
 }
@@ -136,24 +147,25 @@ impl Link {
         self.probe().map(|probe| probe.load.role)
     }
 
-    /// The least of the latest samples, so that one lost packet does not count.
+    /// Returns the minimum of the latest round-trip samples, so that one lost packet has no effect.
     pub(super) fn round_trip(&self) -> Duration {
         self.round_trips.into_iter().flatten().min().unwrap_or_default()
     }
 
-    /// From the peer, in bytes per second.
+    /// Returns the bandwidth from the peer, in bytes per second.
     pub(super) fn bandwidth_in(&self) -> u64 {
-        let trusted =
+        let window_limit =
             GROWTH * self.meter.recent / UTILIZATION_SECONDS + IDLE_WINDOW_BYTES / self.distance.as_secs_f64();
-        ((self.meter.bytes / self.meter.seconds).min(trusted) as u64).clamp(BANDWIDTH_MIN, u32::MAX.into())
+        ((self.meter.bytes / self.meter.seconds).min(window_limit) as u64).clamp(BANDWIDTH_MIN, u32::MAX.into())
     }
 
-    /// To the peer, in bytes per second.
+    /// Returns the bandwidth to the peer, as the peer reports it, in bytes per second.
     pub(super) fn bandwidth_out(&self) -> Option<u64> {
         self.probe().map(|probe| BANDWIDTH_MIN.max(probe.bandwidth.into()))
     }
 
-    /// How long messages to the peer wait in queues. A round trip would count the way back, too.
+    /// Returns how long messages to the peer wait in queues. Unlike the round trip, this excludes
+    /// the return path.
     pub(super) fn queue_time(&self, now: Instant) -> Duration {
         let Some(probe) = self.probe().filter(|_| self.confirmed.is_some()) else { return Duration::ZERO };
         let micros = probe.stamp.wrapping_sub(probe.echo).wrapping_sub(self.offset) as i64;
@@ -172,7 +184,7 @@ impl Link {
         Some(LinkReading { round_trip_ms: in_ms(self.round_trip()), bytes_per_second, utilization })
     }
 
-    /// When the probe with `stamp` was sent. `None` for a stamp of an earlier process.
+    /// Returns when the probe with `stamp` was sent, or `None` if an earlier process sent it.
     fn sent_at(&self, stamp: u64) -> Option<Instant> {
         let (last, at) = self.sent?;
         at.checked_sub(Duration::from_micros(u32::try_from(last.checked_sub(stamp)?).ok()?.into()))
@@ -180,8 +192,8 @@ impl Link {
 
     fn take_probe(&mut self, probe: Probe, now: Instant) {
         let before = self.received.replace((probe, now));
-        let is_news = before.is_none_or(|(before, _)| before.echo != probe.echo);
-        let Some(sent) = self.sent_at(probe.echo).filter(|_| is_news) else { return };
+        let is_new_echo = before.is_none_or(|(before, _)| before.echo != probe.echo);
+        let Some(sent) = self.sent_at(probe.echo).filter(|_| is_new_echo) else { return };
         self.confirmed = Some(sent);
         self.round_trips.rotate_right(1);
         self.round_trips[0] = Some(since(Some(sent), now).saturating_sub(probe.echo_age.get()).min(ROUND_TRIP_MAX));
@@ -219,10 +231,12 @@ impl Links {
         work(self.all().entry(peer).or_default())
     }
 
-    /// Notes a new connection to `peer`.
+    /// Records a new connection to `peer`.
     pub fn connected(&self, peer: Id, reads_probes: bool) {
         self.with(peer, |link| {
-            (link.connections, link.is_connected, link.reads_probes) = (link.connections + 1, true, reads_probes);
+            link.connections += 1;
+            link.is_connected = true;
+            link.reads_probes = reads_probes;
             link.received.take_if(|_| !reads_probes);
             link.open += 1;
         });
@@ -236,11 +250,12 @@ impl Links {
         });
     }
 
-    /// Notes that `bytes` more bytes of a frame of `length` bytes have arrived from `peer`.
-    /// `waited` is the time since the bytes before them in the same frame.
+    /// Records that `bytes` more bytes of a frame of `length` bytes have arrived from `peer`.
+    /// `waited` is the time since the previous part of the same frame arrived.
     pub fn arrived(&self, peer: Id, (bytes, length): (usize, usize), waited: Duration, now: Instant) {
         self.with(peer, |link| {
-            (link.heard, link.arriving) = (Some(now), length);
+            link.heard = Some(now);
+            link.arriving = length;
             if length >= LARGE_BYTES {
                 link.heard_large = Some(now);
                 link.meter.add(bytes, waited);
@@ -248,7 +263,7 @@ impl Links {
         });
     }
 
-    /// Takes the `body` of a frame from `peer` if it is a probe, and returns whether it is.
+    /// Records the frame `body` from `peer` if it is a probe. Returns whether it is one.
     pub fn take_probe(&self, peer: Id, body: &[u8], now: Instant) -> bool {
         let Some(SideFrame::Probe(probe)) = SideFrame::<Kv>::decode(body) else { return false };
         self.record_probe(peer, probe, now);
@@ -260,8 +275,9 @@ impl Links {
         self.with(peer, |link| link.take_probe(probe, now));
     }
 
-    /// Whether the next message to `peer` travels as a datagram, given whether it `fits` in one.
-    /// It must not overtake a larger one: a heartbeat before its proposal would cause a fetch.
+    /// Whether to send the next message to `peer` as a datagram, given whether it `fits` in one. It
+    /// must not overtake a larger message: a heartbeat that arrives before its proposal would cause
+    /// a fetch.
     pub fn takes_datagram(&self, peer: Id, fits: bool) -> bool {
         self.with(peer, |link| {
             if !fits {
@@ -276,7 +292,7 @@ impl Links {
         self.with(peer, |link| link.round_trip())
     }
 
-    /// The encoded probe for each peer that reads one.
+    /// Returns an encoded probe for each connected peer that supports probes.
     pub(super) fn next_probes(&self, stamp: u64, load: Load, now: Instant) -> Vec<(Id, Vec<u8>)> {
         let mut all = self.all();
         let readers = all.iter_mut().filter(|(_, link)| link.is_connected && link.reads_probes);

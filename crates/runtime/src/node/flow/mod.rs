@@ -1,7 +1,7 @@
-//! Flow control: decides what the replica sends again, which way, how much at once, and how long
-//! it waits. `docs/internals/flow-control.md` explains the rules.
+//! Flow control: decides which messages the replica repeats, by which route, how much it sends at
+//! once, and how long it waits. `docs/internals/flow-control.md` explains the rules.
 //!
-//! The model checker's network may lose, repeat and delay any message, so nothing here bears on
+//! The model checker's network may lose, repeat and delay any message, so nothing here affects
 //! safety. Nothing here reads a clock or a socket either, so the simulation runs it unchanged.
 
 mod admission;
@@ -46,9 +46,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A node sends probes on so many ticks in a row after it has sent more than heartbeats.
+/// After a node sends anything other than heartbeats, it sends probes on this many consecutive
+/// ticks.
 const BUSY_TICKS: u32 = 20;
-/// On each tick, the backlog falls to this part at most, less the time of the tick.
+/// Limits how fast the backlog estimate falls: per tick, it is at most multiplied by this factor
+/// and then reduced by the tick's duration.
 const BACKLOG_DECAY: f64 = 0.995;
 /// The value to which a node raises the default `replies_max` if its writes need more.
 const RAISED_REPLIES: u64 = 16 * 1024;
@@ -64,30 +66,36 @@ pub(super) struct FlowControl<M: Hosted> {
     batches: Cadence,
     batches_max: usize,
     read_rounds: Cadence,
+    /// Overrides [`Options::tail`] on links where batches overlap.
     pub(super) tail: Option<u64>,
-    /// Whether the operator has chosen how far batches overlap.
+    /// Whether the operator has configured `pipeline`, which replaces the automatic pacing of
+    /// batches.
     pub(super) has_fixed_pipeline: bool,
-    /// Whether this node used most of its budget at the last tick.
+    /// Whether this node used most of its budget at the last tick, and so needs a share of the
+    /// leader's capacity.
     is_origin: bool,
-    /// Its unanswered writes at that time, and how many it can use.
+    /// This node's unanswered writes at the last tick.
     admitted: Admitted,
+    /// How many unanswered writes this node needs to keep the cluster busy.
     writes_wanted: usize,
-    /// When it last asked for a [change](Self::wanted_change).
+    /// When this node last asked for a [change of settings](Self::wanted_change).
     asked_at: Option<Instant>,
-    /// The stamp of a probe at the given time. It is random, so that no echo from before a restart
-    /// fits.
-    epoch: (u64, Instant),
-    /// What the last probes said.
+    /// The probe timestamp that corresponds to `started_at`. It is random, so that an echo of a probe
+    /// from before a restart matches nothing.
+    first_stamp: u64,
+    started_at: Instant,
+    /// The role that the last probes advertised.
     role: PeerRole,
     are_probes_due: bool,
     idle_ticks: u32,
 }
 
-/// The window of a session; 0 at level 0, where it cannot be changed.
+/// Returns how many replies a session keeps, or 0 at feature level 0, where that cannot be changed.
 fn replies_max<M: Hosted>(state: &State<M>) -> usize {
     state.executor.settings.as_ref().map_or(0, |settings| settings.latest().replies_max as usize)
 }
 
+/// Whether node `id` still leads, although it is not a voter in the latest configuration.
 pub(super) fn is_leaving_leader<M: Hosted>(id: Id, state: &State<M>) -> bool {
     let settings = state.executor.settings.as_ref();
     matches!(state.role, Role::Leading(_)) && settings.is_some_and(|it| !it.latest().is_voter(id))
@@ -121,13 +129,15 @@ impl<M: Hosted> FlowControl<M> {
             admitted: Admitted::default(),
             writes_wanted: WRITES_MIN,
             asked_at: None,
-            epoch: (seed >> 16 | 1 << 48, now),
+            first_stamp: seed >> 16 | 1 << 48,
+            started_at: now,
             role: PeerRole::default(),
             are_probes_due: false,
             idle_ticks: 0,
         }
     }
 
+    /// Copies the latest link measurements into the conditions.
     fn measure(&mut self, now: Instant) {
         self.conditions.now = now;
         self.conditions.links.clone_from(&self.links.all());
@@ -135,7 +145,8 @@ impl<M: Hosted> FlowControl<M> {
 
     /// Whether the node admits another write.
     pub(super) fn admits(&self, state: &State<M>, Admitted { writes, bytes, largest }: Admitted) -> bool {
-        // Further writes would wait for this node's session, and renewals behind them.
+        // Further writes would wait for free space in this node's session, and delay lease
+        // renewals.
         let writes_max = self.capacity.writes_max.min(replies_max(state)).min(self.writes_wanted).max(WRITES_MIN);
         // One large value must not keep small ones out until they are refused.
         let bytes = if self.capacity.writes_min > 1 { bytes - largest } else { bytes };
@@ -143,8 +154,9 @@ impl<M: Hosted> FlowControl<M> {
         fits && !self.conditions.disk_hangs() && writes < writes_max
     }
 
-    /// The change to ask for now, if the default window of this node's session is about to hold
-    /// back its writes. The default stays small because it is part of what a log at level 0 means.
+    /// Returns the change of settings to request now, if the default `replies_max` is about to
+    /// limit this node's writes. The default cannot be raised, because it determines how a log of
+    /// feature level 0 is applied.
     pub(super) fn wanted_change(&mut self, state: &State<M>, timeout: Duration) -> Option<Change> {
         let is_needed = replies_max(state) == WRITES_MIN
             && self.admitted.writes >= WRITES_MIN / 2
@@ -155,16 +167,16 @@ impl<M: Hosted> FlowControl<M> {
         })
     }
 
-    /// Whether entries or a snapshot arrive, while this node's requests have a way to the leader.
+    /// Whether entries or a snapshot are arriving, and this node has a route to the leader.
     pub(super) fn is_receiving(&self, state: &State<M>) -> bool {
         let conditions = &self.conditions;
-        let sends =
+        let is_sending =
             |peer| links::since(conditions.link(peer).heard_large, conditions.now) <= 2 * conditions.options.resend;
         let next_hop = self.route.next_hop.filter(|peer| conditions.reaches(*peer) && !conditions.disk_hangs());
-        next_hop.is_some_and(|peer| sends(peer) || state.source.is_some_and(sends))
+        next_hop.is_some_and(|peer| is_sending(peer) || state.source.is_some_and(is_sending))
     }
 
-    /// The time for one commit, after which the disk counts as hanging.
+    /// Returns the time after which a commit counts as hung.
     pub(super) fn hang_time(&self) -> Duration {
         self.conditions.commits.hang_time()
     }
@@ -177,16 +189,17 @@ impl<M: Hosted> FlowControl<M> {
         self.conditions.commits.end(at);
     }
 
-    /// Call this after a step in which the replica has found or lost a leader.
+    /// Chooses a new route to the leader. Call this after a step in which the replica found or lost
+    /// one.
     pub(super) fn follow(&mut self, state: &State<M>, now: Instant) {
         self.measure(now);
         self.route.choose(state, &self.conditions);
     }
 
-    /// The flow for a flush.
+    /// Returns the flow control decisions for a flush step.
     pub(super) fn flush(&self, state: &State<M>, now: Instant) -> Flow {
-        let has_room = matches!(&state.role, Role::Leading(leader) if leader.proposals.len() < self.batches_max);
-        let next_batch = self.batches.wait(now).filter(|_| has_room);
+        let has_free_slot = matches!(&state.role, Role::Leading(leader) if leader.proposals.len() < self.batches_max);
+        let next_batch = self.batches.wait(now).filter(|_| has_free_slot);
         let next_round = self.read_rounds.wait(now);
         Flow {
             route: self.route.next_hop,
@@ -197,8 +210,9 @@ impl<M: Hosted> FlowControl<M> {
         }
     }
 
-    /// The default [`Options::tail`] must last as long with overlap as without it, or a short
-    /// absence would cost a whole snapshot.
+    /// Returns a longer [`Options::tail`] if batches overlap and the option has its default value.
+    /// Overlapping batches take more slots, so a short absence would otherwise require a whole
+    /// snapshot.
     fn longer_tail(&self) -> Option<u64> {
         let Conditions { options: Options { tail, .. }, links, .. } = &self.conditions;
         let longest = links.values().filter(|link| link.is_connected).map(|link| link.distance).max();
@@ -206,7 +220,7 @@ impl<M: Hosted> FlowControl<M> {
         (factor > 1 && *tail == Options::default().tail).then(|| tail * factor)
     }
 
-    /// Call this after each step.
+    /// Records when the leader begins a batch or a read round. Call this after each step.
     pub(super) fn note_rounds(&mut self, state: &State<M>, now: Instant) {
         if let Role::Leading(leader) = &state.role {
             self.batches.note(leader.next, now);
@@ -214,7 +228,7 @@ impl<M: Hosted> FlowControl<M> {
         }
     }
 
-    /// The flow for a resend tick.
+    /// Updates all estimates, and returns the flow control decisions for a resend tick.
     pub(super) fn tick(
         &mut self,
         replica: &Replica<M>,
@@ -248,7 +262,7 @@ impl<M: Hosted> FlowControl<M> {
         Flow { successor: self.next_successor(state, vitals, now).map_or(Successor::Nobody, Successor::Voter), ..flow }
     }
 
-    /// Updates the capacity, and returns the timeouts in force.
+    /// Updates the capacity and the pacing, and returns the current timeouts.
     fn estimate(&mut self, replica: &Replica<M>, state: &State<M>, admitted: Admitted) -> Timeouts {
         let conditions = &self.conditions;
         let members = state.executor.configurations(&replica.configurations).at(state.durable.decided);
@@ -279,7 +293,8 @@ impl<M: Hosted> FlowControl<M> {
         Timeouts { election: self.election.tick(state, members, conditions), round, backlog, bandwidth, read_spacing }
     }
 
-    /// Notes `message` from `src`. Returns the window for its step, if that may send chunks.
+    /// Records `message` from `src`. Returns the catch-up window if handling the message may send
+    /// chunks.
     pub(super) fn receive(
         &mut self,
         src: Id,
@@ -291,11 +306,11 @@ impl<M: Hosted> FlowControl<M> {
         if matches!(message, Message::Decided { .. }) && self.route.next_hop == Some(src) {
             self.route.answered();
         }
-        self.outbound.lock().receive((src, message), state, &self.conditions, now)
+        self.outbound.lock().receive(src, message, state, &self.conditions, now)
     }
 
-    /// Notes that the replica in `state` has sent `message` to node `dst`, which may be itself.
-    /// Returns the conditions, and the next hop to the leader.
+    /// Records that the replica in `state` has sent `message` to node `dst`, which may be itself.
+    /// Returns the current conditions, and the next hop to the leader.
     pub(super) fn note_sent(&mut self, dst: Id, message: &MessageOf<M>, state: &State<M>) -> (&Conditions, Option<Id>) {
         if let Message::Accepted { ballot, slot } = message
             && dst == ballot.node
@@ -312,22 +327,23 @@ impl<M: Hosted> FlowControl<M> {
         self.conditions.options = options.clone();
     }
 
-    /// Call this when the replica starts again from its store, and numbers its requests anew.
+    /// Resets the route. Call this when the replica restarts from its store, which restarts the
+    /// numbering of its requests.
     pub(super) fn restart(&mut self) {
         self.route = Route::default();
     }
 
-    /// Notes that a message of a peer has completed a request.
+    /// Records that a peer's message has completed a request, which shows that the route works.
     pub(super) fn answered(&mut self) {
         self.route.answered();
     }
 
-    /// Notes that the replica has set its election timer to `drawn`.
+    /// Records that the replica has set its election timer to the random timeout `drawn`.
     pub(super) fn start_election_timer(&mut self, drawn: Duration, now: Instant) {
         self.election.start(drawn, now);
     }
 
-    /// The election timer has run out. Returns when to look again, or `None` if it fires.
+    /// Returns how long to postpone the expired election timer, or `None` if it must fire.
     pub(super) fn postpone_election(
         &mut self,
         replica: &Replica<M>,
@@ -338,7 +354,8 @@ impl<M: Hosted> FlowControl<M> {
         self.election.time_left(replica, state, &self.conditions).map(|left| left.min(self.conditions.options.resend))
     }
 
-    /// The probes that leave now. A new role is told at once: a large proposal may follow.
+    /// Returns the probes to send now. A new role is advertised at once, because a large proposal
+    /// may follow and would delay the probe.
     pub(super) fn probes(&mut self, state: &State<M>, now: Instant) -> Vec<(Id, Vec<u8>)> {
         let role = match (&state.role, state.following) {
             _ if self.conditions.disk_hangs() => PeerRole::Hanging,
@@ -349,8 +366,8 @@ impl<M: Hosted> FlowControl<M> {
             }
             _ => PeerRole::Leaderless,
         };
-        let is_news = std::mem::replace(&mut self.role, role) != role;
-        if !std::mem::take(&mut self.are_probes_due) && !is_news {
+        let has_role_changed = std::mem::replace(&mut self.role, role) != role;
+        if !std::mem::take(&mut self.are_probes_due) && !has_role_changed {
             return Vec::new();
         }
         let load = Load {
@@ -365,8 +382,8 @@ impl<M: Hosted> FlowControl<M> {
             disk: self.conditions.commits.speed(),
             writes_max: self.capacity.writes_max.try_into().unwrap_or(u32::MAX),
         };
-        let micros = now.saturating_duration_since(self.epoch.1).as_micros() as u64;
-        self.links.next_probes(self.epoch.0 + micros, load, self.epoch.1 + Duration::from_micros(micros))
+        let micros = now.saturating_duration_since(self.started_at).as_micros() as u64;
+        self.links.next_probes(self.first_stamp + micros, load, self.started_at + Duration::from_micros(micros))
     }
 }
 

@@ -1,15 +1,16 @@
-//! The one place that decides what goes to a peer, with one [`Progress`] for each. Requests of
-//! clients are repeated by `route.rs`, since they belong to no peer.
+//! Decides which messages are sent to each peer, and keeps a [`Progress`] for each. Forwarded
+//! client requests are the exception: they belong to no particular peer, so `route.rs` repeats
+//! them.
 //!
 //! | when | method | decides |
 //! |---|---|---|
 //! | before a step | `tick`, `receive` | what the replica sends again, and how many chunks |
-//! | after a step | `admits` | which of its messages a peer has no use for now |
+//! | after a step | `admits` | which of its messages are useless to a peer now |
 //! | after their commit | `release` | which heartbeats and acknowledgements wait, or are left out |
-//! | during long work | `repeats` | what is said again |
+//! | during long work | `repeats` | which heartbeats and acknowledgements are repeated |
 //!
-//! The network of the check loses, delays and duplicates any message, so none of this bears on
-//! safety. The assertions state what progress depends on.
+//! The model checker's network loses, delays and duplicates any message, so none of this affects
+//! safety. The assertions state the conditions on which progress depends.
 
 use super::catch_up::Transfer;
 use super::conditions::Conditions;
@@ -31,13 +32,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The longest time for which a heartbeat waits.
+/// The longest time for which a heartbeat is held back, to be sent with the next proposal.
 const HOLD: Duration = Duration::from_millis(2);
-/// For so long after it has forwarded a request, a peer is told of decisions as early as possible.
+/// For this long after a peer forwards a request, it is informed of decisions as early as possible.
 const FORWARDING_TIME: Duration = Duration::from_secs(1);
 
 type Receivers = SmallVec<[Id; 4]>;
-/// Messages with their receivers. Those of one request need no allocation.
+/// Messages, each with its receivers. The messages for one request fit without a heap allocation.
 pub type Addressed<M> = SmallVec<[(Receivers, MessageOf<M>); 2]>;
 
 /// What is in flight to one peer.
@@ -46,27 +47,31 @@ struct Progress<M: Hosted> {
     replication: Replication,
     transfer: Transfer<M>,
     promise: Option<SentPromise>,
-    /// Whether the link took no values at the last tick.
+    /// Whether the link was disconnected or congested at the last tick.
     is_blocked: bool,
-    /// When the peer last forwarded a write, and any request.
+    /// When the peer last forwarded a write.
     forwarded_write: Option<Instant>,
+    /// When the peer last forwarded a write or a read.
     forwarded: Option<Instant>,
     lag: Option<LeaderLag>,
-    /// The last heartbeat or acknowledgement that the replica has sent it.
+    /// The last heartbeat or acknowledgement that the replica addressed to the peer: its ballot,
+    /// the message, and the time.
     last_beat: Option<(Ballot, MessageOf<M>, Instant)>,
-    /// The ballot and the round of the last acknowledgement that has left for it.
+    /// The ballot and round of the last acknowledgement that was actually sent to the peer, and the
+    /// time.
     last_ack: Option<((Ballot, u64), Instant)>,
 }
 
-/// A leader that has decided less than this node. It usually has the entries, and the votes for
-/// them are on their way. So it is sent the entries only if it stands still.
+/// Tracks a leader that has decided fewer slots than this node. Usually it has the entries, and the
+/// votes for them are on their way. So it is sent the entries only if it makes no progress.
 struct LeaderLag {
     decided: Slot,
     retry: Retry,
     is_due: bool,
 }
 
-/// A candidate repeats its prepare on each tick, and the answer may be large.
+/// Tracks a promise sent to a candidate. The candidate repeats its prepare on each tick, but the
+/// promise may be large, so it is repeated only when a retry is due.
 struct SentPromise {
     ballot: Ballot,
     bytes: usize,
@@ -80,30 +85,44 @@ impl<M: Hosted> Progress<M> {
     }
 }
 
+/// The contents of the latest heartbeat, and when it was released.
+#[derive(Clone, Copy)]
+struct LastHeartbeat {
+    ballot: Ballot,
+    round: u64,
+    decided: Slot,
+    released_at: Instant,
+}
+
+/// The state of the messages to all peers.
 #[derive(Default)]
 pub(crate) struct Outbound<M: Hosted> {
     peers: BTreeMap<Id, Progress<M>>,
-    /// The least time between two equal acknowledgements. Without flow control nothing is paced.
+    /// The minimum time between two identical acknowledgements. `None` without flow control, in
+    /// which case nothing is paced.
     pub(super) ack_pause: Option<Duration>,
-    /// Heartbeats are the same for all peers. These are the last one, and the one that waits.
-    last_heartbeat: Option<((Ballot, u64), Slot, Instant)>,
+    /// The last heartbeat. Heartbeats are the same for all peers.
+    last_heartbeat: Option<LastHeartbeat>,
+    /// The heartbeat that is held back, and when it must be sent.
     held: Option<((Receivers, MessageOf<M>), Instant)>,
     /// Whether the last proposal came within [`HOLD`] of a heartbeat.
     is_busy: bool,
-    /// A node that stops takes a last step only to save. It may be fenced.
+    /// Whether all further messages are suppressed. A stopping node takes a last step only to save
+    /// its state, and may be fenced.
     pub(crate) is_closed: bool,
 }
 
-/// The loop, the disk and the keepalive thread all send. None keeps the lock during a step or I/O.
+/// [`Outbound`] behind a lock, because the loop, the disk thread and the keepalive thread all send
+/// messages. None of them holds the lock during a step or during I/O.
 pub(crate) type SharedOutbound<M> = Arc<Mutex<Outbound<M>>>;
 
 impl<M: Hosted> Outbound<M> {
-    /// Call this when the replica starts again from its store.
+    /// Forgets what is in flight. Call this when the replica restarts from its store.
     pub(crate) fn restart(&mut self) {
         self.peers.clear();
     }
 
-    /// Forgets what was sent under another ballot than the one that the replica is now `following`.
+    /// Forgets what was sent in ballots other than the one that the replica is now `following`.
     pub(crate) fn follow(&mut self, following: Option<Ballot>) {
         for peer in self.peers.values_mut() {
             peer.replication = Replication::default();
@@ -111,12 +130,13 @@ impl<M: Hosted> Outbound<M> {
         }
     }
 
-    /// The peers that are catching up, or else the others.
+    /// Returns the peers that are catching up if `are_behind` is true, and otherwise all other
+    /// peers.
     pub(super) fn peers(&self, are_behind: bool) -> impl Iterator<Item = Id> + Clone {
         self.peers.iter().filter(move |(_, it)| it.transfer.is_behind() == are_behind).map(|(peer, _)| *peer)
     }
 
-    /// Adds what is due to the `flow` of a resend tick.
+    /// Adds the repeats that are due to the `flow` of a resend tick.
     pub(super) fn tick(&mut self, flow: &mut Flow, state: &State<M>, conditions: &Conditions, backlog: Duration) {
         for (peer, progress) in &mut self.peers {
             progress.is_blocked = !conditions.link(*peer).is_connected || conditions.is_congested(*peer, backlog);
@@ -138,10 +158,12 @@ impl<M: Hosted> Outbound<M> {
         assert!(flow.proposals.is_none_or(|due| self.peers[&due.voter].takes_proposals()), "no repeat is withheld");
     }
 
-    /// Notes `message` from `src`. Returns the window for its step, if that may send chunks.
+    /// Records `message` from `src`. Returns the catch-up window if handling the message may send
+    /// chunks.
     pub(super) fn receive(
         &mut self,
-        (src, message): (Id, &MessageOf<M>),
+        src: Id,
+        message: &MessageOf<M>,
         state: &State<M>,
         conditions: &Conditions,
         now: Instant,
@@ -160,7 +182,8 @@ impl<M: Hosted> Outbound<M> {
             Message::Forward { .. } | Message::ReadIndex { .. } if src != conditions.id => {
                 let peer = self.peers.entry(src).or_default();
                 let write = matches!(message, Message::Forward { .. }).then_some(conditions.now);
-                (peer.forwarded, peer.forwarded_write) = (Some(now), write.or(peer.forwarded_write));
+                peer.forwarded = Some(now);
+                peer.forwarded_write = write.or(peer.forwarded_write);
                 return None;
             }
             _ => return None,
@@ -168,23 +191,27 @@ impl<M: Hosted> Outbound<M> {
         Some(self.peers.entry(src).or_default().transfer.open(src, from, arrived, conditions))
     }
 
-    /// Whether `message`, which the replica in `state` has just sent, leaves for `dst`. With flow
-    /// control, `measured` has the conditions and the next hop to the leader.
+    /// Whether to send `message`, which the replica in `state` has just addressed to `dst`. With
+    /// flow control, `measured` holds the conditions and the next hop to the leader.
     pub(crate) fn admits(
         &mut self,
-        (dst, message): (Id, &MessageOf<M>),
+        dst: Id,
+        message: &MessageOf<M>,
         state: &State<M>,
         measured: Option<(&Conditions, Option<Id>)>,
     ) -> bool {
         let Some((conditions, next_hop)) = measured.filter(|_| !self.is_closed) else { return !self.is_closed };
-        assert!(dst != conditions.id && !matches!(message, Message::Reply { .. }), "nobody repeats these");
+        assert!(
+            dst != conditions.id && !matches!(message, Message::Reply { .. }),
+            "replies and messages to self must bypass flow control"
+        );
         let peer = self.peers.entry(dst).or_default();
         match message {
             Message::Accept { slot, .. } if !peer.takes_proposals() => {
                 peer.replication.withhold(*slot);
                 return false;
             }
-            // The leader's own vote. Releases that send no probes have no use for it.
+            // This is the leader's own vote. Releases that send no probes cannot use it.
             Message::Accepted { ballot, .. } if dst != ballot.node => {
                 let link = conditions.link(dst);
                 let idle = since(peer.forwarded_write, conditions.now);
@@ -209,7 +236,7 @@ impl<M: Hosted> Outbound<M> {
         true
     }
 
-    /// Those of `messages` that leave at `now`, after the heartbeat that has waited for them.
+    /// Returns those of `messages` that are to be sent at `now`, preceded by any held heartbeat.
     pub(crate) fn release(&mut self, messages: Addressed<M>, now: Instant) -> Addressed<M> {
         for (to, message) in &messages {
             if let Message::Heartbeat { ballot, .. } | Message::HeartbeatAck { ballot, .. } = *message {
@@ -220,30 +247,38 @@ impl<M: Hosted> Outbound<M> {
         self.pace(messages, now)
     }
 
-    /// The last heartbeats or acknowledgements, if their age is among `ages`: see `keepalive.rs`.
+    /// Returns the last heartbeat or acknowledgement for each peer, if its age is within `ages`.
+    /// See `keepalive.rs`.
     pub(crate) fn repeats(&mut self, ages: Range<Duration>, now: Instant) -> Addressed<M> {
         let last = self.peers.iter().filter_map(|(peer, it)| Some((*peer, it.last_beat.as_ref()?)));
         let due = last.filter(|(_, (.., at))| ages.contains(&(now - *at)));
         self.pace(due.map(|(peer, (_, message, _))| (smallvec![peer], message.clone())).collect(), now)
     }
 
-    /// A heartbeat follows each decision. While one proposal closely follows the other, it waits to
-    /// travel with the next, and an acknowledgement that says what one has just said is left out.
+    /// Reduces the number of heartbeats and acknowledgements. The leader sends a heartbeat after
+    /// each decision. While proposals follow each other closely, that heartbeat is held back to be
+    /// sent with the next proposal. An acknowledgement that duplicates a recent one is dropped.
     fn pace(&mut self, mut messages: Addressed<M>, now: Instant) -> Addressed<M> {
-        let (Some(ack_pause), mut may_wait) = (self.ack_pause, false) else { return messages };
+        let Some(ack_pause) = self.ack_pause else { return messages };
+        let mut may_wait = false;
         messages.retain_mut(|(to, message)| {
             may_wait = false;
             match *message {
-                Message::Accept { .. } => self.is_busy = self.last_heartbeat.is_some_and(|(.., at)| now < at + HOLD),
+                Message::Accept { .. } => {
+                    self.is_busy = self.last_heartbeat.is_some_and(|last| now < last.released_at + HOLD);
+                }
                 Message::Heartbeat { ballot, decided, round } => {
-                    let before = self.last_heartbeat.replace(((ballot, round), decided, now));
-                    may_wait = before.is_some_and(|(of, known, _)| of == (ballot, round) && known < decided)
+                    let previous =
+                        self.last_heartbeat.replace(LastHeartbeat { ballot, round, decided, released_at: now });
+                    let only_announces_decision = previous
+                        .is_some_and(|last| last.ballot == ballot && last.round == round && last.decided < decided);
+                    may_wait = only_announces_decision
                         && self.is_busy
                         && self.peers.values().all(|peer| since(peer.forwarded, now) >= FORWARDING_TIME);
                 }
                 Message::HeartbeatAck { ballot, round } => to.retain(|peer| {
                     let last = &mut self.peers.entry(*peer).or_default().last_ack;
-                    last.take_if(|(said, at)| *said != (ballot, round) || now >= *at + ack_pause);
+                    last.take_if(|(acknowledged, at)| *acknowledged != (ballot, round) || now >= *at + ack_pause);
                     last.is_none() && last.replace(((ballot, round), now)).is_none()
                 }),
                 _ => {}
@@ -262,7 +297,7 @@ impl<M: Hosted> Outbound<M> {
         messages
     }
 
-    /// When a heartbeat will have waited long enough.
+    /// Returns when the held heartbeat must be sent, if there is one.
     pub(crate) fn held_until(&self) -> Option<Instant> {
         self.held.as_ref().map(|(_, until)| *until)
     }
@@ -275,7 +310,8 @@ mod tests {
     use paxos_model::kv::Kv;
     use paxos_model::replica::message::Entry;
 
-    /// Whether each message leaves for its peer at its time in milliseconds, and how many do then.
+    /// Releases each message to its peer at its time in milliseconds. Returns how many messages are
+    /// sent each time.
     fn leaving<const N: usize>(outbound: &mut Outbound<Kv>, sent: [(u64, usize, MessageOf<Kv>); N]) -> [usize; N] {
         let begin = now();
         sent.map(|(ms, peer, message)| {
@@ -288,19 +324,19 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_leaves_if_it_is_new_or_the_last_one_is_old() {
+    fn an_acknowledgement_is_sent_if_it_is_new_or_the_last_one_is_old() {
         let (mut outbound, ballot) = new();
         let ack = |ms, round| (ms, 1, Message::HeartbeatAck { ballot, round });
         assert_eq!(leaving(&mut outbound, [ack(0, 1), ack(1, 1), ack(2, 2), ack(11, 2), ack(12, 2)]), [1, 0, 1, 0, 1]);
     }
 
     #[test]
-    fn only_a_decision_between_close_proposals_of_the_leader_waits() {
+    fn a_heartbeat_is_held_only_if_it_announces_a_decision_between_close_proposals() {
         let (mut outbound, ballot) = new();
         let beat = |ms, decided, round| (ms, 1, Message::Heartbeat { ballot, decided, round });
         let accept = |ms, slot| (ms, 1, Message::Accept { ballot, slot, entry: Entry::Noop });
         let busy = || [beat(0, 1, 0), accept(1, 1), beat(2, 2, 0), accept(3, 2), beat(4, 3, 1)];
-        assert_eq!(leaving(&mut outbound, busy()), [1, 1, 0, 2, 1], "a round of reads leaves at once");
+        assert_eq!(leaving(&mut outbound, busy()), [1, 1, 0, 2, 1], "a read round is sent at once");
         assert_eq!(leaving(&mut outbound, [accept(50, 3), beat(51, 4, 1)]), [1, 1]);
         outbound.peers.entry(1.into()).or_default().forwarded = Some(now());
         assert_eq!(leaving(&mut outbound, busy()), [1; 5]);

@@ -1,61 +1,69 @@
-//! How closely a leader's batches, and its rounds of reads, follow each other.
+//! Paces a leader's batches and read rounds.
 //!
-//! Over a short link each waits for the one before, and grows meanwhile, which saves work. Over a
-//! long link that wait would cost half a round trip. There they overlap, evenly spaced, so that the
-//! window lasts until the first answer is back.
+//! Over a short link, each batch waits for the previous one and grows meanwhile, which saves work.
+//! Over a long link, that wait would cost half a round trip. So there the batches overlap, evenly
+//! spaced, so that the window lasts until the first answer arrives.
 
 use super::links::since;
 use crate::options::WINDOW_MAX;
 use std::time::{Duration, Instant};
 
-/// A shorter round trip is mostly the time that the two nodes work.
+/// The round trip from which a link counts as long. A shorter one is mostly processing time at the
+/// two nodes.
 pub(super) const LONG_ROUND_TRIP: Duration = Duration::from_millis(1);
 const SPACING_MIN: Duration = Duration::from_micros(250);
 
-/// Every output waits for the commit that is in flight, so the disk needs pauses.
+/// Returns the time of a sync plus an idle pause. Every output waits for the running commit, so the
+/// disk needs pauses.
 fn with_pause(sync: Duration) -> Duration {
     sync * 9 / 8
 }
 
-/// The time between two overlapping rounds, of which `window` may be in flight, and which each take
-/// a `round_trip` and a `sync`. `None` if they should not overlap.
+/// Returns the time between two overlapping rounds, or `None` if they should not overlap. Each
+/// round takes a `round_trip` and a `sync`, and at most `window` rounds may be in flight.
 pub(super) fn spacing(round_trip: Duration, sync: Duration, window: u64) -> Option<Duration> {
     // A quarter of the window is left for late answers and full batches.
-    let even = (round_trip + sync).div_f64(window as f64 * 0.75);
-    let spacing = even.max(with_pause(sync)).max(SPACING_MIN);
+    let even_spacing = (round_trip + sync).div_f64(window as f64 * 0.75);
+    let spacing = even_spacing.max(with_pause(sync)).max(SPACING_MIN);
     (round_trip >= spacing.max(LONG_ROUND_TRIP)).then_some(spacing)
 }
 
-/// How many batches may be in flight if syncs determine their `spacing`. Each is then released by
-/// the decision of an earlier one, so that decisions arrive in the pauses of the disk.
+/// Returns how many batches may be in flight, if the sync time determines their `spacing`. Each
+/// batch is then released by the decision of an earlier one, so that decisions arrive while the
+/// disk is idle.
 pub(super) fn batches_max(round_trip: Duration, sync: Duration, spacing: Option<Duration>) -> usize {
-    let of_syncs = spacing.filter(|spacing| *spacing <= with_pause(sync));
-    of_syncs.map_or(usize::MAX, |spacing| ((round_trip + sync).div_duration_f64(spacing) as usize).max(2))
+    let sync_bound_spacing = spacing.filter(|spacing| *spacing <= with_pause(sync));
+    sync_bound_spacing.map_or(usize::MAX, |spacing| ((round_trip + sync).div_duration_f64(spacing) as usize).max(2))
 }
 
-/// About how many times more slots the same writes take, because they overlap in `round_trip`.
+/// Estimates the factor by which overlapping batches increase the number of slots, on a link with
+/// the given `round_trip`.
 pub(super) fn slots_factor(round_trip: Duration) -> u64 {
     (round_trip.div_duration_f64(2 * LONG_ROUND_TRIP) as u64).clamp(1, WINDOW_MAX * 3 / 4)
 }
 
-/// The rounds of one kind.
+/// Spaces out the rounds of one kind: batches, or read rounds.
 #[derive(Default)]
 pub(super) struct Cadence {
     pub(super) spacing: Option<Duration>,
-    /// The number of the latest round, and when it began.
-    latest: (u64, Option<Instant>),
+    /// The number of the latest round.
+    latest_round: u64,
+    /// When that round began.
+    began_at: Option<Instant>,
 }
 
 impl Cadence {
+    /// Records that the current round has `number`. A new number means that a round began at `now`.
     pub(super) fn note(&mut self, number: u64, now: Instant) {
-        if number != self.latest.0 {
-            self.latest = (number, Some(now));
+        if number != self.latest_round {
+            self.latest_round = number;
+            self.began_at = Some(now);
         }
     }
 
-    /// How long the next round must wait.
+    /// Returns how long the next round must wait, or `None` if rounds do not overlap.
     pub(super) fn wait(&self, now: Instant) -> Option<Duration> {
-        self.spacing.map(|spacing| spacing.saturating_sub(since(self.latest.1, now)))
+        self.spacing.map(|spacing| spacing.saturating_sub(since(self.began_at, now)))
     }
 }
 
@@ -65,12 +73,12 @@ mod tests {
 
     #[test]
     fn batches_overlap_as_far_as_the_link_is_slower_than_the_disk() {
-        let of = |(round_trip, sync)| {
+        let pacing = |(round_trip, sync)| {
             let [round_trip, sync] = [round_trip, sync].map(Duration::from_micros);
             let spacing = spacing(round_trip, sync, 32);
             (spacing.map(|it| it.as_millis()), batches_max(round_trip, sync, spacing).min(32), slots_factor(round_trip))
         };
-        assert_eq!([(200, 100), (2000, 10_000)].map(of), [(None, 32, 1); 2]);
-        assert_eq!([(100_000, 1000), (30_000, 8000)].map(of), [(Some(4), 32, 24), (Some(9), 4, 15)]);
+        assert_eq!([(200, 100), (2000, 10_000)].map(pacing), [(None, 32, 1); 2]);
+        assert_eq!([(100_000, 1000), (30_000, 8000)].map(pacing), [(Some(4), 32, 24), (Some(9), 4, 15)]);
     }
 }

@@ -1,14 +1,15 @@
 //! The probe: a small frame by which two nodes measure their links.
 //!
 //! A probe travels in the same TCP stream as the messages. So its echo proves that all earlier
-//! messages have left every queue on the way, also those of a proxy. It is no output of the
-//! replica and waits for no sync. Only timing depends on it.
+//! messages have left every queue on the path, including those of a proxy. A probe is not an output
+//! of the replica, and does not wait for a sync. Only timing depends on it.
 
 use paxos_model::replica::ballot::Ballot;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// A duration on the wire. Its range keeps a peer's numbers from overflowing any sum.
+/// A duration in microseconds, as sent in a probe. Its small range keeps a peer's values from
+/// overflowing any sum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Micros(u32);
 
@@ -22,40 +23,41 @@ impl Micros {
     }
 }
 
-/// The part that the sender plays.
+/// The role that the sender of a probe advertises.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum PeerRole {
-    /// It reaches no leader.
+    /// The sender cannot reach a leader.
     #[default]
     Leaderless,
     Candidate(Ballot),
     Leader(Ballot),
-    /// It reaches this leader directly, so it can relay requests.
+    /// The sender reaches the leader of this ballot directly, so it can relay requests.
     Follower(Ballot),
-    /// Its disk hangs, so it plays none.
+    /// The sender's disk hangs, so it cannot act in any role.
     Hanging,
 }
 
-/// A commit takes the latency, plus its bytes at the bandwidth, which is in bytes per second.
+/// The speed of a disk. A commit takes `latency`, plus its size divided by `bandwidth`, which is in
+/// bytes per second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DiskSpeed {
     pub(crate) latency: Micros,
     pub(crate) bandwidth: u32,
 }
 
-/// What a node tells all its peers alike.
+/// The part of a probe that is the same for all peers: the sender's role, load and limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Load {
     pub(crate) role: PeerRole,
-    /// How long its commits take.
+    /// How long the sender's commits take.
     pub(crate) sync: Micros,
     /// The bytes of unanswered writes that each origin may have.
     pub(crate) budget: u32,
-    /// The number of writes that each may have whatever their size.
+    /// The number of writes that each origin may admit regardless of their size.
     pub(crate) writes_min: u8,
     /// Whether the sender needs a share of the budget for its own writes.
     pub(crate) is_origin: bool,
-    /// The bytes of its unanswered writes.
+    /// The size of the sender's unanswered writes, in bytes.
     pub(crate) admitted: u32,
     /// See [`Timeouts`](crate::node::Timeouts).
     pub(crate) round: Micros,
@@ -65,19 +67,22 @@ pub(crate) struct Load {
     pub(crate) writes_max: u32,
 }
 
-/// The layout is append-only.
+/// A probe as it is sent to one peer. Later releases may only append fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Probe {
     /// The sender's clock, in microseconds since an arbitrary moment.
     pub(crate) stamp: u64,
-    /// The latest stamp that the sender has received, and how long ago it did.
+    /// The latest timestamp that the sender has received from the receiver.
     pub(crate) echo: u64,
+    /// How long ago the sender received `echo`.
     pub(crate) echo_age: Micros,
-    /// How long the sender has received no byte from the receiver, and none of a large message.
+    /// The time since the sender last received any byte from the receiver.
     pub(crate) quiet: Micros,
+    /// The time since the sender last received a byte of a large message from the receiver.
     pub(crate) large_quiet: Micros,
-    /// Of the link from the receiver to the sender, in bytes per second and in percent.
+    /// The bandwidth from the receiver to the sender, in bytes per second.
     pub(crate) bandwidth: u32,
+    /// The utilization of that link, in percent.
     pub(crate) utilization: u8,
     pub(crate) is_saturated: bool,
     pub(crate) load: Load,

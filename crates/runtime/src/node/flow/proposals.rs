@@ -1,4 +1,4 @@
-//! Which proposals a leader withholds from one voter, and which it sends again.
+//! Decides which proposals a leader withholds from a voter, and which it sends again.
 
 use super::conditions::Conditions;
 use super::retry::Retry;
@@ -9,14 +9,14 @@ use paxos_model::replica::leader::Leader;
 use stateright::actor::Id;
 use std::time::Duration;
 
-/// The proposals of one ballot to one voter.
+/// Tracks the proposals of one ballot to one voter.
 #[derive(Default)]
 pub(super) struct Replication {
-    /// The votes in the slots below this one are awaited.
+    /// The leader awaits the votes in the slots below this one, with this retry state.
     awaited: Option<(Slot, Retry)>,
-    /// The first slot that lacked the vote at the last repeat.
+    /// The first slot whose vote was missing at the last repeat.
     repeated_from: Option<Slot>,
-    /// The first and the last slot that was not sent.
+    /// The first and the last slot whose proposal was withheld.
     withheld: Option<(Slot, Slot)>,
 }
 
@@ -25,7 +25,7 @@ impl Replication {
         self.withheld = Some(self.withheld.map_or((slot, slot), |(first, last)| (first.min(slot), last.max(slot))));
     }
 
-    /// The proposals that are due on this tick.
+    /// Returns the proposals to send to `voter` on this tick, if any.
     pub(super) fn due<C: Value>(
         &mut self,
         voter: Id,
@@ -42,12 +42,13 @@ impl Replication {
         {
             return retry.is_due(conditions, bytes, Duration::ZERO).then(|| {
                 // The backoff grows only while repeats have no effect. Otherwise a voter that loses
-                // a part of each would get ever fewer.
+                // part of each repeat would get them more and more rarely.
                 let first = unvoted(*below).next().map(|(slot, _)| *slot);
                 if std::mem::replace(&mut self.repeated_from, first).is_some_and(|before| Some(before) < first) {
                     *retry = Retry::new(voter, conditions);
                 }
-                // Later proposals are awaited from now on, so that they need not wait for these.
+                // Also await the later proposals from now on, so that their repeats need not wait
+                // for these.
                 Proposals { voter, from: 0, below: std::mem::replace(below, leader.next) }
             });
         }

@@ -1,22 +1,24 @@
-//! The one rule for sending a value again: requests, proposals, promises and chunks all follow it.
+//! Decides when to send a message again. Requests, proposals, promises and chunks all use this
+//! rule.
 //!
-//! A value is repeated after a new connection, or when the peer has had it for a while and has not
-//! answered. That backoff begins when the peer echoes a later probe, and is counted by the stamps
-//! of the peer's probes. So no delay in either direction causes a repeat. The backoff doubles, but
-//! repeats never end, because a peer may drop any message.
+//! A message is repeated on a new connection, or when the peer has had it for a backoff time
+//! without answering. The backoff starts when the peer echoes a later probe, and is measured by the
+//! timestamps in the peer's probes. So network delay in either direction never causes a repeat. The
+//! backoff doubles, but repeats never stop, because a peer may drop any message.
 
 use super::conditions::Conditions;
 use crate::node::health::timeouts::{ASSUMED_BANDWIDTH, transfer_time};
 use stateright::actor::Id;
 use std::time::{Duration, Instant};
 
-/// Doubling adds at most this time, so that a peer which recovers is soon served.
+/// The most that doubling adds to the backoff, so that a peer that recovers is served soon.
 const GROWTH_MAX: Duration = Duration::from_secs(2);
+/// After more unanswered repeats than this, an answer is no longer expected.
 const HOPEFUL_REPEATS: u32 = 2;
 /// A busy peer decodes and stores at least this many bytes per second.
 const PROCESSED_BYTES: u64 = 10 << 20;
 
-/// Messages to one peer that await an answer.
+/// The retry state of unanswered messages to one peer.
 pub(super) struct Retry {
     peer: Id,
     connection: u64,
@@ -26,41 +28,42 @@ pub(super) struct Retry {
     repeats: u32,
 }
 
+/// How far the unanswered messages have got on their way to the peer.
 #[derive(Clone, Copy)]
 enum Stage {
-    /// They may wait for the disk, until it has done this number of commits.
+    /// The messages may be held back until the disk has completed this many commits in total.
     Held(u64),
-    /// They were in the queues before the probes of the tick after this time.
+    /// The messages were in the send queue at this time, ahead of the probes of the next tick.
     Sent(Instant),
-    /// The peer had them at this stamp of its clock.
+    /// The peer had received the messages by this timestamp of its own clock.
     Arrived(u64),
 }
 
 impl Retry {
-    /// For the messages to `peer` up to the present step.
+    /// Starts to track the messages sent to `peer` up to the current step.
     pub(super) fn new(peer: Id, conditions: &Conditions) -> Retry {
-        // They wait for the commit that is in flight, and for the next one.
+        // The messages may wait for the running commit, and for the next one.
         let stage = Stage::Held(conditions.commits.done + 2);
         Retry { peer, connection: conditions.link(peer).connections, stage, timeout: Duration::ZERO, repeats: 0 }
     }
 
-    /// Notes that the messages are repeated only now. The backoff keeps its length.
+    /// Records that the messages are sent again now. The backoff keeps its length.
     pub(super) fn restart(&mut self, conditions: &Conditions) {
         *self = Retry { repeats: self.repeats, ..Retry::new(self.peer, conditions) };
     }
 
-    /// Whether an answer can still be expected: the peer is in reach, and has ignored few repeats.
+    /// Whether an answer can still be expected: the peer is reachable, and has ignored few repeats.
     pub(super) fn expects_answer(&self, conditions: &Conditions) -> bool {
         self.repeats <= HOPEFUL_REPEATS && conditions.reaches(self.peer)
     }
 
-    /// Whether the messages were lost although the connection has lasted.
+    /// Whether the messages had to be repeated although the connection stayed open.
     pub(super) fn was_ignored(&self) -> bool {
         self.repeats > 0
     }
 
-    /// Call this on each tick. Returns whether to repeat the messages now. They have `bytes` bytes,
-    /// and the peer needs `answer_time` beside its own syncs.
+    /// Returns whether to repeat the messages now. Call this on each tick. `bytes` is their size,
+    /// and `answer_time` is the time that the peer needs in addition to its own syncs.
     pub(super) fn is_due(&mut self, conditions: &Conditions, bytes: usize, answer_time: Duration) -> bool {
         let link = conditions.link(self.peer);
         let Conditions { commits, now, options, .. } = conditions;

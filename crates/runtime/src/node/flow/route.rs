@@ -1,4 +1,5 @@
-//! The one way that the requests of this node take to the leader, and when they take it again.
+//! Chooses the route by which this node's requests reach the leader, and decides when to resend
+//! them.
 
 use super::conditions::{Conditions, IDLE_TICKS};
 use super::links::since;
@@ -14,34 +15,47 @@ use stateright::actor::Id;
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
-/// After so many repeats without any answer, the next way is tried. Probes do not show every
-/// fault: older peers send none, and a firewall may drop only datagrams.
+/// After this many unanswered repeats, the next route is tried. Probes do not reveal every fault:
+/// older peers send none, and a firewall may drop only datagrams.
 const REPEATS_PER_WAY: usize = 2;
-/// After this time on such a detour, the best way is tried again.
+/// After this time on an alternative route, the best route is tried again.
 const DETOUR_TIME: Duration = Duration::from_secs(10);
 /// How many rounds a leader may take from a request's arrival to announcing its decision.
 const ANSWER_ROUNDS: u32 = 5;
-/// A request rarely waits behind more.
+/// Caps the backlog that delays a repeat. A request rarely waits behind more bytes than this.
 const BACKLOG_BYTES_MAX: usize = 32 << 20;
 
+/// One way to reach the leader: directly, or through a peer that relays.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct LeaderPath {
+    /// The peer to which requests are sent.
+    peer: Id,
+    /// The number of the connection to that peer.
+    connection: u64,
+    /// The ballot of the leader that the peer reaches.
+    leader: Option<Ballot>,
+}
+
+/// The route of this node's requests, and their retry state.
 #[derive(Default)]
 pub(super) struct Route {
     /// The leader, or a peer that relays to it.
     pub(super) next_hop: Option<Id>,
-    /// Where requests were last sent: the peer, the connection to it, and the leader's ballot.
-    way: Option<(Id, u64, Option<Ballot>)>,
-    /// The requests below this number took an earlier way, and must be sent again.
+    /// The path by which requests were last sent.
+    path: Option<LeaderPath>,
+    /// The requests below this number were sent by an earlier path, and must be sent again.
     stranded_below: u64,
-    /// The answers to the requests below this number are awaited.
+    /// The node awaits the answers to the requests below this number, with this retry state.
     awaited: Option<(u64, Retry)>,
     fruitless_repeats: usize,
-    /// When a relay was last not the best way.
+    /// The last time at which the best path was not a relay.
     direct_at: Option<Instant>,
-    /// How many of the best ways are passed over, and until when.
+    /// How many of the best paths are skipped, and until when.
     detour: Option<(usize, Instant)>,
 }
 
-/// The lowest number of a request that was sent and is unanswered, and one more than the highest.
+/// Returns the numbers of the requests that were sent but not answered: the lowest, and one more
+/// than the highest.
 fn unanswered<M: Hosted>(state: &State<M>) -> Option<(u64, u64)> {
     let mut writes = state.gateway.writes.iter().filter(|(_, write)| write.handed_on).map(|(number, _)| *number);
     let mut reads =
@@ -51,7 +65,7 @@ fn unanswered<M: Hosted>(state: &State<M>) -> Option<(u64, u64)> {
 }
 
 impl Route {
-    /// Notes that the cluster has answered a request or a fetch.
+    /// Records that the cluster has answered a request or a fetch.
     pub(super) fn answered(&mut self) {
         self.fruitless_repeats = 0;
     }
@@ -62,7 +76,7 @@ impl Route {
             *self = Route::default();
             return;
         }
-        let way = |peer: Id| {
+        let path_through = |peer: Id| {
             let link = conditions.link(peer);
             let leader = match link.role() {
                 _ if state.following.is_some_and(|leader| leader.node == peer) => state.following,
@@ -72,36 +86,42 @@ impl Route {
                 Some(_) => return None,
                 None => state.following,
             };
-            conditions.reaches(peer).then_some((peer, link.connections, leader))
+            conditions.reaches(peer).then_some(LeaderPath { peer, connection: link.connections, leader })
         };
-        let mut ways: Vec<_> = conditions.links.keys().copied().filter_map(way).collect();
-        let is_direct = |(peer, _, leader): &(Id, u64, Option<Ballot>)| leader.is_some_and(|it| it.node == *peer);
-        ways.sort_by_key(|way| (Reverse(way.2), !is_direct(way)));
-        if ways.first().is_none_or(is_direct) {
+        let mut paths: Vec<_> = conditions.links.keys().copied().filter_map(path_through).collect();
+        let is_direct = |path: &LeaderPath| path.leader.is_some_and(|ballot| ballot.node == path.peer);
+        // Prefer the highest ballot, and then a direct path.
+        paths.sort_by_key(|path| (Reverse(path.leader), !is_direct(path)));
+        if paths.first().is_none_or(is_direct) {
             self.direct_at = Some(conditions.now);
         } else {
-            // If the leader has failed, the peers are about to say that they have lost it, too.
-            // After a start or an outage, its connection may be about to follow theirs.
-            let notice = |peer| IDLE_TICKS * conditions.options.resend + 2 * conditions.link(peer).round_trip();
-            ways.retain(|(peer, ..)| since(self.direct_at, conditions.now) > notice(*peer));
+            // Wait a little before using a relay. If the leader has failed, the peers will soon
+            // report that they have lost it too. After a start or an outage, the leader may connect
+            // just after them.
+            let relay_delay = |peer| IDLE_TICKS * conditions.options.resend + 2 * conditions.link(peer).round_trip();
+            paths.retain(|path| since(self.direct_at, conditions.now) > relay_delay(path.peer));
             let leader = state.following.map(|leader| (leader.node, conditions.link(leader.node)));
-            ways.extend(
-                leader
-                    .filter(|(_, link)| link.is_connected)
-                    .map(|(node, link)| (node, link.connections, state.following)),
-            );
+            paths.extend(leader.filter(|(_, link)| link.is_connected).map(|(node, link)| LeaderPath {
+                peer: node,
+                connection: link.connections,
+                leader: state.following,
+            }));
         }
-        let is_new_leader = ways.first().map(|(.., leader)| *leader) > self.way.map(|(.., leader)| leader);
+        let is_new_leader = paths.first().map(|path| path.leader) > self.path.map(|path| path.leader);
         self.detour.take_if(|(_, until)| is_new_leader || *until <= conditions.now);
-        let chosen = ways.get(self.detour.map_or(0, |(passed, _)| passed) % ways.len().max(1)).copied();
-        self.next_hop = chosen.map(|(peer, ..)| peer);
-        if chosen.is_some() && chosen != self.way {
-            (self.way, self.awaited, self.fruitless_repeats) = (chosen, None, 0);
+        let skipped = self.detour.map_or(0, |(skipped, _)| skipped);
+        let chosen = paths.get(skipped % paths.len().max(1)).copied();
+        self.next_hop = chosen.map(|path| path.peer);
+        if chosen.is_some() && chosen != self.path {
+            self.path = chosen;
+            self.awaited = None;
+            self.fruitless_repeats = 0;
             self.stranded_below = unanswered(state).map_or(0, |(_, end)| end);
         }
     }
 
-    /// The number below which requests are due on this tick. The unanswered writes have `bytes`.
+    /// Returns the number below which requests must be resent on this tick. `bytes` is the size of
+    /// the unanswered writes.
     pub(super) fn due<M: Hosted>(
         &mut self,
         state: &State<M>,
@@ -115,14 +135,14 @@ impl Route {
             return std::mem::take(&mut self.stranded_below);
         };
         // The backlog may date from before the link was measured.
-        let most =
+        let backlog_max =
             conditions.link(peer).bandwidth_out().map_or(Duration::MAX, |rate| transfer_time(BACKLOG_BYTES_MAX, rate));
-        if !retry.is_due(conditions, bytes, ANSWER_ROUNDS * timeouts.round + timeouts.backlog.min(most)) {
+        if !retry.is_due(conditions, bytes, ANSWER_ROUNDS * timeouts.round + timeouts.backlog.min(backlog_max)) {
             return 0;
         }
         self.fruitless_repeats += 1;
         if self.fruitless_repeats > REPEATS_PER_WAY {
-            self.detour = Some((self.detour.map_or(1, |(passed, _)| passed + 1), conditions.now + DETOUR_TIME));
+            self.detour = Some((self.detour.map_or(1, |(skipped, _)| skipped + 1), conditions.now + DETOUR_TIME));
         }
         std::mem::replace(below, end)
     }

@@ -7,7 +7,7 @@ use retry::Retry;
 
 const TICK: Duration = Duration::from_millis(50);
 
-/// Node 0, and its peer. The peer's probes say that it has received those of node 0 up to `echo`.
+/// Node 0 and one peer. The peer's probes confirm the probes of node 0 up to the timestamp `echo`.
 struct Pair {
     links: Links,
     conditions: Conditions,
@@ -37,7 +37,7 @@ impl Pair {
         self.conditions.links.clone_from(&self.links.all());
     }
 
-    /// On which of 200 ticks `retry` is due.
+    /// Runs 200 ticks, and returns those on which `retry` is due.
     fn repeats(&mut self, retry: &mut Retry, reaches_peer: bool, hears_peer: bool) -> Vec<u32> {
         let is_due = |_: &u32| {
             self.tick(reaches_peer, hears_peer);
@@ -58,7 +58,7 @@ fn delay_causes_no_repeat_and_a_new_connection_causes_one() {
 }
 
 #[test]
-fn a_message_that_is_ignored_is_repeated_ever_more_slowly_but_for_ever() {
+fn an_ignored_message_is_repeated_forever_with_a_growing_backoff() {
     let mut pair = Pair::new();
     let mut retry = Retry::new(1.into(), &pair.conditions);
     assert_eq!(pair.repeats(&mut retry, true, true), [3, 7, 13, 23, 41, 75, 118, 161]);
@@ -75,12 +75,12 @@ fn no_datagram_overtakes_a_large_message() {
 }
 
 #[test]
-fn the_extremes_of_a_probe_overflow_nothing() {
+fn extreme_values_in_a_probe_cause_no_overflow() {
     let mut pair = Pair::new();
-    let most = Micros::of(Duration::MAX);
-    let load = Load { sync: most, round: most, backlog: most, budget: u32::MAX, ..Load::default() };
+    let longest = Micros::of(Duration::MAX);
+    let load = Load { sync: longest, round: longest, backlog: longest, budget: u32::MAX, ..Load::default() };
     for (stamp, echo, bandwidth) in [(0, u64::MAX, 0), (u64::MAX, 0, u32::MAX), (u64::MAX, pair.stamp, 0)] {
-        let probe = Probe { stamp, echo, echo_age: most, bandwidth, load, ..Probe::default() };
+        let probe = Probe { stamp, echo, echo_age: longest, bandwidth, load, ..Probe::default() };
         let probe = SideFrame::<Kv>::Probe(probe).encode();
         assert!(!pair.links.take_probe(1.into(), &probe[..probe.len() - 1], pair.conditions.now));
         assert!(pair.links.take_probe(1.into(), &probe, pair.conditions.now));

@@ -8,7 +8,7 @@ use paxos_model::replica::settings::{Change, Settings};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
-/// The name of a setting.
+/// Returns the name of the setting that `change` sets.
 pub(crate) fn name(change: Change) -> &'static str {
     match change {
         Change::Window(_) => "window",
@@ -23,7 +23,8 @@ pub fn fields(settings: &Settings) -> Map<String, Value> {
     settings.values().into_iter().map(|change| (name(change).into(), change.value().into())).collect()
 }
 
-/// Each setting that differs in `file`, with its value there. A file has no limits on sessions.
+/// Returns the settings whose values in `file` differ from `settings`, with the file's values. The
+/// session limits are skipped, because a file does not contain them.
 pub fn differences(settings: &Settings, file: &Settings) -> Map<String, Value> {
     let common = settings.values();
     let is_in_file = |change: &Change| matches!(change, Change::Window(_) | Change::SnapshotEvery(_));
@@ -31,7 +32,7 @@ pub fn differences(settings: &Settings, file: &Settings) -> Map<String, Value> {
     differ.map(|change| (name(change).into(), change.value().into())).collect()
 }
 
-/// Logs in which settings this node's file differs, whenever that changes.
+/// Logs the settings in which this node's file differs from the cluster, whenever they change.
 pub(crate) struct DifferenceLog {
     file: Settings,
     /// What was logged last.
@@ -43,7 +44,7 @@ impl DifferenceLog {
         DifferenceLog { file, logged: Map::new() }
     }
 
-    /// Compares the settings in the log with the file.
+    /// Compares the replicated settings with the file, and logs any new difference.
     pub(crate) fn look(&mut self, common: &Settings, is_embedded: bool) {
         let differ = differences(common, &self.file);
         if differ == self.logged {
@@ -53,32 +54,35 @@ impl DifferenceLog {
         if !differ.is_empty() {
             let differ = Value::from(differ);
             let hint = if is_embedded { "" } else { ": see `kv config get`" };
-            tracing::warn!(%differ, "the configuration file has other settings than the cluster, which goes by its own{hint}");
+            tracing::warn!(
+                %differ,
+                "the configuration file has other settings than the cluster; the cluster's values apply{hint}"
+            );
         }
     }
 }
 
-/// The lowest session limit that an operator may set. The limit must leave room for clients beside
-/// the sessions that nodes and idempotency keys use. Once the limit is reached, each new session
-/// evicts an existing one.
+/// The lowest session limit that an operator may set. The limit must leave sessions for clients, in
+/// addition to those that nodes and idempotency keys use. Once the limit is reached, each new
+/// session evicts an existing one.
 const SESSIONS_MIN: u64 = 1024;
 
 /// Validates the settings that an operator asks for, and returns them as changes. An error names a
 /// change that cannot be made. `snapshot_every_max` is the largest snapshot interval, in slots, for
-/// which the store has room.
+/// which the store has space.
 pub fn parse(
     wanted: &BTreeMap<String, u64>,
-    present: &Settings,
+    current: &Settings,
     snapshot_every_max: u64,
 ) -> Result<Vec<Change>, String> {
-    let known = present.values().map(name).as_slice().join(", ");
+    let known = current.values().map(name).as_slice().join(", ");
     if wanted.is_empty() {
-        return Err(format!("no setting is named; there are {known}"));
+        return Err(format!("no setting was given; the settings are {known}"));
     }
     let change = |(wanted, value): (&String, &u64)| {
-        let change = present.values().into_iter().find(|change| name(*change) == wanted);
+        let change = current.values().into_iter().find(|change| name(*change) == wanted);
         let Some(change) = change.map(|change| change.to(*value)) else {
-            return Err(format!("there is no setting {wanted:?}; there are {known}"));
+            return Err(format!("there is no setting {wanted:?}; the settings are {known}"));
         };
         let range = match change {
             // A cluster that never takes a snapshot keeps its whole log.
@@ -89,10 +93,10 @@ pub fn parse(
         if !range.contains(value) {
             return Err(format!("{wanted} is {value}, and must be between {} and {}", range.start(), range.end()));
         }
-        if matches!(change, Change::RepliesMax(count) if count < present.latest().replies_max) {
-            let least = present.latest().replies_max;
+        if matches!(change, Change::RepliesMax(count) if count < current.latest().replies_max) {
+            let current_value = current.latest().replies_max;
             return Err(format!(
-                "{wanted} is {least}, and can only be raised: clients may still ask for that many results"
+                "{wanted} is {current_value}, and can only be raised: clients may still ask for that many results"
             ));
         }
         Ok(change)
@@ -120,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_set_is_refused_in_words() {
+    fn an_invalid_setting_is_refused_with_an_explanation() {
         let settings = Settings::of_file(&Configuration::of_voters(3), &Options::default());
         for (setting, value, why) in [
             ("window", 33, "between 1 and 32"),

@@ -15,9 +15,9 @@ use std::io::{ErrorKind, Write};
 use std::path::Path;
 
 /// The marker file in the data directory. A replaced node has a new directory.
-const FILE: &str = "state_differs";
+const MARKER_FILE: &str = "state_differs";
 
-/// Why a node with such a state ends.
+/// Returns the error message for a node whose state differs from the majority's at `slot`.
 pub(crate) fn why(slot: Slot) -> String {
     format!(
         "its state at slot {slot} is not that of a majority, as after a fault of its memory or disk. Replace the \
@@ -26,33 +26,36 @@ pub(crate) fn why(slot: Slot) -> String {
     )
 }
 
-/// Keeps the node from starting again with the data in `directory`.
+/// Writes the marker file, which keeps the node from starting again with the data in `directory`.
 pub(crate) fn remember(directory: &Path, slot: Slot) {
-    let written = NewFile::in_data_directory(&directory.join(FILE)).and_then(|mut file| {
+    let written = NewFile::in_data_directory(&directory.join(MARKER_FILE)).and_then(|mut file| {
         writeln!(file, "{}", why(slot))?;
         file.finish(true)
     });
     if let Err(error) = written {
-        tracing::error!(%error, "cannot write {FILE}: do not start this node again before it is replaced");
+        tracing::error!(%error, "cannot write {MARKER_FILE}: do not start this node again before it is replaced");
     }
 }
 
-/// Fails if the node with the data in `directory` must be replaced first.
+/// Fails if `directory` contains the marker file, because the node must then be replaced.
 pub(crate) fn check(directory: &Path) -> Result<(), Failure> {
-    match std::fs::read_to_string(directory.join(FILE)) {
+    match std::fs::read_to_string(directory.join(MARKER_FILE)) {
         Ok(why) => Err(Failure::Lost(format!("this node stopped before, because {}", why.trim_end()))),
         // Whether there is a data directory at all is checked elsewhere.
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(()),
-        Err(error) => Err(Failure::unreadable(format!("{FILE} in its data directory"), &error, Failure::Lost)),
+        Err(error) => Err(Failure::unreadable(format!("{MARKER_FILE} in its data directory"), &error, Failure::Lost)),
     }
 }
 
-/// The comparison in which states differed and no quorum agreed: its slot, and its range. It is
-/// kept until a quorum agrees on that range, or another node leads.
+/// Tracks, at the leader, a state comparison in which no quorum agreed: its slot, and the key after
+/// which the compared range begins. It is kept until a quorum agrees on that range, or another node
+/// leads.
 #[derive(Default)]
 pub(crate) struct Disagreement<M: Hosted>(Option<(Slot, Option<SnapshotKeyOf<M>>)>);
 
 impl<M: Hosted> Disagreement<M> {
+    /// Updates the record from the leader's latest comparison. Returns the slot of the
+    /// disagreement, if any.
     pub(crate) fn follow(&mut self, state: &State<M>) -> Option<Slot> {
         if !matches!(state.role, Role::Leading(_)) {
             self.0 = None;

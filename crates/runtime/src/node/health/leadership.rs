@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 /// the new leader.
 const HANDOVER_TIME: Duration = Duration::from_secs(1);
 
-/// What a replica says about its leader.
+/// The replica's current leader and promise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct View {
     /// The ballot of the leader that the replica follows. A leader follows its own.
@@ -27,39 +27,39 @@ pub(crate) struct View {
     pub(crate) promised: Ballot,
 }
 
-/// Why this node follows its leader no longer.
+/// Why this node no longer follows its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Why {
     /// This node heard nothing from the leader for an election timeout.
     Silent,
-    /// This node led, and heard no quorum for an election timeout.
+    /// This node was the leader, and did not hear from a quorum for an election timeout.
     NoQuorum,
     /// Another node, or the leader itself, began this higher ballot.
     Outbid(Ballot),
-    /// This node's store was full, and the replica began anew from it.
+    /// This node's store was full, and the replica restarted from it.
     Restarted,
 }
 
-/// How this node came to a leader after it had none.
+/// How this node found a leader after having none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum How {
     /// The leader won an election.
     Elected,
     /// This node has started, and found a leader.
     Found,
-    /// The leader was not heard for a while, and leads still, in the same ballot.
+    /// The leader was silent for a while, but still leads in the same ballot.
     Back,
 }
 
-/// What is logged.
+/// A change of leadership to log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Event {
     /// There is a leader after there was none.
     Follows(Ballot, How),
-    /// Another leader took over.
+    /// The leadership moved from the first ballot to the second, which belongs to another node.
     Moved(Ballot, Ballot),
     Lost(Ballot, Why),
-    /// There is no leader for longer than an election takes.
+    /// There has been no leader for this time, which is longer than an election takes.
     QuorumLost(Duration),
     /// A leader is found after a quorum was lost this long ago.
     QuorumRegained(Ballot, Duration),
@@ -76,7 +76,7 @@ pub(crate) struct Leadership {
     last: Option<Ballot>,
     /// When this node lost its last leader, or started.
     since: Instant,
-    /// Why the last leader was lost, if that is not logged yet.
+    /// Why the last leader was lost, if that has not been logged yet.
     unsaid: Option<Why>,
     quorum_lost: bool,
     restarted: bool,
@@ -101,13 +101,13 @@ impl Leadership {
         }
     }
 
-    /// Notes that the replica began anew from its store.
+    /// Records that the replica has restarted from its store.
     pub(crate) fn restarted(&mut self) {
         self.restarted = true;
     }
 
-    /// Notes that this node takes no part at `now`. That time does not count as time without a
-    /// leader.
+    /// Records that this node is fenced at `now`. Time spent fenced does not count as time without
+    /// a leader.
     pub(crate) fn pause(&mut self, now: Instant) {
         self.since = now;
     }
@@ -134,9 +134,10 @@ impl Leadership {
         self.restarted = false;
     }
 
+    /// Compares `view` with the previous one, and returns the event to log, if any.
     fn changed(&mut self, view: View, now: Instant) -> Option<Event> {
         let before = std::mem::replace(&mut self.following, view.following);
-        // A leader begins a new ballot at each change of the members. That is no change of leader.
+        // A leader begins a new ballot at each membership change. That is not a change of leader.
         let moved = |from: Ballot, to: Ballot| (from.node != to.node).then_some(Event::Moved(from, to));
         match (before, view.following) {
             (Some(before), Some(leader)) => {
@@ -172,19 +173,19 @@ impl Leadership {
                 Some(Event::Lost(before, why))
             }
             (None, None) => {
-                let without = now.saturating_duration_since(self.since);
-                if without >= self.timeouts.extend(HANDOVER_TIME)
+                let leaderless_time = now.saturating_duration_since(self.since);
+                if leaderless_time >= self.timeouts.extend(HANDOVER_TIME)
                     && let Some((last, why)) = self.last.zip(self.unsaid.take())
                 {
                     return Some(Event::Lost(last, why));
                 }
-                (without >= self.timeouts.leaderless() && !std::mem::replace(&mut self.quorum_lost, true))
-                    .then_some(Event::QuorumLost(without))
+                (leaderless_time >= self.timeouts.leaderless() && !std::mem::replace(&mut self.quorum_lost, true))
+                    .then_some(Event::QuorumLost(leaderless_time))
             }
         }
     }
 
-    /// Notes the leader that this node follows, and returns the last one.
+    /// Records the leader that this node now follows, and returns the previous one.
     fn found(&mut self, leader: Ballot) -> Option<Ballot> {
         let last = self.last.replace(leader);
         if last.is_none_or(|last| last.node != leader.node) {
@@ -193,13 +194,13 @@ impl Leadership {
         last
     }
 
-    /// A node by its number, as the log names it.
+    /// Returns the name of the ballot's owner, for log messages.
     fn name(&self, ballot: Ballot) -> String {
         let node = usize::from(ballot.node);
         if ballot.node == self.id { format!("node {node} (this one)") } else { format!("node {node}") }
     }
 
-    /// Records the events that the console lists.
+    /// Records the event for the console's list of recent events.
     fn record(&self, event: Event, vitals: &Vitals) {
         let elected = |ballot: Ballot| {
             let text = format!("node {} was elected with ballot {ballot}", usize::from(ballot.node));
@@ -246,7 +247,7 @@ impl Leadership {
             Event::Lost(ballot, Why::NoQuorum) => tracing::warn!(
                 this_node,
                 %ballot,
-                "quorum lost: this node led, and leads no longer, because it heard fewer than a majority of the nodes"
+                "quorum lost: this node stepped down as leader, because it did not hear from a majority of the nodes"
             ),
             Event::Lost(ballot, why) => {
                 let leader = usize::from(ballot.node);
@@ -255,7 +256,7 @@ impl Leadership {
                     Why::Silent | Why::NoQuorum => format!("{name} was not heard for an election timeout"),
                     Why::Outbid(higher) => format!("{} began the higher ballot {higher}", self.name(higher)),
                     Why::Restarted => {
-                        "this node's store is full, and its replica restarted from what is stored".to_owned()
+                        "this node's store is full, and its replica restarted from its saved state".to_owned()
                     }
                 };
                 tracing::warn!(this_node, leader, %ballot, "leader lost: {reason}");
@@ -274,11 +275,11 @@ impl Leadership {
                 tracing::info!(this_node, leader, %ballot, seconds, "quorum regained after {seconds} s: {name} leads");
             }
             Event::LeftOut(left_out, ballot) => {
-                let leads = ballot.map_or("no node".into(), |ballot| self.name(ballot));
+                let leader_name = ballot.map_or("no node".into(), |ballot| self.name(ballot));
                 tracing::warn!(
                     this_node,
                     left_out,
-                    "{left_out} more changes of the leader within a minute: {leads} leads"
+                    "{left_out} more changes of the leader within a minute: {leader_name} leads"
                 );
             }
         }
@@ -286,7 +287,7 @@ impl Leadership {
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
+#[allow(clippy::disallowed_methods, reason = "tests need an arbitrary `Instant`")]
 mod tests {
     use super::*;
     use std::sync::Arc;
@@ -298,7 +299,8 @@ mod tests {
         Ballot { round, node: node.into() }
     }
 
-    /// What node 1 logs: each view comes at a time in milliseconds since the start.
+    /// Returns the events that node 1 logs for `views`. Each view has a time in milliseconds since
+    /// the start, the followed ballot and the promised ballot.
     fn events(views: &[(u64, Option<Ballot>, Ballot)]) -> Vec<Event> {
         let start = Instant::now();
         let mut leadership = Leadership::new(Id::from(1), start);
@@ -331,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_quorum_is_told_once_and_so_is_its_return() {
+    fn a_lost_quorum_and_its_return_are_each_logged_once() {
         let own = ballot(1, 1);
         let other = ballot(1, 0);
         let back = ballot(3, 2);

@@ -1,9 +1,10 @@
-//! Puts a change of the members into words.
+//! Describes membership changes for the list of recent events.
 
 use paxos_model::replica::configuration::Role;
 use paxos_model::replica::settings::Settings;
 
-/// A sentence for each member whose role differs. The slot tells repeated changes apart.
+/// Returns a sentence for each member whose role has changed. The sentence includes the slot, to
+/// distinguish repeated changes.
 pub(crate) fn between(before: &Settings, after: &Settings) -> Vec<String> {
     let old = &before.latest().members;
     let (slot, new) = after.configurations.latest();

@@ -8,28 +8,29 @@ use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// A peer is silent if it was not heard for this long, and for some election timeouts.
+/// The minimum time without a message after which a peer counts as silent. Long election timeouts
+/// raise it.
 const SILENT_TIME: Duration = Duration::from_secs(3);
-/// How often this file looks for silent peers.
+/// How often to check for silent peers.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// When each peer was heard.
+/// Tracks when each peer was last heard from.
 pub(crate) struct PeerContact {
     node: Id,
     peers: BTreeMap<Id, Peer>,
     pub(crate) silent_time: Duration,
-    /// Since when this node hears every peer that runs.
+    /// Since when this node has expected messages from every live peer.
     hears_all_since: Option<Instant>,
-    /// When to look next.
+    /// When the next check is due.
     next: Instant,
 }
 
 #[derive(Default)]
 struct Peer {
     heard: Option<Instant>,
-    /// When it became a member, if that was after this node's start.
+    /// When the peer became a member, if that was after this node's start.
     added: Option<Instant>,
-    /// If the peer is logged as silent: since when.
+    /// When the peer fell silent, if it has been logged as silent.
     silent: Option<Instant>,
     limit: ChangeLimit,
 }
@@ -47,7 +48,8 @@ impl PeerContact {
         }
     }
 
-    /// Watches these peers from now on. A new one is not silent at once: it may not run yet.
+    /// Watches these peers from now on. A new peer does not count as silent at once, because it may
+    /// not have started yet.
     pub(crate) fn follow(&mut self, peers: impl Iterator<Item = Id>, now: Instant) {
         let mut known = std::mem::take(&mut self.peers);
         let peers = peers.filter(|peer| *peer != self.node);
@@ -55,17 +57,17 @@ impl PeerContact {
         self.peers = peers.map(|peer| (peer, known.remove(&peer).unwrap_or_else(new))).collect();
     }
 
-    /// When each peer was last heard, if ever.
+    /// Returns when each peer was last heard from. Peers that were never heard from are omitted.
     pub(crate) fn last_heard(&self) -> Vec<(Id, Instant)> {
         self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.heard?))).collect()
     }
 
-    /// The peers that should be heard, and are not.
+    /// Returns the peers that are silent although this node expects messages from them.
     pub(crate) fn missed(&self) -> Vec<Id> {
         self.peers.iter().filter_map(|(id, peer)| peer.silent.map(|_| *id)).collect()
     }
 
-    /// Notes that a message of `peer` has arrived.
+    /// Records that a message from `peer` has arrived.
     pub(crate) fn heard(&mut self, peer: Id, now: Instant) {
         let Some(known) = self.peers.get_mut(&peer) else { return };
         known.heard = Some(now);
@@ -112,12 +114,12 @@ impl PeerContact {
                 }
             }
             if let Some(left_out) = peer.limit.left_out(now) {
-                let state = if peer.silent.is_some() { "silent" } else { "heard" };
+                let state = if peer.silent.is_some() { "silent" } else { "reachable" };
                 tracing::warn!(
                     this_node,
                     peer = number,
                     left_out,
-                    "node {number} is {state}, after {left_out} more changes within a minute"
+                    "node {number} is {state}, after {left_out} more changes of its state within a minute"
                 );
             }
         }
@@ -125,7 +127,7 @@ impl PeerContact {
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
+#[allow(clippy::disallowed_methods, reason = "tests need an arbitrary `Instant`")]
 mod tests {
     use super::*;
 
@@ -139,22 +141,22 @@ mod tests {
         };
         contact.look(false, start + 60 * second);
         assert!(silent(&contact).is_empty(), "a follower cannot tell");
-        let leads = start + 100 * second;
-        contact.look(true, leads);
-        contact.heard(Id::from(1), leads + second);
-        contact.look(true, leads + 3 * second);
+        let elected_at = start + 100 * second;
+        contact.look(true, elected_at);
+        contact.heard(Id::from(1), elected_at + second);
+        contact.look(true, elected_at + 3 * second);
         assert_eq!(silent(&contact), [2_usize]);
-        contact.heard(Id::from(2), leads + 4 * second);
-        contact.heard(Id::from(7), leads + 4 * second);
+        contact.heard(Id::from(2), elected_at + 4 * second);
+        contact.heard(Id::from(7), elected_at + 4 * second);
         assert!(silent(&contact).is_empty());
-        contact.look(true, leads + 5 * second);
+        contact.look(true, elected_at + 5 * second);
         assert_eq!(silent(&contact), [1_usize]);
-        contact.follow([0, 1, 3].map(Id::from).into_iter(), leads + 5 * second);
-        contact.look(true, leads + 7 * second);
+        contact.follow([0, 1, 3].map(Id::from).into_iter(), elected_at + 5 * second);
+        contact.look(true, elected_at + 7 * second);
         assert_eq!(silent(&contact), [1_usize], "node 3 is new");
-        contact.look(true, leads + 8 * second);
+        contact.look(true, elected_at + 8 * second);
         assert_eq!(silent(&contact), [1_usize, 3]);
-        contact.look(false, leads + 9 * second);
+        contact.look(false, elected_at + 9 * second);
         assert!(silent(&contact).is_empty());
     }
 }

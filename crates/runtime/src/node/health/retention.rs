@@ -1,24 +1,26 @@
-//! The history that the operator has asked to keep, and whether this node had to drop some of it.
+//! Tracks the history that the operator has asked to keep, and whether this node had to drop part
+//! of it.
 
 use crate::telemetry::log_throttle;
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, Instant};
 
-/// A loss is reported until the retention has passed over it, and at most for this time.
+/// A loss is reported until the dropped revisions are older than the retention, but at most for
+/// this time.
 const REPORT_TIME: Duration = Duration::from_secs(86_400);
 
-/// A compaction that has dropped revisions within the retention.
+/// A compaction that dropped revisions which the retention should have kept.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RetentionLoss {
     /// The newest revision that was dropped.
     pub revision: i64,
-    /// Otherwise the node lacked space in its store.
+    /// True if the node lacked memory, false if it lacked disk space.
     pub lacked_memory: bool,
 }
 
 impl RetentionLoss {
-    /// What has happened, for the log and the doctor.
+    /// Describes the loss for the log and for `kv doctor`.
     pub fn describe(self) -> String {
         let limit = if self.lacked_memory { "its share of the memory quota" } else { "the store or its disk" };
         format!("the revisions up to {} were compacted early: the history did not fit into {limit}", self.revision)
@@ -37,7 +39,8 @@ impl Retained {
         self.oldest.is_some_and(|oldest| oldest <= revision)
     }
 
-    /// Notes a compaction for lack of memory or space. It is a loss if the retention covers it.
+    /// Records a compaction forced by lack of memory or space. It is a loss if it dropped a
+    /// revision that the retention covers.
     pub(crate) fn note_trim(&mut self, trim: RetentionLoss, now: Instant) {
         if self.covers(trim.revision) {
             self.loss = Some((now, trim));
@@ -58,12 +61,13 @@ mod tests {
     fn a_loss_is_reported_only_while_the_retention_covers_it() {
         let now = crate::node::driver::timers::now();
         let trim = RetentionLoss { revision: 5, lacked_memory: true };
-        for (then, later, wanted) in [(None, 5, None), (Some(6), 5, None), (Some(5), 5, Some(trim)), (Some(5), 6, None)]
+        for (oldest_at_trim, oldest_later, expected) in
+            [(None, 5, None), (Some(6), 5, None), (Some(5), 5, Some(trim)), (Some(5), 6, None)]
         {
-            let mut retained = Retained { oldest: then, loss: None };
+            let mut retained = Retained { oldest: oldest_at_trim, loss: None };
             retained.note_trim(trim, now);
-            retained.oldest = Some(later);
-            assert_eq!([now, now + REPORT_TIME].map(|at| retained.loss(at)), [wanted, None]);
+            retained.oldest = Some(oldest_later);
+            assert_eq!([now, now + REPORT_TIME].map(|at| retained.loss(at)), [expected, None]);
         }
     }
 }

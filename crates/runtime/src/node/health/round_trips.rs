@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 /// timed proposal or its vote is presumably lost, or this node has lost the leadership.
 const GIVE_UP: Duration = Duration::from_secs(10);
 
-/// One proposal at a time to each peer.
+/// Times round trips to the peers. At most one proposal per peer is timed at once.
 pub(crate) struct RoundTrips {
     node: Id,
     vitals: Arc<Vitals>,
@@ -29,7 +29,8 @@ pub(crate) struct RoundTrips {
 struct Measured {
     /// The proposal whose vote is awaited, and when it was sent.
     awaited: Option<(Ballot, Slot, Instant)>,
-    /// The latest round of heartbeats. Its repetitions cannot be timed.
+    /// The ballot and number of the latest heartbeat round. Repeats of a round cannot be timed,
+    /// because their acknowledgements are identical.
     last_round: (Ballot, u64),
     awaited_round: Option<((Ballot, u64), Instant)>,
     seconds: Option<Histogram>,
@@ -40,14 +41,17 @@ impl RoundTrips {
         RoundTrips { node, vitals, peers: Mutex::default() }
     }
 
-    /// Begins to measure if `message`, which leaves for `peer`, is a proposal or a heartbeat.
+    /// Starts a measurement if `message`, which is being sent to `peer`, is a proposal or a
+    /// heartbeat.
     pub(crate) fn sent<M: Hosted>(&self, peer: Id, message: &MessageOf<M>, now: Instant) {
         let (Message::Accept { ballot, .. } | Message::Heartbeat { ballot, .. }) = *message else { return };
         let mut peers = self.peers.lock();
         let measured = peers.entry(peer).or_default();
         match *message {
             Message::Accept { slot, .. }
-                if measured.awaited.is_none_or(|(of, _, sent)| of != ballot || now >= sent + GIVE_UP) =>
+                if measured
+                    .awaited
+                    .is_none_or(|(awaited_ballot, _, sent)| awaited_ballot != ballot || now >= sent + GIVE_UP) =>
             {
                 measured.awaited = Some((ballot, slot, now));
             }
@@ -65,7 +69,9 @@ impl RoundTrips {
         let mut peers = self.peers.lock();
         let Some(measured) = peers.get_mut(&peer) else { return };
         if let Message::Accepted { slot, .. } = *message
-            && let Some((.., sent)) = measured.awaited.take_if(|(b, s, _)| (*b, *s) == (ballot, slot))
+            && let Some((.., sent)) = measured
+                .awaited
+                .take_if(|(awaited_ballot, awaited_slot, _)| (*awaited_ballot, *awaited_slot) == (ballot, slot))
         {
             measured.seconds.get_or_insert_with(|| self.histogram(peer)).record(now.saturating_duration_since(sent));
             self.vitals.note_round_trip(peer, Trip::Vote, sent, now);

@@ -1,5 +1,5 @@
-//! What a node measures about itself for operators: its syncs, its contact with peers, and recent
-//! events. No guarantee depends on it. It can be read while the loop or the disk hangs.
+//! A node's health measurements for operators: sync times, contact with peers, and recent events.
+//! No guarantee depends on them. They can be read even while the loop or the disk hangs.
 
 use super::retention::Retained;
 pub use super::retention::RetentionLoss;
@@ -25,36 +25,40 @@ use tokio::sync::watch;
 pub const SLOW_SYNC: Duration = Duration::from_millis(50);
 /// A node lags if it has not applied what the leader had decided this long ago.
 pub const LAG_TIME: Duration = Duration::from_secs(3);
-/// A median is that of so many of the latest samples, none of them older than [`SAMPLE_AGE_MAX`].
+/// The minimum number of samples for a median. Samples older than [`SAMPLE_AGE_MAX`] do not count.
 const SAMPLES_MIN: usize = 3;
+/// The number of latest samples that are kept.
 const SAMPLES_MAX: usize = 9;
 const SAMPLE_AGE_MAX: Duration = Duration::from_secs(30);
-/// A probe that has run for this long counts before it ends.
+/// A disk probe that has run for this long is reported as a slow sync before it ends.
 const PROBE_HANGS: Duration = Duration::from_millis(800);
-/// The same for a commit, which may write a whole snapshot.
+/// A commit that has run for this long is reported as a slow sync before it ends. The limit is
+/// higher than for a probe, because a commit may write a whole snapshot.
 const COMMIT_HANGS: Duration = Duration::from_secs(5);
 /// A disk that has had too few syncs in this time is probed.
 const PROBE_AFTER: Duration = Duration::from_secs(2);
-/// On a busier link, a round trip shows the queues rather than the distance.
+/// The highest utilization at which a round trip shows the distance rather than the queues.
 const UTILIZATION_MAX: f64 = 0.5;
 const EVENTS_MAX: usize = 32;
 
-/// The measurements of one node.
+/// The health measurements of one node.
 #[derive(Default)]
 pub struct Vitals {
     measured: Mutex<Measured>,
-    /// Each request reads these two several times, so reading them must take no lock.
+    /// Every request reads this field and the next several times, so reading them must not take a
+    /// lock.
     request_constraints: AtomicCell<RequestConstraints>,
     timeouts: AtomicCell<Timeouts>,
     /// When the node last knew a leader.
     pub leader_known_at: AtomicCell<Option<Instant>>,
-    /// For one task. The status changes with every request, and would wake it each time.
+    /// Wakes a single task when the leader or the ballot changes. Watching the status instead would
+    /// wake that task on every request.
     pub leader_changed: tokio::sync::Notify,
-    /// Why the node takes no snapshot.
+    /// Why the node cannot take a snapshot, if it cannot.
     pub no_snapshot: watch::Sender<Option<NoSnapshot>>,
     /// The slot at which this node, as the leader, has found that no quorum has the same state.
     pub disagreement: AtomicCell<Option<Slot>>,
-    /// The peers that this node should hear, and does not.
+    /// The peers that are silent although this node expects messages from them.
     pub missed: watch::Sender<Vec<Id>>,
     pub operations: OperationCounts,
     pub write_queues: WriteQueues,
@@ -62,15 +66,17 @@ pub struct Vitals {
     pub(crate) is_registering: watch::Sender<bool>,
 }
 
+/// The measurements that [`Vitals`] keeps behind its lock.
 #[derive(Default)]
 struct Measured {
     syncs: Samples,
     committing_since: Option<Instant>,
-    /// When the probe began, and how many syncs it has begun.
+    /// When the running disk probe began, and how many syncs it has started.
     probing: Option<(Instant, u32)>,
     failed_probe: Option<(Instant, String)>,
-    /// What the last scrub has found.
+    /// The damage that the last scrub found, if any.
     damage: Option<String>,
+    /// Whether the data directory has the subdirectory `damaged`.
     has_files_aside: bool,
     retained: Retained,
     links: BTreeMap<Id, LinkReading>,
@@ -79,19 +85,19 @@ struct Measured {
     space: Option<(Usage, Option<Room>)>,
     round_trips: BTreeMap<(Id, Trip), Samples>,
     of_loop: OfLoop,
-    /// The first undecided slot, from [`LAG_TIME`] ago up to now.
+    /// Samples of the first undecided slot, from [`LAG_TIME`] ago up to now.
     decided: VecDeque<(Instant, Slot)>,
     events: VecDeque<(Instant, EventKind, String)>,
 }
 
-/// What a peer answers. Only a vote needs its disk.
+/// The kind of answer that ends a round trip. Only a vote waits for the peer's disk.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Trip {
     Vote,
     Heartbeat,
 }
 
-/// What only the node loop knows.
+/// The measurements that only the node loop can provide.
 #[derive(Default)]
 pub(crate) struct OfLoop {
     pub(crate) heard: Vec<(Id, Instant)>,
@@ -101,7 +107,7 @@ pub(crate) struct OfLoop {
     pub(crate) votes: Vec<(Slot, Ballot)>,
 }
 
-/// The latest durations, each with its end.
+/// The latest durations, each with its end time, newest first.
 #[derive(Default)]
 struct Samples(VecDeque<(Instant, Duration)>);
 
@@ -129,20 +135,21 @@ pub struct Reading {
     pub retention_loss: Option<RetentionLoss>,
     pub resend_ms: f64,
     pub peers: Vec<Contact>,
-    /// Unlike `peers`, it has followers that have exchanged only probes.
+    /// The round trip to each peer. Unlike `peers`, this includes followers with which this node
+    /// has exchanged only probes.
     pub distances_ms: Vec<(u64, f64)>,
     pub decided_earlier: Slot,
     pub votes: Vec<(Slot, String)>,
     pub events: Vec<Event>,
 }
 
-/// A peer that was heard since this node started.
+/// A peer that this node has heard from since it started.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Contact {
     pub node: u64,
     pub heard_ms_ago: u64,
-    /// Followers are silent towards each other.
+    /// Whether nothing has arrived from the peer recently. That is normal between two followers.
     pub silent: bool,
     pub round_trip_ms: Option<f64>,
     pub heartbeat_ms: Option<f64>,
@@ -154,15 +161,15 @@ pub struct Contact {
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LinkReading {
-    /// It includes the time in queues, but no sync.
+    /// The round-trip time. It includes queueing delay, but no sync.
     pub round_trip_ms: f64,
     /// The estimated bandwidth. It is the link's capacity while the link is busy.
     pub bytes_per_second: u64,
-    /// The part of the last seconds in which a large message was arriving, from 0 to 1.
+    /// The fraction of the last few seconds during which a large message was arriving, from 0 to 1.
     pub utilization: f64,
 }
 
-/// All nodes have the same text for the same event.
+/// A recent event in the cluster. All nodes use the same text for the same event.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Event {
     pub ms_ago: u64,
@@ -175,7 +182,7 @@ pub struct Event {
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum EventKind {
     Elected,
-    /// A planned hand-over is no loss.
+    /// The leader was lost. A planned handover does not count.
     LeaderLost {
         ballot: String,
     },
@@ -183,12 +190,13 @@ pub enum EventKind {
     Other,
 }
 
-/// Rounded to microseconds.
+/// Converts `time` to milliseconds, with a precision of one microsecond.
 pub const fn in_ms(time: Duration) -> f64 {
     time.as_micros() as f64 / 1000.0
 }
 
 impl Vitals {
+    /// Runs `commit`, and records its duration as a sync time.
     pub(crate) fn time_commit<T>(&self, commit: impl FnOnce() -> T) -> T {
         let begin = *self.measured.lock().committing_since.insert(now());
         let result = commit();
@@ -198,7 +206,8 @@ impl Vitals {
         result
     }
 
-    /// Measures an idle disk by syncs of a file without a name in `directory`. It blocks.
+    /// Measures the sync time of an idle disk, by syncing an unnamed file in `directory`. This
+    /// blocks.
     pub fn probe_if_idle(&self, directory: &Path) {
         let start = now();
         {
@@ -226,14 +235,15 @@ impl Vitals {
             Ok(())
         });
         let mut measured = self.measured.lock();
-        (measured.probing, measured.failed_probe) = (None, probed.err().map(|error| (now(), error.to_string())));
+        measured.probing = None;
+        measured.failed_probe = probed.err().map(|error| (now(), error.to_string()));
     }
 
     pub(crate) fn set_intake(&self, request_constraints: RequestConstraints) {
         self.request_constraints.store(request_constraints);
     }
 
-    /// It is as new as the answers that have left.
+    /// Returns the request constraints. They are at least as recent as every answer that was sent.
     pub fn request_constraints(&self) -> RequestConstraints {
         self.request_constraints.load()
     }
@@ -243,12 +253,12 @@ impl Vitals {
         self.measured.lock().links = links;
     }
 
-    /// The timeouts in force, as of the last resend tick.
+    /// Returns the timeouts as of the last resend tick.
     pub fn timeouts(&self) -> Timeouts {
         self.timeouts.load()
     }
 
-    /// Waits until the node has registered its store, or has failed to at the first attempt.
+    /// Waits until the node has registered its disk ID, or its first attempt has failed.
     pub async fn until_registered(&self) {
         let _ = self.is_registering.subscribe().wait_for(|is_registering| !is_registering).await;
     }
@@ -257,7 +267,7 @@ impl Vitals {
         self.measured.lock().is_too_full_to_vote = is_too_full;
     }
 
-    /// Whether the node has learned more than its disk could take at the last probe.
+    /// Whether the last probe found that the node's unsaved state does not fit on its disk.
     pub fn is_too_full_to_vote(&self) -> bool {
         self.measured.lock().is_too_full_to_vote
     }
@@ -268,7 +278,7 @@ impl Vitals {
         full.extend(is_full.then_some(learner));
     }
 
-    /// Whether `learner` has last reported that it has no space for values.
+    /// Whether the latest report from `learner` said that it has no space for values.
     pub(crate) fn is_full_learner(&self, learner: Id) -> bool {
         self.measured.lock().full_learners.contains(&learner)
     }
@@ -277,12 +287,12 @@ impl Vitals {
         self.measured.lock().space = Some((usage, room));
     }
 
-    /// How full the store is, and the space that it holds back, if it does.
+    /// Returns how full the store is, and its free and reserved space if it reserves any.
     pub fn space(&self) -> (Usage, Option<Room>) {
         self.measured.lock().space.unwrap_or((Usage { used: 0, limit: u64::MAX }, None))
     }
 
-    /// Says which is the `oldest` revision that the operator has asked to keep, if any.
+    /// Sets the `oldest` revision that the operator has asked to keep, if any.
     pub(crate) fn set_retention(&self, oldest: Option<i64>) {
         self.measured.lock().retained.oldest = oldest;
     }
@@ -300,12 +310,12 @@ impl Vitals {
         self.measured.lock().has_files_aside = exist;
     }
 
-    /// Returns what the scrub before had found.
+    /// Records the result of a scrub, and returns the result of the previous scrub.
     pub(crate) fn set_damage(&self, damage: Option<String>) -> Option<String> {
         std::mem::replace(&mut self.measured.lock().damage, damage)
     }
 
-    /// When the latest sync ended, or now if one hangs.
+    /// Returns when the latest sync ended, or the current time if a sync hangs.
     pub(crate) fn last_sync(&self) -> Option<Instant> {
         let measured = self.measured.lock();
         let now = now();
@@ -316,7 +326,7 @@ impl Vitals {
         self.measured.lock().round_trips.entry((peer, trip)).or_default().add(sent, now);
     }
 
-    /// The latest round trip of a proposal or a heartbeat to `peer`, however old.
+    /// Returns the latest round trip of a proposal or a heartbeat to `peer`, however old it is.
     pub(crate) fn last_round_trip(&self, peer: Id) -> Option<Duration> {
         let measured = self.measured.lock();
         let latest = |trip| measured.round_trips.get(&(peer, trip))?.0.front().copied();
@@ -339,11 +349,12 @@ impl Vitals {
         measured.of_loop = of_loop;
     }
 
+    /// Returns the current measurements.
     pub fn read(&self) -> Reading {
         let measured = self.measured.lock();
         let now = now();
         let ms_ago = |at: Instant| now.saturating_duration_since(at).as_millis() as u64;
-        let trip_ms = |of| measured.round_trips.get(&of)?.median(SAMPLE_AGE_MAX, now).map(in_ms);
+        let trip_ms = |key| measured.round_trips.get(&key)?.median(SAMPLE_AGE_MAX, now).map(in_ms);
         let contact = |(peer, heard): &(Id, Instant)| Contact {
             node: usize::from(*peer) as u64,
             heard_ms_ago: ms_ago(*heard),
@@ -352,7 +363,7 @@ impl Vitals {
             heartbeat_ms: trip_ms((*peer, Trip::Heartbeat)),
             link: measured.links.get(peer).copied(),
         };
-        let unqueued =
+        let uncongested_links =
             measured.links.iter().filter(|(_, it)| it.round_trip_ms > 0.0 && it.utilization <= UTILIZATION_MAX);
         let earlier = measured.decided.front().filter(|(at, _)| *at + LAG_TIME <= now);
         Reading {
@@ -363,7 +374,9 @@ impl Vitals {
             disk_error: measured.failed_probe.as_ref().map(|(_, why)| why.clone()),
             resend_ms: in_ms(measured.of_loop.resend),
             peers: measured.of_loop.heard.iter().map(contact).collect(),
-            distances_ms: unqueued.map(|(peer, link)| (usize::from(*peer) as u64, link.round_trip_ms)).collect(),
+            distances_ms: uncongested_links
+                .map(|(peer, link)| (usize::from(*peer) as u64, link.round_trip_ms))
+                .collect(),
             decided_earlier: earlier.map_or(0, |(_, slot)| *slot),
             votes: measured.of_loop.votes.iter().map(|(slot, ballot)| (*slot, ballot.to_string())).collect(),
             events: measured
@@ -376,7 +389,7 @@ impl Vitals {
 }
 
 impl Measured {
-    /// How long a sync takes at least, if one is overdue.
+    /// If a sync is overdue, returns a lower bound on its duration.
     fn hanging(&self, now: Instant) -> Option<Duration> {
         let overdue = |since, limit| Some(now.saturating_duration_since(since)).filter(|time| *time >= limit);
         let probe = self.probing.and_then(|(since, syncs)| Some(overdue(since, PROBE_HANGS)? / syncs));

@@ -1,9 +1,9 @@
-//! Publishes the applied state, for everybody who reads it outside the node loop.
+//! Publishes the applied state to readers outside the node loop.
 //!
 //! A published state shares its memory with the replica's. While it exists, each write must copy
-//! the paths of the trees that it changes. So the loop publishes only for subscribers, at most once
-//! an iteration, and only if the state has changed. It withdraws a state that is out of date and
-//! has no subscriber. A state that is still current stays, and is read without waking the loop.
+//! the tree paths that it changes. So the loop publishes only for subscribers, at most once per
+//! iteration, and only if the state has changed. It withdraws a state that is out of date and has
+//! no subscriber. A state that is still current stays, and can be read without waking the loop.
 //!
 //! # Invariants
 //!
@@ -24,7 +24,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 enum Published<M: Hosted> {
-    /// The loop must be woken to publish a state.
+    /// No state is published. A subscriber must wake the loop to get one.
     Nothing,
     State(Arc<Executor<M>>),
     /// The loop has ended.
@@ -55,9 +55,8 @@ pub struct AppliedStates<M: Hosted> {
 }
 
 impl<M: Hosted> AppliedStates<M> {
-    /// The first call returns the present state. Each later call waits for another state, and
-    /// returns the latest. Fails once the loop has ended. No state is lost if the future is
-    /// dropped.
+    /// Returns the current state on the first call. Each later call waits for a change, and returns
+    /// the latest state. Fails once the loop has ended. No state is lost if the future is dropped.
     pub async fn next(&mut self) -> Result<Arc<Executor<M>>, Overloaded> {
         while !matches!(*self.published.borrow(), Published::Closed) && self.published.changed().await.is_ok() {
             match &*self.published.borrow_and_update() {
@@ -83,7 +82,7 @@ impl<M: Hosted> StatePublisher<M> {
         StatePublisher { channel, slot: None }
     }
 
-    /// Makes sure that the channel has no state but `state`, and has that if anybody subscribes.
+    /// Publishes `state` if there are subscribers. Otherwise withdraws an outdated state.
     pub(crate) fn update(&mut self, state: &Executor<M>) {
         if self.slot == Some(state.applied) {
             return;
@@ -126,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_is_kept_only_while_it_is_current_and_made_only_for_a_subscriber() {
+    fn a_state_is_published_only_for_a_subscriber_and_kept_only_while_it_is_current() {
         let mut publisher = StatePublisher::new(Notifier::default());
         publisher.update(&at(1));
         let mut states = publisher.channel.subscribe();

@@ -1,11 +1,12 @@
-//! Read barriers: a barrier finds out how new a state must be to answer a read.
+//! Read barriers, which determine how recent a state must be to answer a read.
 //!
-//! It passes once this node has applied everything that the read must see, and reports the first
-//! slot that was not applied then. Any applied state that has reached this slot may answer the
-//! read.
+//! A barrier passes once this node has applied everything that the read must see. It returns the
+//! first slot that was unapplied at that moment. Any applied state that has reached this slot may
+//! answer the read.
 //!
-//! The replica's requests are released, and each of its reads has a query. So a barrier travels as
-//! a read of [`Hosted::probe`], the machine's cheapest query. Its answer ends in this file.
+//! The replica's `Request` type is released and cannot grow, and each of its reads needs a query.
+//! So a barrier is sent as a read of [`Hosted::probe`], the machine's cheapest query, and the
+//! query's answer is discarded.
 
 use super::pending_requests::{ClientAnswer, Overloaded};
 use crate::machine::Hosted;
@@ -19,7 +20,8 @@ use paxos_model::replica::message::{Outcome, Refusal, Request};
 pub enum Consistency {
     /// Every write that was answered before the read began. This needs a quorum.
     Linearizable,
-    /// What this node has applied. It may be stale, but is never older than an earlier read here.
+    /// Whatever this node has applied. That may be stale, but is never older than what an earlier
+    /// read at this node saw.
     Local,
 }
 
@@ -28,7 +30,7 @@ pub enum Consistency {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BarrierError {
     Refused(Refusal),
-    /// The store has no room for what the replica must save before its first read.
+    /// The store has no space for the state that the replica must save before its first read.
     Full,
     /// The replica restarted, the node stopped, or the disk hangs.
     Interrupted,
@@ -52,7 +54,8 @@ impl<M: Hosted> NodeHandle<M> {
                 Ok(ClientAnswer::Outcome(Outcome::Answer { applied, .. })) => Ok(applied),
                 Ok(ClientAnswer::Outcome(Outcome::Refused(refusal))) => Err(BarrierError::Refused(refusal)),
                 Ok(ClientAnswer::Full) => Err(BarrierError::Full),
-                // The replica ends only writes as done or unknown.
+                // `Done` and `Unknown` cannot occur, because the replica reports them only for
+                // writes.
                 Ok(ClientAnswer::Outcome(Outcome::Done(_) | Outcome::Unknown(_)) | ClientAnswer::Interrupted)
                 | Err(_) => Err(BarrierError::Interrupted),
             }
@@ -68,7 +71,7 @@ mod tests {
     use paxos_model::kv::Answer;
 
     #[test]
-    fn a_barrier_asks_for_its_consistency_and_ends_with_a_slot_or_a_reason() {
+    fn a_barrier_requests_its_consistency_and_returns_a_slot_or_an_error() {
         let node = FakeLoop::default();
         let passed = ClientAnswer::Outcome(Outcome::Answer { applied: 7, answer: Answer::Keys(Vec::new()) });
         let refused = ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline));

@@ -1,8 +1,9 @@
-//! Carries delegated renewals to the leader, and their outcomes back. The rules are those of
+//! Sends delegated lease renewals to the leader, and returns their outcomes. The rules are in
 //! [`paxos_model::mvcc::delegation`].
 //!
-//! Both frames overtake the messages that are queued for the peer, which may be the very backlog
-//! that they are to avoid. To the leader's replica, a delegation is a client's request.
+//! The request and the outcome both overtake the messages queued for the peer, because that queue
+//! may be the very backlog that delegation avoids. The leader's replica sees a delegation as a
+//! client request.
 
 use super::pending_requests::ClientAnswer;
 use crate::machine::Hosted;
@@ -18,23 +19,25 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// How long an outcome may take on fast links and disks.
+/// The timeout of a delegation on fast links and disks.
 const TIMEOUT_MS: u32 = 3000;
 
-/// An operation's ID in its client's session, and the number below which that is acknowledged.
+/// An operation's ID in its client's session, and the sequence number below which the client has
+/// acknowledged all replies.
 type InSession = Option<(OperationId, u64)>;
 
 type Waiting<R> = Delegations<oneshot::Sender<Option<R>>>;
 
+/// Sends delegations, and tracks those that await an outcome.
 pub(crate) struct Delegator<M: Hosted> {
-    /// It is weak because a handle may outlive its node, whose connections must close.
+    /// A weak reference, because a handle may outlive its node, whose connections must then close.
     peers: Weak<dyn Peers<M>>,
     waiting: Mutex<Waiting<M::Reply>>,
-    /// From the latest outcome.
+    /// How far the leader had applied the log, according to the latest outcome.
     leader_applied: AtomicU64,
 }
 
-/// Ends a delegation whose waiter has given up.
+/// Removes a pending delegation when its future completes or is dropped.
 struct EndOnDrop<'a, M: Hosted>(&'a Delegator<M>, Ticket);
 
 impl<M: Hosted> Drop for EndOnDrop<'_, M> {
@@ -56,14 +59,14 @@ impl<M: Hosted> Delegator<M> {
 }
 
 impl<M: Hosted> NodeHandle<M> {
-    /// Whether this node has yet to apply what its leader had when it sent the latest outcome.
+    /// Whether this node has applied less than its leader had when it sent the latest outcome.
     #[doc(hidden)]
     pub fn is_behind_leader(&self) -> bool {
         self.status.borrow().applied < self.delegator.leader_applied.load(Relaxed)
     }
 
-    /// Sends `command` to `leader`. Returns `None` if nothing was sent, as to an older release.
-    /// The future gives `None` if the outcome is unknown.
+    /// Sends `command` to `leader`. Returns `None` if nothing was sent, for example because the
+    /// leader runs an older release. The future returns `None` if the outcome is unknown.
     #[doc(hidden)]
     pub fn delegate(
         &self,
@@ -97,6 +100,7 @@ impl<M: Hosted> NodeHandle<M> {
         }
     }
 
+    /// Submits a delegated `request` at this node, and sends the outcome to `origin`.
     fn perform_for(&self, origin: Id, ticket: Ticket, request: crate::RequestOf<M>) {
         // The loop's queues bound the number of tasks.
         let Ok(answer) = self.request(request, self.timeouts().extend_ms(TIMEOUT_MS)) else {

@@ -1,4 +1,5 @@
-//! Client requests outside the node loop: who waits for an answer, and the state that reads see.
+//! The handling of client requests outside the node loop: the table of waiting clients, read
+//! barriers, delegation, and the published state.
 
 pub(crate) mod applied_state;
 pub(crate) mod barrier;

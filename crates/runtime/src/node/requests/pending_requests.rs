@@ -1,4 +1,4 @@
-//! The clients that wait for an answer of this node.
+//! The table of client requests that wait for an answer from this node.
 //!
 //! Every request is answered exactly once:
 //!
@@ -8,7 +8,7 @@
 //! - by this table when the replica restarts from a full store, or when the node stops.
 //!
 //! A request is first *queued* for the loop and then *admitted* to the replica. If a request ends
-//! before it was admitted, it was certainly not carried out. After that, only the replica can tell,
+//! before it was admitted, it was certainly not executed. After admission, only the replica knows,
 //! so the client is told that the outcome is unknown.
 
 use super::waiter::{Waiter, WriteQueues};
@@ -34,25 +34,29 @@ const QUEUED_BYTES: usize = 64 << 20;
 /// Admission pauses while admitted, unanswered writes take at least this many bytes, however fast
 /// the links are. Further writes stay queued.
 const ADMITTED_BYTES: usize = 32 << 20;
-/// The node is overloaded while it has refused so many more writes than it has admitted.
+/// The node counts as overloaded while its recent refusals exceed its admissions by at least this
+/// number.
 const OVERLOAD_REFUSALS: usize = 16;
-/// How long a write may then wait for admission.
+/// How long a write may wait for admission while the node is overloaded.
 const OVERLOAD_TIME: Duration = Duration::from_secs(2);
-/// It is also overloaded if writes wait this long in a queue that grows. Large writes have long
-/// deadlines, so their refusals would begin only when the queue outlasts the overload by far.
+/// The node also counts as overloaded if writes wait this long in a growing queue. Large writes
+/// have long deadlines, so by the time they were refused, the queue would last far longer than the
+/// overload.
 const STANDING_TIME: Duration = Duration::from_secs(8);
-/// A write whose [`Waiter`] has given up is admitted only within this time.
+/// A write whose client has given up is admitted only if it has been queued for less than this
+/// time.
 const ABANDONED_TIME: Duration = Duration::from_millis(500);
-/// A larger request is never urgent.
+/// The maximum size of an urgent request.
 const URGENT_BYTES: usize = 64 << 10;
 
-/// For how many refusals or admissions a write counts. Large writes are few, so their number alone
-/// would show the beginning and the end of an overload too late.
+/// Returns how many refusals or admissions a write of `bytes` bytes counts as. Large writes are
+/// few, so counting each only once would detect the start and the end of an overload too late.
 fn weight(bytes: usize) -> usize {
     (bytes / URGENT_BYTES).clamp(1, OVERLOAD_REFUSALS / 2)
 }
 
-/// Whether `request` is admitted even under overload: a read, a renewal, or an act of an operator.
+/// Whether `request` is admitted even under overload: a read, a lease renewal, or an administrative
+/// operation.
 pub fn is_urgent<M: Hosted>(request: &RequestOf<M>) -> bool {
     let is_ordinary = matches!(request, Request::Write { act: Act::Apply(command), .. } if !M::is_urgent(command));
     !is_ordinary && sizes::of_request::<M>(request) <= URGENT_BYTES
@@ -63,14 +67,14 @@ pub fn is_urgent<M: Hosted>(request: &RequestOf<M>) -> bool {
 pub enum ClientAnswer<M: Hosted = Kv> {
     /// The outcome that the replica reports.
     Outcome(OutcomeOf<M>),
-    /// The request brings values, and the store has no room for them. It was not carried out.
+    /// The request writes values for which the store has no space. It was not executed.
     Full,
     /// The outcome is unknown, as if the connection had broken: the replica restarted, the node
     /// stopped, or the disk hangs.
     Interrupted,
 }
 
-/// The loop's queue is full, or the node has stopped. The request was not carried out.
+/// The loop's queue is full, or the node has stopped. The request was not executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Overloaded;
 
@@ -79,32 +83,43 @@ pub struct Overloaded;
 pub(crate) struct Admitted {
     pub(crate) writes: usize,
     pub(crate) bytes: usize,
-    /// The size of the largest that was admitted since the last such one ended.
+    /// The size of the largest write admitted since the previous largest one ended.
     pub(crate) largest: usize,
 }
 
+/// A request that has not been answered yet.
 #[derive(Debug)]
 struct Pending<M: Hosted> {
     client: oneshot::Sender<ClientAnswer<M>>,
     deadline: Instant,
-    /// `None` for an urgent request.
+    /// When the request began to wait. `None` for an urgent request.
     queued_at: Option<Instant>,
     bytes: usize,
     waiter: Waiter,
-    /// Whether it has waited long for its admission.
+    /// Whether the request waited at least [`ABANDONED_TIME`] for its admission.
     was_held: bool,
-    /// When the replica was given the request. Without that, it was certainly not carried out.
+    /// When the request was passed to the replica. If `None`, it was certainly not executed.
     admitted_at: Option<Instant>,
 }
 
 /// The requests that are not answered yet, by their numbers.
 #[derive(Debug)]
-pub struct PendingRequests<M: Hosted = Kv>(Mutex<Table<M>>, Gauge);
+pub struct PendingRequests<M: Hosted = Kv> {
+    table: Mutex<Table<M>>,
+    memory: Gauge,
+}
 
 impl<M: Hosted> Default for PendingRequests<M> {
     fn default() -> Self {
         PendingRequests::new(Gauge::default())
     }
+}
+
+/// An admitted write. Writes are ordered by size, and then by number.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct LargestWrite {
+    bytes: usize,
+    number: u64,
 }
 
 #[derive(Debug, Default)]
@@ -118,29 +133,32 @@ struct Table<M: Hosted> {
     /// memory until the loop takes them out.
     answered_in_queue: BTreeMap<u64, usize>,
     queued_bytes: usize,
-    /// These two leave out urgent requests.
+    /// The size of the admitted, unanswered writes. This field and the next exclude urgent
+    /// requests.
     admitted_bytes: usize,
     admitted_writes: usize,
-    /// The size and the number of the largest write that was admitted since the last such one
-    /// ended.
-    largest: (usize, u64),
-    /// By how many the writes that waited too long have lately outnumbered the admitted ones.
+    /// The largest write admitted since the previous largest one ended.
+    largest: LargestWrite,
+    /// Recent writes that timed out in the queue, minus those admitted.
     refusals: usize,
-    /// The queued bytes when writes began to wait for longer than [`OVERLOAD_TIME`].
+    /// The size of the queue when writes began to wait for longer than [`OVERLOAD_TIME`].
     standing_bytes: Option<usize>,
-    /// The most bytes that were queued since then, and when.
+    /// The peak size of the queue since then, and when it was reached.
     longest: Option<(usize, Instant)>,
-    /// What a request takes while the cluster has no backlog.
+    /// The expected duration of a request when the cluster has no backlog.
     request_time: Duration,
-    /// Whether a write that is not urgent was done since the last tick.
+    /// Whether a non-urgent write has completed since the last tick.
     has_written: bool,
-    /// These two are those of [`WriteQueues`] at the last tick.
+    /// When this node's requests last advanced: see
+    /// [`SlidingDeadline`](super::waiter::SlidingDeadline).
     advanced_at: Option<Instant>,
+    /// The bytes in the [`WriteQueues`] at the last tick.
     outside_bytes: usize,
     closed: bool,
 }
 
 impl<M: Hosted> Pending<M> {
+    /// Returns when the table must answer the request itself.
     fn due(&self) -> Instant {
         if self.admitted_at.is_some() { self.deadline + GRACE } else { self.deadline }
     }
@@ -149,7 +167,7 @@ impl<M: Hosted> Pending<M> {
         self.waiter != Waiter::Detached && self.client.is_closed()
     }
 
-    /// What it counts against the budget while it is admitted.
+    /// Returns the bytes that the request counts against the budget while it is admitted.
     fn cost(&self) -> usize {
         self.queued_at.map_or(0, |_| self.bytes)
     }
@@ -161,11 +179,13 @@ impl<M: Hosted> Table<M> {
         self.refusals = (self.refusals + count).min(2 * (OVERLOAD_REFUSALS + self.admitted_writes));
     }
 
-    /// A write is admitted after it has `waited`. The queue of a burst shrinks, and that of clients
-    /// who wait for their answers stays as it is. Only an overload doubles it, and goes on.
+    /// Detects an overload from the time that a newly admitted write has `waited`. After a burst,
+    /// the queue shrinks. With clients that wait for each answer, it keeps its size. Only under
+    /// overload does it double and keep growing.
     fn note_wait(&mut self, waited: Duration, queued_bytes: usize, now: Instant) {
         self.longest.take_if(|(bytes, _)| queued_bytes >= *bytes || waited <= OVERLOAD_TIME);
-        let is_growing = now < self.longest.get_or_insert((queued_bytes, now)).1 + OVERLOAD_TIME;
+        let (_, peak_at) = *self.longest.get_or_insert((queued_bytes, now));
+        let is_growing = now < peak_at + OVERLOAD_TIME;
         self.standing_bytes = self.standing_bytes.or(Some(queued_bytes)).filter(|_| waited > OVERLOAD_TIME);
         if is_growing
             && waited > STANDING_TIME.max(self.request_time)
@@ -176,24 +196,26 @@ impl<M: Hosted> Table<M> {
     }
 
     /// See [`PendingRequests::extend`].
-    fn extend(&mut self, number: u64, now: Instant, once: Option<Duration>) -> Option<Duration> {
+    fn extend(&mut self, number: u64, now: Instant, extension: Option<Duration>) -> Option<Duration> {
         let waiting = self.waiting.get_mut(&number).filter(|it| !it.is_abandoned())?;
         let (deadline, waiter) = match waiting.waiter {
             Waiter::Detached | Waiter::FixedDeadline => return None,
-            Waiter::ExtendableDeadline => (now + once?, Waiter::FixedDeadline),
+            Waiter::ExtendableDeadline => (now + extension?, Waiter::FixedDeadline),
             Waiter::Sliding(sliding) => match self.advanced_at.map(|at| sliding.after_advance(at)) {
                 Some(deadline) if deadline > now => (deadline, waiting.waiter),
-                _ => (sliding.limit.min(now + once?), Waiter::FixedDeadline),
+                _ => (sliding.limit.min(now + extension?), Waiter::FixedDeadline),
             },
         };
         let left = deadline.checked_duration_since(now).filter(|left| !left.is_zero())?;
         self.due.remove(&(waiting.due(), number));
-        (waiting.deadline, waiting.waiter) = (deadline, waiter);
+        waiting.deadline = deadline;
+        waiting.waiter = waiter;
         self.due.insert((waiting.due(), number));
         Some(left)
     }
 
-    /// Whether a write that has been queued `since` then would take capacity, and still fail.
+    /// Whether `write`, which was queued at `since`, would use up capacity and still miss its
+    /// deadline.
     fn is_too_late(&self, write: &Pending<M>, since: Instant, now: Instant) -> bool {
         let is_half_over = |end: Instant| since + (end - since) / 2 <= now;
         let Waiter::Sliding(sliding) = write.waiter else { return is_half_over(write.deadline) };
@@ -207,8 +229,8 @@ impl<M: Hosted> Table<M> {
         self.due.remove(&(waiting.due(), number));
         if waiting.admitted_at.is_some() {
             self.admitted_bytes -= waiting.cost();
-            if self.largest.1 == number {
-                self.largest = (0, 0);
+            if self.largest.number == number {
+                self.largest = LargestWrite::default();
             }
             self.admitted_writes -= usize::from(waiting.queued_at.is_some());
             if waiting.was_held && waiting.is_abandoned() {
@@ -226,8 +248,9 @@ impl<M: Hosted> Table<M> {
         self.queued_bytes -= self.answered_in_queue.remove(&number).unwrap_or(0);
     }
 
-    fn interrupt(&mut self, which: impl Fn(&Pending<M>) -> bool) {
-        let numbers: Vec<u64> = self.waiting.iter().filter(|(_, waiting)| which(waiting)).map(|(n, _)| *n).collect();
+    fn interrupt(&mut self, is_selected: impl Fn(&Pending<M>) -> bool) {
+        let numbers: Vec<u64> =
+            self.waiting.iter().filter(|(_, waiting)| is_selected(waiting)).map(|(n, _)| *n).collect();
         for number in numbers {
             if let Some(waiting) = self.remove(number) {
                 let _ = waiting.client.send(ClientAnswer::Interrupted);
@@ -238,7 +261,7 @@ impl<M: Hosted> Table<M> {
 
 impl<M: Hosted> PendingRequests<M> {
     pub(crate) fn new(memory: Gauge) -> Self {
-        PendingRequests(Mutex::default(), memory)
+        PendingRequests { table: Mutex::default(), memory }
     }
 
     /// Adds a request that must be answered within `timeout_ms` from `now`. Returns its number,
@@ -252,7 +275,7 @@ impl<M: Hosted> PendingRequests<M> {
         self.begin_for(Waiter::Detached, request, timeout_ms, now)
     }
 
-    /// The same for any kind of `waiter`.
+    /// Like [`PendingRequests::begin`], for any kind of `waiter`.
     #[doc(hidden)]
     pub fn begin_for(
         &self,
@@ -276,10 +299,10 @@ impl<M: Hosted> PendingRequests<M> {
         queued_at: Option<Instant>,
         bytes: usize,
     ) -> Result<(u64, oneshot::Receiver<ClientAnswer<M>>), Overloaded> {
-        self.1.note_arrival(bytes);
-        let mut table = self.0.lock();
-        let most = QUEUED_BYTES + if queued_at.is_none() { ADMITTED_BYTES } else { 0 };
-        if table.closed || (table.queued_bytes > 0 && table.queued_bytes + bytes > most) {
+        self.memory.note_arrival(bytes);
+        let mut table = self.table.lock();
+        let queued_bytes_max = QUEUED_BYTES + if queued_at.is_none() { ADMITTED_BYTES } else { 0 };
+        if table.closed || (table.queued_bytes > 0 && table.queued_bytes + bytes > queued_bytes_max) {
             return Err(Overloaded);
         }
         if table.queued_bytes == 0 && table.admitted_writes == 0 {
@@ -296,17 +319,19 @@ impl<M: Hosted> PendingRequests<M> {
         Ok((number, answer))
     }
 
-    /// Removes a request for which the loop's queue had no place.
+    /// Removes a request that did not fit in the loop's queue.
     pub(crate) fn forget(&self, number: u64) {
-        let mut table = self.0.lock();
+        let mut table = self.table.lock();
         table.remove(number);
         table.left_queue(number);
     }
 
-    /// Call this on each resend tick. `is_receiving` says that entries are arriving.
+    /// Updates the state for overload detection and sliding deadlines. Call this on each resend
+    /// tick. `is_receiving` says whether entries are arriving.
     pub(crate) fn tick(&self, timeouts: Timeouts, queues: &WriteQueues, is_receiving: bool, now: Instant) {
-        let mut table = self.0.lock();
-        // The backlog is left out, or an overload would excuse itself.
+        let mut table = self.table.lock();
+        // Exclude the backlog. An overload lengthens it, and so would raise its own detection
+        // threshold.
         table.request_time = timeouts.request(0) - timeouts.backlog;
         if std::mem::take(&mut table.has_written) || is_receiving {
             table.advanced_at = Some(now);
@@ -320,42 +345,42 @@ impl<M: Hosted> PendingRequests<M> {
 
     /// The number of requests that are not answered yet.
     pub fn waiting(&self) -> usize {
-        self.0.lock().waiting.len()
+        self.table.lock().waiting.len()
     }
 
     pub(crate) fn admitted(&self) -> Admitted {
-        let Table { admitted_writes: writes, admitted_bytes: bytes, largest: (largest, _), .. } = *self.0.lock();
-        Admitted { writes, bytes, largest }
+        let table = self.table.lock();
+        Admitted { writes: table.admitted_writes, bytes: table.admitted_bytes, largest: table.largest.bytes }
     }
 
     /// Whether another write may be admitted, given whether the links and disks allow it.
     pub(crate) fn admits(&self, flow_admits: impl FnOnce(Admitted) -> bool) -> bool {
         let admitted = self.admitted();
-        admitted.bytes < self.1.share(shares::ADMITTED_WRITES, ADMITTED_BYTES) && flow_admits(admitted)
+        admitted.bytes < self.memory.share(shares::ADMITTED_WRITES, ADMITTED_BYTES) && flow_admits(admitted)
     }
 
-    /// Moves the deadline of request `number`, which has run out, if its [`Waiter`] allows that.
-    /// `once` is the [extension](Timeouts::extension). Returns the new time that is left.
-    pub(crate) fn extend(&self, number: u64, now: Instant, once: Option<Duration>) -> Option<Duration> {
-        self.0.lock().extend(number, now, once)
+    /// Extends the expired deadline of request `number`, if its [`Waiter`] allows that. `extension`
+    /// is the one-time [extension](Timeouts::extension). Returns the time until the new deadline.
+    pub(crate) fn extend(&self, number: u64, now: Instant, extension: Option<Duration>) -> Option<Duration> {
+        self.table.lock().extend(number, now, extension)
     }
 
     /// Admits request `number`, which the loop took out of its queue. Returns the time until its
     /// deadline. Returns `None` if the request is already answered, or if it is refused here
     /// because it has waited too long.
     pub(crate) fn admit(&self, number: u64, now: Instant) -> Option<Duration> {
-        let mut table = self.0.lock();
+        let mut table = self.table.lock();
         if table.waiting.get(&number).is_some_and(|it| it.deadline <= now) {
             table.extend(number, now, None);
         }
-        // Under overload the queue is kept shorter, so that it is gone soon after the overload.
-        let patience = if table.refusals >= OVERLOAD_REFUSALS { OVERLOAD_TIME } else { Duration::MAX };
+        // Under overload, keep the queue short, so that it drains soon after the overload ends.
+        let wait_max = if table.refusals >= OVERLOAD_REFUSALS { OVERLOAD_TIME } else { Duration::MAX };
         let Some(waiting) = table.waiting.get(&number) else {
             table.left_queue(number);
             return None;
         };
-        let patience = if waiting.is_abandoned() { ABANDONED_TIME } else { patience };
-        let has_waited_too_long = |since| now - since >= patience || table.is_too_late(waiting, since, now);
+        let wait_max = if waiting.is_abandoned() { ABANDONED_TIME } else { wait_max };
+        let has_waited_too_long = |since| now - since >= wait_max || table.is_too_late(waiting, since, now);
         if waiting.deadline <= now || waiting.queued_at.is_some_and(has_waited_too_long) {
             let waiting = table.remove(number)?;
             table.count_refusals(weight(waiting.bytes));
@@ -368,7 +393,7 @@ impl<M: Hosted> PendingRequests<M> {
         let waiting = table.waiting.get_mut(&number)?;
         let deadline = waiting.deadline;
         let bytes = waiting.bytes;
-        let before = waiting.due();
+        let previous_due = waiting.due();
         waiting.admitted_at = Some(now);
         let waited = waiting.queued_at.map_or(Duration::ZERO, |at| now.saturating_duration_since(at));
         waiting.was_held = waited >= ABANDONED_TIME;
@@ -379,18 +404,18 @@ impl<M: Hosted> PendingRequests<M> {
         table.admitted_bytes += cost;
         if cost > 0 {
             table.admitted_writes += 1;
-            table.largest = table.largest.max((cost, number));
+            table.largest = table.largest.max(LargestWrite { bytes: cost, number });
             table.refusals = table.refusals.saturating_sub(weight(cost));
             table.note_wait(waited, queued_bytes, now);
         }
-        table.due.remove(&(before, number));
+        table.due.remove(&(previous_due, number));
         table.due.insert((due, number));
         Some(deadline - now)
     }
 
     /// Answers request `number`, unless it is answered already. The client may be gone.
     pub(crate) fn answer(&self, number: u64, answer: ClientAnswer<M>) {
-        let waiting = self.0.lock().remove(number);
+        let waiting = self.table.lock().remove(number);
         if let Some(waiting) = waiting {
             let _ = waiting.client.send(answer);
         }
@@ -402,7 +427,7 @@ impl<M: Hosted> PendingRequests<M> {
         if answers.is_empty() {
             return;
         }
-        let mut table = self.0.lock();
+        let mut table = self.table.lock();
         let waiting = |(number, answer)| {
             let waiting = table.remove(number)?;
             table.has_written |=
@@ -416,16 +441,16 @@ impl<M: Hosted> PendingRequests<M> {
         }
     }
 
-    /// The next time at which [`PendingRequests::end_overdue`] has a request to answer.
+    /// Returns the next time at which [`PendingRequests::end_overdue`] has a request to answer.
     pub(crate) fn next_due(&self) -> Option<Instant> {
-        self.0.lock().due.first().map(|(at, _)| *at)
+        self.table.lock().due.first().map(|(at, _)| *at)
     }
 
     /// Answers the requests whose deadline has passed. A request that is still queued is refused.
-    /// For one that the replica was given, the outcome is unknown: it may have been carried out
-    /// while its answer still waits for the disk.
+    /// For an admitted one the outcome is unknown: it may have been executed while its answer still
+    /// waits for the disk.
     pub(crate) fn end_overdue(&self, now: Instant) {
-        let mut table = self.0.lock();
+        let mut table = self.table.lock();
         while let Some((at, number)) = table.due.first().copied()
             && at <= now
         {
@@ -444,18 +469,18 @@ impl<M: Hosted> PendingRequests<M> {
 
     /// Tells every client whose request was admitted that the outcome is unknown.
     pub(crate) fn interrupt_admitted(&self) {
-        self.0.lock().interrupt(|waiting| waiting.admitted_at.is_some());
+        self.table.lock().interrupt(|waiting| waiting.admitted_at.is_some());
     }
 
     /// Tells every client that the outcome of its request is unknown, and accepts no further
     /// request.
     pub fn close(&self) {
-        let mut table = self.0.lock();
+        let mut table = self.table.lock();
         table.closed = true;
         table.interrupt(|_| true);
     }
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
+#[allow(clippy::disallowed_methods, reason = "tests need an arbitrary `Instant`")]
 mod tests;

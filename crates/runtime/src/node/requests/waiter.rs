@@ -1,4 +1,5 @@
-//! How long the sender of a request waits, and what the queues in front of the loop share with it.
+//! The kinds of request deadlines, and the statistics that the API's write queues share with the
+//! node loop.
 
 use crossbeam_utils::atomic::AtomicCell;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -7,22 +8,23 @@ use std::time::{Duration, Instant};
 /// How the sender of a request waits for its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waiter {
-    /// It may drop the receiver, and still want the request done.
+    /// The sender may drop the receiver and still want the request executed.
     Detached,
-    /// It drops the receiver only if it gives up.
+    /// The sender drops the receiver only if it gives up. The deadline never moves.
     FixedDeadline,
-    /// The same, and its deadline is a default, which may get one
+    /// Like `FixedDeadline`, but the deadline is a default, and may get one
     /// [extension](crate::node::Timeouts::extension).
     ExtendableDeadline,
-    /// The same, and its deadline also moves on while the node's requests advance.
+    /// Like `ExtendableDeadline`, but the deadline also moves forward while the node's requests
+    /// advance.
     Sliding(SlidingDeadline),
 }
 
-/// A deadline that counts from the last time at which the node's requests *advanced*: a write of
-/// its clients was done, or entries arrived that it must apply before it can answer.
+/// A deadline that counts from the last time at which the node's requests *advanced*: a write from
+/// one of its clients completed, or entries arrived that it must apply before it can answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SlidingDeadline {
-    /// How long a request outlasts the last advance.
+    /// The time from the last advance to the deadline.
     pub timeout: Duration,
     /// The deadline never moves beyond this.
     pub limit: Instant,
@@ -31,39 +33,42 @@ pub struct SlidingDeadline {
 }
 
 impl SlidingDeadline {
-    /// The deadline, if the last advance was `at` that time.
+    /// Returns the deadline, given that the last advance was at time `at`.
     pub fn after_advance(&self, at: Instant) -> Instant {
         self.limit.min(at + self.timeout)
     }
 }
 
-/// The writes that wait outside the loop. Without them, the loop could not tell an overload from
-/// a burst, because its own queue is bounded.
+/// Statistics about the writes that wait in the API's queues, outside the loop. The loop's own
+/// queue is bounded, so without them it could not distinguish an overload from a burst.
 #[derive(Default)]
 pub struct WriteQueues {
     pub(super) bytes: AtomicUsize,
-    /// Those that were refused since the loop's last tick.
+    /// The number of writes refused since the loop's last tick.
     pub(super) refusals: AtomicUsize,
     pub(super) advanced_at: AtomicCell<Option<Instant>>,
 }
 
-/// A write counts as queued until this is dropped.
-pub struct QueuedWrite<'a>(&'a WriteQueues, usize);
+/// A guard that counts a write as queued until it is dropped.
+pub struct QueuedWrite<'a> {
+    queues: &'a WriteQueues,
+    bytes: usize,
+}
 
 impl WriteQueues {
-    /// Counts a write of `bytes` that begins to wait.
+    /// Counts a write of `bytes` bytes as queued.
     pub fn enter(&self, bytes: usize) -> QueuedWrite<'_> {
         let bytes = bytes + crate::machine::sizes::OVERHEAD_BYTES;
         self.bytes.fetch_add(bytes, Relaxed);
-        QueuedWrite(self, bytes)
+        QueuedWrite { queues: self, bytes }
     }
 
-    /// Counts a write that a queue had no room or no time for.
+    /// Counts a write that was refused because a queue was full, or because it waited too long.
     pub fn note_refusal(&self) {
         self.refusals.fetch_add(1, Relaxed);
     }
 
-    /// See [`SlidingDeadline`].
+    /// Returns when the node's requests last advanced. See [`SlidingDeadline`].
     pub fn advanced_at(&self) -> Option<Instant> {
         self.advanced_at.load()
     }
@@ -71,6 +76,6 @@ impl WriteQueues {
 
 impl Drop for QueuedWrite<'_> {
     fn drop(&mut self) {
-        self.0.bytes.fetch_sub(self.1, Relaxed);
+        self.queues.bytes.fetch_sub(self.bytes, Relaxed);
     }
 }

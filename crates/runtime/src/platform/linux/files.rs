@@ -1,4 +1,4 @@
-//! Kinds of file system, disk blocks, and the page cache.
+//! File system types, disk block allocation, and the page cache.
 
 use rustix::fs::{Advice, FallocateFlags};
 use std::fs::{self, File};
@@ -37,36 +37,36 @@ const LOCAL_FUSE: [&str; 6] =
 /// Btrfs and bcachefs.
 const COPY_ON_WRITE: [u32; 2] = [0x9123_683E, 0xCA45_1A4E];
 
-/// The magic number of the file system on which `path` lies.
+/// Returns the magic number of the file system that contains `path`.
 fn magic(path: &Path) -> Option<u32> {
-    // Its type differs between platforms. All numbers have 32 bits.
+    // The type of `f_type` differs between platforms, but all magic numbers fit in 32 bits.
     rustix::fs::statfs(path).ok().map(|status| status.f_type as u32)
 }
 
-/// Whether `path` lies on a copy-on-write file system.
+/// Whether `path` is on a copy-on-write file system.
 pub(crate) fn copies_on_write(path: &Path) -> bool {
     magic(path).is_some_and(|magic| COPY_ON_WRITE.contains(&magic))
 }
 
-/// The name of the network file system on which `path` lies. None if the file system is local.
+/// Returns the name of the network file system that contains `path`, or `None` if it is local.
 pub(crate) fn network_file_system(path: &Path) -> Option<String> {
     let magic = magic(path)?;
     if magic == FUSE {
         let device = fs::metadata(path).ok()?.dev();
-        let kind = kind_of(&fs::read_to_string("/proc/self/mountinfo").ok()?, device);
+        let kind = file_system_type(&fs::read_to_string("/proc/self/mountinfo").ok()?, device);
         return kind.filter(|kind| !LOCAL_FUSE.contains(&kind.as_str()));
     }
     NETWORK.iter().find(|(known, _)| *known == magic).map(|(_, name)| (*name).to_owned())
 }
 
-/// The type of the mounted file system with this `device` number, as `mountinfo` tells it.
-fn kind_of(mountinfo: &str, device: u64) -> Option<String> {
+/// Looks up in `mountinfo` the type of the file system with this `device` number.
+fn file_system_type(mountinfo: &str, device: u64) -> Option<String> {
     let number = format!("{}:{}", rustix::fs::major(device), rustix::fs::minor(device));
     let line = mountinfo.lines().find(|line| line.split(' ').nth(2) == Some(&number))?;
     line.split_once(" - ")?.1.split(' ').next().map(str::to_owned)
 }
 
-/// Allocates disk blocks for so many `bytes` from the offset `at`, and extends the file if it is
+/// Allocates disk blocks for `bytes` bytes from the offset `at`, and extends the file if it is
 /// shorter. Fails with `OPNOTSUPP` if the file system cannot do that.
 pub(crate) fn allocate(file: &File, at: u64, bytes: u64) -> rustix::io::Result<()> {
     rustix::fs::fallocate(file, FallocateFlags::empty(), at, bytes)
@@ -82,7 +82,8 @@ pub(crate) fn open_uncached(path: &Path) -> io::Result<File> {
     File::options().read(true).custom_flags(libc::O_DIRECT).open(path)
 }
 
-/// Drops clean, unmapped pages from the page cache. 0 `bytes` stand for the rest of the file.
+/// Drops clean, unmapped pages from the page cache. If `bytes` is 0, the range extends to the end
+/// of the file.
 pub(crate) fn evict(file: &File, at: u64, bytes: u64) -> io::Result<()> {
     Ok(rustix::fs::fadvise(file, at, bytes.try_into().ok(), Advice::DontNeed)?)
 }
@@ -95,8 +96,8 @@ mod tests {
     fn the_type_of_a_mounted_file_system_is_found_by_its_device() {
         let mountinfo = "36 35 98:0 / / rw,noatime master:1 - ext4 /dev/root rw\n\
                          40 36 0:51 / /mnt rw shared:7 master:2 - fuse.sshfs host:/srv - rw\n";
-        assert_eq!(kind_of(mountinfo, rustix::fs::makedev(0, 51)).as_deref(), Some("fuse.sshfs"));
-        assert_eq!(kind_of(mountinfo, rustix::fs::makedev(98, 0)).as_deref(), Some("ext4"));
-        assert_eq!(kind_of(mountinfo, rustix::fs::makedev(1, 1)), None);
+        assert_eq!(file_system_type(mountinfo, rustix::fs::makedev(0, 51)).as_deref(), Some("fuse.sshfs"));
+        assert_eq!(file_system_type(mountinfo, rustix::fs::makedev(98, 0)).as_deref(), Some("ext4"));
+        assert_eq!(file_system_type(mountinfo, rustix::fs::makedev(1, 1)), None);
     }
 }

@@ -3,11 +3,12 @@
 use crate::platform::ProcessMemory;
 use std::path::{Path, PathBuf};
 
-/// The limit in one file of a control group. No limit is `u64::MAX`.
+/// Reads the memory limit from one file of a control group. `u64::MAX` means unlimited.
 fn limit_in(file: &Path) -> Option<u64> {
     let text = std::fs::read_to_string(file).ok()?;
     let limit = if file.ends_with("memory.stat") {
-        // In version 1 of cgroups, the limit that the groups above set, even if they are hidden.
+        // In cgroups v1, this field has the limit of the parent groups, even if they are not
+        // visible.
         text.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit "))?
     } else {
         &text
@@ -18,8 +19,9 @@ fn limit_in(file: &Path) -> Option<u64> {
     }
 }
 
-/// The limits of the control groups that `listed` names, and of those above them.
-fn of_cgroups(root: &Path, listed: &str) -> Vec<(PathBuf, Option<u64>)> {
+/// Returns the limit files of the control groups in `listed` and of their parents, with their
+/// limits. `listed` is the content of `/proc/self/cgroup`.
+fn limits_of_cgroups(root: &Path, listed: &str) -> Vec<(PathBuf, Option<u64>)> {
     let groups = listed.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
     let groups = groups.filter(|(names, _)| names.is_empty() || names.split(',').any(|name| name == "memory"));
     let files = groups.flat_map(|(names, path)| {
@@ -32,16 +34,17 @@ fn of_cgroups(root: &Path, listed: &str) -> Vec<(PathBuf, Option<u64>)> {
     files.map(|file| (file.clone(), limit_in(&file))).collect()
 }
 
-/// The memory of the machine, in bytes.
+/// Returns the total memory of the machine, in bytes.
 pub(crate) fn machine_memory() -> Option<u64> {
     let text = std::fs::read_to_string("/proc/meminfo").ok()?;
     let kib: u64 = text.strip_prefix("MemTotal:")?.split_whitespace().next()?.parse().ok()?;
     Some(kib << 10)
 }
 
-/// Each file that may limit the memory of this process, with its limit in bytes if it can be read.
+/// Returns each file that may limit the memory of this process, with its limit in bytes if it can
+/// be read.
 pub(crate) fn cgroup_limits() -> Vec<(PathBuf, Option<u64>)> {
-    of_cgroups(Path::new("/sys/fs/cgroup"), &std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default())
+    limits_of_cgroups(Path::new("/sys/fs/cgroup"), &std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default())
 }
 
 pub(crate) fn process_memory() -> Option<ProcessMemory> {
@@ -62,7 +65,8 @@ pub fn disable_huge_pages() {
     unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, yes, unused, unused, unused) };
 }
 
-/// Returns the free pages of the C library's heap. By itself, glibc returns only those at its end.
+/// Gives the free pages of the C library's heap back to the system. By itself, glibc gives back
+/// only those at the end of the heap.
 pub fn trim_c_heap() {
     // SAFETY: the function takes no pointers, and any thread may call it.
     #[cfg(target_env = "gnu")]
@@ -90,7 +94,7 @@ mod tests {
             std::fs::create_dir_all(file.parent().unwrap()).unwrap();
             std::fs::write(file, text).unwrap();
         }
-        let least = |listed| of_cgroups(root.path(), listed).into_iter().filter_map(|(_, limit)| limit).min();
+        let least = |listed| limits_of_cgroups(root.path(), listed).into_iter().filter_map(|(_, limit)| limit).min();
         assert_eq!(least("4:memory:/task\n"), Some(400));
         let found = ["0::/a/b\n", "0::/a/c\n", "0::/\n", "3:cpu:/\n2:memory:/docker/unseen\n", ""];
         assert_eq!(found.map(least), [Some(300), Some(200), None, Some(500), None]);

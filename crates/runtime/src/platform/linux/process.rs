@@ -18,12 +18,12 @@ pub(crate) fn process_statistics() -> procfs::ProcResult<ProcessStatistics> {
     })
 }
 
-/// Identifies this host until it restarts.
+/// Returns an ID that identifies this host until it reboots.
 pub fn boot_id() -> Option<String> {
     std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()
 }
 
-/// Lets the kernel kill the process of `command` when the thread that spawns it ends.
+/// Makes the kernel kill the process of `command` when the thread that spawns it ends.
 pub fn kill_with_parent(command: &mut Command) {
     let parent = std::process::id() as libc::pid_t;
     // SAFETY: the closure only makes system calls, which is safe between fork and exec.
@@ -41,10 +41,11 @@ pub fn adopt_orphans() {
     unsafe { libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1 as libc::c_ulong) };
 }
 
-/// The IDs of this process's children that are in its session, and not in the process `group`.
+/// Returns the IDs of this process's children that are in its session, but not in the process
+/// `group`.
 pub fn children(group: i32) -> Vec<i32> {
     let Ok(own) = procfs::process::Process::myself().and_then(|it| it.stat()) else { return Vec::new() };
-    // In a PID namespace with the `/proc` of another one, the IDs would name other processes.
+    // If `/proc` belongs to another PID namespace, its IDs name other processes, so list none.
     let all = procfs::process::all_processes().into_iter().filter(|_| own.pid as u32 == std::process::id());
     let all = all.flatten().filter_map(|process| process.ok()?.stat().ok());
     all.filter(|it| (it.ppid, it.session) == (own.pid, own.session) && it.pgrp != group).map(|it| it.pid).collect()

@@ -14,12 +14,12 @@ pub(crate) fn set_stall_timeout(socket: &impl AsFd, limit: Duration) -> io::Resu
     SockRef::from(socket).set_tcp_user_timeout(Some(limit))
 }
 
-/// Makes a TCP socket writable only while the kernel holds fewer unsent `bytes` for it.
+/// Makes a TCP socket writable only while the kernel holds fewer than `bytes` unsent bytes for it.
 pub fn limit_unsent_bytes(socket: &impl AsFd, bytes: u32) -> io::Result<()> {
     SockRef::from(socket).set_tcp_notsent_lowat(bytes)
 }
 
-/// The address of a Unix socket: a path, or `@` and the name of an abstract socket.
+/// Parses the address of a Unix socket: a path, or `@` and the name of an abstract socket.
 pub fn unix_address(name: &OsStr) -> io::Result<SocketAddr> {
     match name.as_encoded_bytes().strip_prefix(b"@") {
         Some(name) => SocketAddr::from_abstract_name(name),
@@ -27,8 +27,9 @@ pub fn unix_address(name: &OsStr) -> io::Result<SocketAddr> {
     }
 }
 
-/// For how long the other host has not answered repeated attempts to send to it. It is zero while
-/// a first attempt is under way or the host's window is full, and `None` if nothing is to be sent.
+/// Returns how long the remote host has not answered repeated attempts to send to it. The time is
+/// zero during a first attempt or while the host's window is full. Returns `None` if there is
+/// nothing to send.
 pub fn unanswered_time(socket: &impl AsFd) -> Option<Duration> {
     // SAFETY: the struct consists of integers.
     let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
@@ -40,7 +41,8 @@ pub fn unanswered_time(socket: &impl AsFd) -> Option<Duration> {
     if status != 0 || info.tcpi_unacked == 0 && info.tcpi_backoff == 0 && info.tcpi_probes == 0 {
         return None;
     }
-    // Probes of a full window are up to two minutes apart, so one that is under way proves nothing.
+    // Probes of a full window are up to two minutes apart, so a single unanswered one proves
+    // nothing.
     let is_repeated = info.tcpi_retransmits >= 2 || info.tcpi_probes >= 2;
     Some(Duration::from_millis(if is_repeated { info.tcpi_last_ack_recv.into() } else { 0 }))
 }

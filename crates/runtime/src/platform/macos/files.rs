@@ -1,4 +1,4 @@
-//! Kinds of file system, disk blocks, and the page cache.
+//! File system types, disk block allocation, and the page cache.
 
 use super::checked;
 use rustix::fs::{CWD, CloneFlags, StatFs, statfs};
@@ -8,19 +8,22 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 
-/// Such a write reaches only the drive's cache.
+/// On macOS, a write with `O_DSYNC` reaches only the drive's cache.
 pub(crate) const DSYNC_IS_DURABLE: bool = false;
 
-fn kind(status: &StatFs) -> String {
+fn file_system_type(status: &StatFs) -> String {
     status.f_fstypename.iter().take_while(|byte| **byte != 0).map(|byte| char::from(*byte as u8)).collect()
 }
 
 pub(crate) fn copies_on_write(path: &Path) -> bool {
-    statfs(path).is_ok_and(|status| kind(&status) == "apfs")
+    statfs(path).is_ok_and(|status| file_system_type(&status) == "apfs")
 }
 
 pub(crate) fn network_file_system(path: &Path) -> Option<String> {
-    statfs(path).ok().filter(|status| status.f_flags & libc::MNT_LOCAL as u32 == 0).map(|status| kind(&status))
+    statfs(path)
+        .ok()
+        .filter(|status| status.f_flags & libc::MNT_LOCAL as u32 == 0)
+        .map(|status| file_system_type(&status))
 }
 
 /// Allocates only beyond the end of the file. rustix's `fallocate` would truncate a longer file.

@@ -8,12 +8,12 @@ pub(super) mod sockets;
 use std::ffi::{CStr, c_int};
 use std::{io, ptr};
 
-/// The result of a C function that returns -1 if it fails.
+/// Converts the status of a C function that returns -1 on failure to a `Result`.
 fn checked(status: c_int) -> io::Result<()> {
     if status == -1 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// The value of a kernel variable, padded with zeros.
+/// Reads a kernel variable, and pads its value with zeros.
 fn sysctl<const BYTES: usize>(name: &CStr) -> Option<[u8; BYTES]> {
     let mut value = [0; BYTES];
     let mut bytes = BYTES;

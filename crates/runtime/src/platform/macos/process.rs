@@ -30,7 +30,7 @@ pub(crate) fn process_statistics() -> io::Result<ProcessStatistics> {
     })
 }
 
-/// Identifies this host until it restarts.
+/// Returns an ID that identifies this host until it reboots.
 pub fn boot_id() -> Option<String> {
     let uuid: [u8; 64] = sysctl(c"kern.bootsessionuuid")?;
     Some(CStr::from_bytes_until_nul(&uuid).ok()?.to_string_lossy().into_owned())
@@ -42,7 +42,7 @@ pub fn kill_with_parent(_command: &mut Command) {}
 /// Does nothing: on macOS, `launchd` adopts all orphans.
 pub fn adopt_orphans() {}
 
-/// None, since only adopted children are looked for.
+/// Returns no IDs: callers look only for adopted children, and macOS has none.
 pub fn children(_group: i32) -> Vec<i32> {
     Vec::new()
 }

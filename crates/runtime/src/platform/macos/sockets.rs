@@ -29,17 +29,17 @@ pub(crate) fn set_stall_timeout(socket: &impl AsFd, limit: Duration) -> io::Resu
     set_tcp_option(socket, PERSIST_TIMEOUT, seconds)
 }
 
-/// Makes a TCP socket writable only while the kernel holds fewer unsent `bytes` for it.
+/// Makes a TCP socket writable only while the kernel holds fewer than `bytes` unsent bytes for it.
 pub fn limit_unsent_bytes(socket: &impl AsFd, bytes: u32) -> io::Result<()> {
     set_tcp_option(socket, TCP_NOTSENT_LOWAT, bytes)
 }
 
-/// The address of the Unix socket at a path. macOS has no abstract sockets.
+/// Returns the address of the Unix socket at a path. macOS has no abstract sockets.
 pub fn unix_address(name: &OsStr) -> io::Result<SocketAddr> {
     SocketAddr::from_pathname(name)
 }
 
-/// macOS does not report this, so TCP's own limit on retransmissions applies.
+/// Returns `None`: macOS does not report this, so TCP's own limit on retransmissions applies.
 pub fn unanswered_time(_: &impl AsFd) -> Option<Duration> {
     None
 }

@@ -1,5 +1,5 @@
-//! The files of a trace. They lie in one directory, and each has a bounded length. The oldest are
-//! removed when all of them take too much room.
+//! Rotates the files of a trace. All files are stored in one directory, and each has a bounded
+//! length. The oldest files are deleted when the total size exceeds the limit.
 
 #![allow(clippy::disallowed_types, reason = "a trace is files")]
 
@@ -9,28 +9,37 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// About how many files share the room for a trace.
+/// The approximate number of files into which the trace's size limit is divided.
 const FILES: u64 = 16;
-/// A file grows at least to this length, unless the life of the node ends before.
+/// The minimum length at which a file is rotated, in bytes. A restart of the replica begins a new
+/// file regardless.
 const FILE_BYTES_MIN: u64 = 1 << 20;
 
+/// A trace file that is no longer written.
+#[derive(Debug)]
+struct ClosedFile {
+    path: PathBuf,
+    length: u64,
+}
+
+/// The trace files of one node.
 #[derive(Debug)]
 pub(super) struct Files {
     directory: PathBuf,
     node: u64,
     bytes_max: u64,
     next_life: u64,
-    /// The file that is being written. None before the first one, and after an error.
+    /// The file that is being written. `None` before the first file, and after an error.
     file: Option<File>,
     path: PathBuf,
-    /// The life and the number of the newest file.
+    /// The incarnation and the sequence number of the newest file.
     latest: Option<(u64, u64)>,
-    /// The length of the present file, in bytes.
+    /// The length of the current file, in bytes.
     length: u64,
-    /// The length at which the present file is full.
+    /// The length at which the current file is full.
     full_at: u64,
-    /// The files before the present one, the oldest first, with their lengths.
-    earlier: Vec<(PathBuf, u64)>,
+    /// The files before the current one, oldest first.
+    earlier: Vec<ClosedFile>,
 }
 
 impl Files {
@@ -51,13 +60,13 @@ impl Files {
             directory: directory.into(),
             node,
             bytes_max,
-            next_life: found.last().map_or(0, |((life, _), ..)| life + 1),
+            next_life: found.last().map_or(0, |((incarnation, _), ..)| incarnation + 1),
             file: None,
             path: PathBuf::new(),
             latest: found.last().map(|(numbers, ..)| *numbers),
             length: 0,
             full_at: 0,
-            earlier: found.into_iter().map(|(_, path, length)| (path, length)).collect(),
+            earlier: found.into_iter().map(|(_, path, length)| ClosedFile { path, length }).collect(),
         })
     }
 
@@ -65,36 +74,38 @@ impl Files {
         &self.directory
     }
 
-    /// The life and the number of the newest file, if there is any.
+    /// Returns the incarnation and the sequence number of the newest file, if there is one.
     pub(super) fn latest(&self) -> Option<(u64, u64)> {
         self.latest
     }
 
-    /// The number of a new life of the node. Each call returns another one.
+    /// Allocates the number of a new incarnation of the replica.
     pub(super) fn next_life(&mut self) -> u64 {
         self.next_life += 1;
         self.next_life - 1
     }
 
-    /// Goes on in a new file. Removes the oldest files if all of them take too much room.
-    pub(super) fn next(&mut self, life: u64, file: u64) -> io::Result<()> {
+    /// Starts a new file. First deletes the oldest files if the total size would exceed the limit.
+    pub(super) fn start_file(&mut self, incarnation: u64, file: u64) -> io::Result<()> {
         if self.file.take().is_some() {
-            self.earlier.push((std::mem::take(&mut self.path), self.length));
+            self.earlier.push(ClosedFile { path: std::mem::take(&mut self.path), length: self.length });
         }
-        let mut total: u64 = self.earlier.iter().map(|(_, length)| length).sum();
+        let mut total: u64 = self.earlier.iter().map(|closed| closed.length).sum();
         // The file before the new one always stays, because the new one refers to it.
         while total + self.bytes_max / FILES > self.bytes_max && self.earlier.len() > 1 {
-            let (path, length) = self.earlier.remove(0);
-            // The trace goes on if the file is gone already, or cannot be removed.
+            let ClosedFile { path, length } = self.earlier.remove(0);
+            // Tracing continues even if the file is already gone or cannot be deleted.
             let _ = fs::remove_file(path);
             total -= length;
         }
-        let name = FileName { node: self.node, number: (life, file), cut: false };
+        let name = FileName { node: self.node, number: (incarnation, file), cut: false };
         let path = self.directory.join(name.to_string());
         match private_files::open(OpenOptions::new().append(true).create_new(true), &path) {
             Ok(opened) => {
-                (self.path, self.length, self.file) = (path, 0, Some(opened));
-                self.latest = Some((life, file));
+                self.path = path;
+                self.length = 0;
+                self.file = Some(opened);
+                self.latest = Some((incarnation, file));
                 Ok(())
             }
             Err(error) => {
@@ -104,48 +115,48 @@ impl Files {
         }
     }
 
-    /// Marks the newest of the earlier files: no file tells what happened after it.
+    /// Marks the newest closed file as incomplete, because the events after it are not recorded.
     fn cut_off_earlier(&mut self) {
-        if let Some((path, length)) = self.earlier.pop() {
-            self.earlier.push((cut_off(&path), length));
+        if let Some(ClosedFile { path, length }) = self.earlier.pop() {
+            self.earlier.push(ClosedFile { path: cut_off(&path), length });
         }
     }
 
-    /// Sets the current file's size limit from `first`, the length of its first line in bytes. The
-    /// lines after it may take the largest of three sizes: `first`, one file's share of the whole
-    /// trace (`bytes_max / FILES`), and `FILE_BYTES_MIN`.
-    pub(super) fn set_first_line(&mut self, first: u64) {
-        self.full_at = first + first.max(self.bytes_max / FILES).max(FILE_BYTES_MIN);
+    /// Sets the current file's size limit from the length of its first line. The lines after it may
+    /// take the largest of three sizes: `first_line_bytes`, one file's share of the whole trace
+    /// (`bytes_max / FILES`), and `FILE_BYTES_MIN`.
+    pub(super) fn set_first_line(&mut self, first_line_bytes: u64) {
+        self.full_at = first_line_bytes + first_line_bytes.max(self.bytes_max / FILES).max(FILE_BYTES_MIN);
     }
 
-    /// Whether the present file has reached its length.
+    /// Returns whether the current file has reached its size limit.
     pub(super) fn is_full(&self) -> bool {
         self.length >= self.full_at
     }
 
-    /// Closes the present file, and marks that its end could not be written.
+    /// Closes the current file after a write error, and marks it as incomplete.
     pub(super) fn cut_off(&mut self) {
         if self.file.take().is_none() {
             return;
         }
         if self.length == 0 {
-            // The empty file tells nothing, so the mark belongs to the file before it.
+            // An empty file records nothing, so delete it and mark the previous file instead.
             let _ = fs::remove_file(&self.path);
             self.cut_off_earlier();
         } else {
-            self.earlier.push((cut_off(&self.path), self.length));
+            self.earlier.push(ClosedFile { path: cut_off(&self.path), length: self.length });
         }
     }
 
     pub(super) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let Some(file) = &mut self.file else { return Err(io::Error::other("there is no file")) };
+        let Some(file) = &mut self.file else { return Err(io::Error::other("no trace file is open")) };
         file.write_all(bytes)?;
         self.length += bytes.len() as u64;
         Ok(())
     }
 }
 
-/// Renames the file `path` to mark that its end could not be written. Returns its new path.
+/// Renames the file `path` to mark it as incomplete. Returns its new path.
 fn cut_off(path: &Path) -> PathBuf {
     let name = path.file_name().and_then(|name| name.to_str()).and_then(FileName::parse);
     let Some(name) = name.filter(|name| !name.cut) else { return path.into() };
@@ -169,24 +180,24 @@ mod tests {
     fn a_file_is_marked_once_if_the_next_one_cannot_be_created() {
         let directory = tempfile::tempdir().unwrap();
         let mut files = Files::open(directory.path(), 0, 16 << 20).unwrap();
-        files.next(0, 0).unwrap();
+        files.start_file(0, 0).unwrap();
         files.append(b"{}\n").unwrap();
         for life in [1, 2] {
             let name = FileName { node: 0, number: (life, 0), cut: false };
             fs::create_dir(directory.path().join(name.to_string())).unwrap();
-            assert!(files.next(life, 0).is_err(), "something is in the way");
+            assert!(files.start_file(life, 0).is_err(), "something is in the way");
         }
         assert_eq!(names(directory.path())[0], "node0-life000000-file0000-cut.ndjson");
-        assert_eq!(files.latest(), Some((0, 0)), "the next one tells that this one was before it");
-        files.next(3, 0).unwrap();
+        assert_eq!(files.latest(), Some((0, 0)), "the next file will name this one as its predecessor");
+        files.start_file(3, 0).unwrap();
         files.append(b"{}\n").unwrap();
-        files.next(4, 0).unwrap();
+        files.start_file(4, 0).unwrap();
         files.cut_off();
-        assert_eq!(files.latest(), Some((4, 0)), "though it is empty, and gone");
-        files.next(5, 0).unwrap();
+        assert_eq!(files.latest(), Some((4, 0)), "even though the file was empty and has been deleted");
+        files.start_file(5, 0).unwrap();
         files.append(b"{}\n").unwrap();
         files.cut_off();
-        files.next(6, 0).unwrap();
+        files.start_file(6, 0).unwrap();
         files.cut_off();
         let names = names(directory.path());
         assert!(names.iter().all(|name| !name.contains("-cut-cut") && !name.contains("life000004")), "{names:?}");

@@ -7,8 +7,8 @@
 //! it, are written before those messages are sent. So the trace of a killed node covers everything
 //! that others observed. The trace is not synced, so a power failure may lose more.
 //!
-//! The node waits until a line is written. If its trace cannot be written, the node goes on without
-//! one.
+//! The node blocks until a line is written. If the trace cannot be written, the node continues
+//! without one.
 
 mod files;
 
@@ -41,22 +41,23 @@ struct Writer<M: Hosted> {
     files: Files,
     cluster: String,
     /// The header line of the current trace file. In the file the header also holds the replica's
-    /// state, which this copy leaves out. Each *life* of the replica, the time from one of its
-    /// starts to the next, begins a new file. `None` before the first start, and after an error.
+    /// state, which this copy leaves out. Each incarnation of the replica begins a new file. `None`
+    /// before the first start, and after an error.
     begin: Option<Begin<M>>,
+    /// When the trace was opened.
     since: Instant,
-    /// The same by the clock of the machine, in microseconds since 1970.
-    began: u64,
+    /// When the trace was opened, by the wall clock, in microseconds since 1970.
+    opened_at_us: u64,
     buffer: Vec<u8>,
     /// The number of the next step.
     step: u64,
-    /// How many messages the replica has sent in this life.
+    /// How many messages the replica has sent in this incarnation.
     sent: u64,
     /// How many of these messages have left the node.
     released: u64,
     /// The value that the replica saved last.
     saved: Option<StoredOf<M>>,
-    /// The last step whose save was given to the disk.
+    /// The last step whose save was submitted to the disk.
     handed_over: u64,
 }
 
@@ -70,7 +71,7 @@ impl Trace {
 }
 
 impl<M: Hosted> Trace<M> {
-    /// The same for any state machine.
+    /// Opens a trace like [`Trace::create`], but for any state machine.
     pub fn of_machine(directory: &Path, cluster: &str, node: u64, mib: u64) -> Result<Self, String> {
         let files = Files::open(directory, node, mib << 20)
             .map_err(|error| format!("--trace: cannot use {}: {error}", directory.display()))?;
@@ -79,7 +80,7 @@ impl<M: Hosted> Trace<M> {
             cluster: cluster.into(),
             begin: None,
             since: now(),
-            began: clock(),
+            opened_at_us: clock(),
             buffer: Vec::new(),
             step: 0,
             sent: 0,
@@ -107,12 +108,15 @@ impl<M: Hosted> Trace<M> {
             options: replica.options.clone(),
             at: At::Start(stored.clone()),
         };
-        (writer.step, writer.sent, writer.released, writer.handed_over) = (0, 0, 0, 0);
+        writer.step = 0;
+        writer.sent = 0;
+        writer.released = 0;
+        writer.handed_over = 0;
         writer.saved = stored.clone();
         writer.open(begin);
     }
 
-    /// Writes a step of the replica, which left it in `state`.
+    /// Records a step of the replica. `state` is the state after the step.
     pub(crate) fn step(
         &self,
         input: Input<MessageOf<M>, Timer>,
@@ -123,29 +127,29 @@ impl<M: Hosted> Trace<M> {
         self.0.lock().step(input, replica, outputs, state);
     }
 
-    /// Records that the replica goes on from `state` with other `options`. Only the first line of a
-    /// file has them.
+    /// Records that the replica continues from `state` with new `options`. Options appear only in a
+    /// file's header, so this starts a new file.
     pub(crate) fn change_options(&self, options: &Options, state: &State<M>) {
         let mut writer = self.0.lock();
         writer.flush();
         writer.continue_in_new_file(options, state);
     }
 
-    /// Notes that all saves so far now go to the disk.
+    /// Records that all saves so far are being submitted to the disk.
     pub(crate) fn mark_saves_submitted(&self) {
         let mut writer = self.0.lock();
         writer.handed_over = writer.step.saturating_sub(1);
         writer.flush();
     }
 
-    /// Writes that these saves are durable.
+    /// Records that the submitted saves are durable.
     pub(crate) fn committed(&self) {
         let mut writer = self.0.lock();
         let line = Line::Committed { step: writer.handed_over, us: writer.elapsed_us() };
         writer.line(&line);
     }
 
-    /// Writes that `count` more messages are about to leave the node.
+    /// Records that `count` more messages are about to leave the node.
     pub(crate) fn releases(&self, count: usize) {
         let mut writer = self.0.lock();
         writer.released += count as u64;
@@ -161,7 +165,7 @@ impl<M: Hosted> Drop for Trace<M> {
     }
 }
 
-/// The members that decide slot 0.
+/// Returns the configuration that decides slot 0.
 fn first_configuration<M: Hosted>(replica: &Replica<M>) -> Configuration {
     replica.configurations.at(0).clone()
 }
@@ -171,14 +175,14 @@ fn now() -> Instant {
     Instant::now()
 }
 
-/// The time by the clock of the machine, in microseconds since 1970.
-#[allow(clippy::disallowed_methods, reason = "people look for it; nothing depends on it")]
+/// Returns the wall-clock time, in microseconds since 1970.
+#[allow(clippy::disallowed_methods, reason = "the time is shown; nothing depends on it")]
 fn clock() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since_epoch.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// The first line of a file, with the time at which the node began its trace.
+/// The header line of a file, plus the time at which the node opened its trace.
 #[derive(Serialize)]
 #[serde(bound = "")]
 struct Dated<'a, M: Hosted> {
@@ -188,16 +192,17 @@ struct Dated<'a, M: Hosted> {
 }
 
 impl<M: Hosted> Writer<M> {
-    /// The time since the trace was opened, in microseconds.
+    /// Returns the time since the trace was opened, in microseconds.
     fn elapsed_us(&self) -> u64 {
         u64::try_from(self.since.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
 
-    /// Goes on in a new file, whose first line is `begin`.
+    /// Starts a new file with the header `begin`.
     fn open(&mut self, begin: Begin<M>) {
-        let opened = self.files.next(begin.life, begin.file);
-        self.write(&BTreeMap::from([("begin", Dated { begin: &begin, began: self.began })]));
-        // The line holds the state already. The copy serves as a pattern for the next file.
+        let opened = self.files.start_file(begin.life, begin.file);
+        self.write(&BTreeMap::from([("begin", Dated { begin: &begin, began: self.opened_at_us })]));
+        // Keep the header as a template for the next file, but without the state, which is already
+        // written.
         self.begin = Some(Begin { at: At::Start(None), ..begin });
         self.stop_on_error(opened);
         let length = self.buffer.len() as u64;
@@ -218,7 +223,7 @@ impl<M: Hosted> Writer<M> {
         }
         let out = Outputs::of(outputs, self.saved.as_deref());
         self.sent += out.sends.len() as u64;
-        if let Some(value) = outputs.iter().rev().find_map(saved) {
+        if let Some(value) = outputs.iter().rev().find_map(saved_value) {
             self.saved = Some(value.clone());
         }
         let taken = Taken::<M> { n: self.step, us: self.elapsed_us(), input, out };
@@ -251,7 +256,7 @@ impl<M: Hosted> Writer<M> {
     }
 
     fn write(&mut self, line: &impl Serialize) {
-        serde_json::to_writer(&mut self.buffer, line).expect("every line has a form in JSON");
+        serde_json::to_writer(&mut self.buffer, line).expect("every trace line can be serialised as JSON");
         self.buffer.push(b'\n');
     }
 
@@ -264,7 +269,8 @@ impl<M: Hosted> Writer<M> {
         self.stop_on_error(written);
     }
 
-    /// Stops tracing this life after an error, and marks the last file as incomplete.
+    /// If `result` is an error, stops tracing until the replica restarts, and marks the last file
+    /// as incomplete.
     fn stop_on_error(&mut self, result: io::Result<()>) {
         if let Err(error) = result
             && self.begin.take().is_some()
@@ -272,12 +278,13 @@ impl<M: Hosted> Writer<M> {
             self.buffer.clear();
             self.files.cut_off();
             let directory = self.files.directory().display();
-            tracing::error!(%directory, %error, "the trace cannot be written: the node goes on without one until its replica restarts");
+            tracing::error!(%directory, %error, "the trace cannot be written: the node continues \
+                                                 without one until its replica restarts");
         }
     }
 }
 
-fn saved<M: Hosted>(output: &OutputOf<Replica<M>>) -> Option<&StoredOf<M>> {
+fn saved_value<M: Hosted>(output: &OutputOf<Replica<M>>) -> Option<&StoredOf<M>> {
     match output {
         Output::Save(value) => Some(value),
         Output::Send(..) | Output::SetTimer(..) | Output::CancelTimer(_) | Output::ChooseRandom(..) => None,

@@ -28,7 +28,7 @@ pub(crate) enum StreamOwner {
 /// A connection that the queue task and the senders write to in turn.
 pub(crate) type DirectWriter = Mutex<StreamOwner>;
 
-/// How much of some messages a sender has written.
+/// How much of its messages a sender has written directly.
 pub(crate) enum Written {
     /// All messages are written.
     All,
@@ -73,9 +73,9 @@ impl StreamOwner {
         bytes.clear();
         messages.for_each(|message| codec::frame(&mut bytes, seal, message));
         // If this fails, the queue task will see the same error, and connect again.
-        let (count, has_left) = stream.try_write(&bytes);
+        let (count, is_flushed) = stream.try_write(&bytes);
         sent_bytes.increment(count as u64);
-        if has_left && count == bytes.len() {
+        if is_flushed && count == bytes.len() {
             *self = StreamOwner::Senders(stream, seal, bytes);
             return Written::All;
         }

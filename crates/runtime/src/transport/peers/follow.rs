@@ -1,4 +1,4 @@
-//! Keeps the transport in step with the members that the log names.
+//! Background tasks that keep the transport and the identity rules up to date with the log.
 
 use super::peer_queue::PeerQueues;
 use crate::identity::address_book::AddressBook;
@@ -13,17 +13,18 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
-/// How long a store that would found implicitly listens first. Members call a lost node's address
-/// once a second.
+/// How long an empty node waits to be dialed before it bootstraps without `node init`. If it has
+/// lost its disk, the members dial its address once a second.
 const LISTEN_TIME: Duration = Duration::from_secs(2);
-/// A pause ends after such a period without a call. It allows for a handshake over a slow link.
+/// A pause ends after a period of this length in which the other cluster did not dial this node.
+/// The period allows for a handshake over a slow link.
 const LISTENING_PERIOD: Duration = Duration::from_secs(4);
-/// How often the rules of identity look at a replica whose settings stay the same.
+/// How often the identity rules check the replica's state while the settings stay the same.
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// Watches the cluster settings that `node` has applied. When they change, updates the
-/// peers' send queues, their pinned store IDs and the feature level that peers must support. Runs
-/// until the task is aborted.
+/// Watches the cluster settings that `node` has applied. When they change, updates the peers' send
+/// queues, their recorded disk IDs and the feature level that peers must support. Runs until the
+/// task is aborted.
 pub(crate) async fn follow_log<M: Hosted>(
     book: Arc<AddressBook>,
     pins: Arc<Pins>,
@@ -33,7 +34,7 @@ pub(crate) async fn follow_log<M: Hosted>(
 ) {
     let mut log = node.common();
     let Ok(stored) = log.wait_for(|log| *log != Common::default()).await.map(|log| log.clone()) else { return };
-    abandon_addresses(&book, numbered(node, &named_peers).await.unwrap_or_default(), &pins, &stored);
+    init_dialing(&book, addresses_by_number(node, &named_peers).await.unwrap_or_default(), &pins, &stored);
     let mut has_cluster_id = stored.settings.is_some();
     let mut known = pins.roster.known.subscribe();
     loop {
@@ -42,13 +43,14 @@ pub(crate) async fn follow_log<M: Hosted>(
             // A peer that lacks the new level may still be connected.
             pins.admission.send_modify(|_| ());
         }
+        // An empty rule still lets the identity observe the new state of the replica.
         pins.apply(|_, _| ());
         if present.settings.is_some() && !std::mem::replace(&mut has_cluster_id, true) {
             pins.refused.forget_removed();
         }
         pins.roster.known.send_modify(|known| known.log = present);
         let addresses = known.borrow_and_update().addresses(&book);
-        queues.iter().for_each(|queues| queues.follow(&addresses));
+        queues.iter().for_each(|queues| queues.update_peers(&addresses));
         let changed = tokio::select! {
             changed = log.changed() => changed,
             changed = known.changed() => changed,
@@ -59,8 +61,8 @@ pub(crate) async fn follow_log<M: Hosted>(
     }
 }
 
-/// The addresses of `named`, under the numbers that the log has for these names.
-async fn numbered<M: Hosted>(node: NodeHandle<M>, named: &[(String, String)]) -> Option<Addresses> {
+/// Converts `named`, which holds addresses by member name, to addresses by node number.
+async fn addresses_by_number<M: Hosted>(node: NodeHandle<M>, named: &[(String, String)]) -> Option<Addresses> {
     named.first()?;
     let state = node.applied().await.ok()?;
     let address = |node| {
@@ -71,7 +73,8 @@ async fn numbered<M: Hosted>(node: NodeHandle<M>, named: &[(String, String)]) ->
     Some(members.filter_map(|node| address(usize::from(*node) as u64)).collect())
 }
 
-fn abandon_addresses(book: &AddressBook, named: Addresses, pins: &Pins, stored: &Common) {
+/// Decides at startup which of the addresses in the log this node dials, and saves the decision.
+fn init_dialing(book: &AddressBook, named: Addresses, pins: &Pins, stored: &Common) {
     let own = pins.roster.own_address();
     if pins.lock().saved.addresses.get(&book.me.from).is_some_and(|last| *last != own) {
         pins.apply(|identity, view| identity.moved(view));
@@ -84,11 +87,11 @@ fn abandon_addresses(book: &AddressBook, named: Addresses, pins: &Pins, stored: 
         let (mut calling, have_all_moved) = Calling::start((book.me.from, file), saved, replica);
         pins.roster.prepare(&mut calling, stored);
         if have_all_moved {
-let is_embedded = pins.refused.setup_of(book.me.from).is_embedded;
-let joined = if is_embedded { "" } else { ". Start a node that has joined with --peer" };
+            let is_embedded = pins.refused.setup_of(book.me.from).is_embedded;
+            let joined = if is_embedded { "" } else { ". Start a node that has joined with --peer" };
             tracing::warn!(
-                "all nodes have new addresses, so this node may be a copy and does not call the old ones. To move one node at a time, \
-                 keep the present addresses of the others in its configuration{joined}"
+                "all nodes have new addresses, so this node may be a copy and does not connect to the old ones. To \
+                 move one node at a time, keep the present addresses of the others in its configuration{joined}"
             );
         }
         pins.roster.known.send_modify(|known| (known.calling, known.named) = (calling, named));
@@ -96,29 +99,31 @@ let joined = if is_embedded { "" } else { ". Start a node that has joined with -
     warn_unless(saved);
 }
 
+/// Ends the initial wait to be dialed, or warns if this node must keep waiting.
 fn stop_awaiting_call(pins: &Pins) {
     let known = &pins.roster.known;
     known.send_if_modified(|known| known.calling.listened());
     if known.borrow().calling.awaits_call() {
         tracing::warn!(
-            "this member has a new address, and may be a copy, so it waits for a peer to call. To move it, run \
+            "this member has a new address, and may be a copy, so it waits for a peer to connect. To move it, run \
              `etcdctl member update`. If there is no quorum for that, first restart it with the old names and the \
              present addresses of all members in --initial-cluster"
         );
     }
 }
 
-/// Tells the rules of identity when the node has listened, lets them see what the replica stores,
-/// and saves what could wait. Runs until the task is aborted.
+/// Reports the end of each listening period to the identity rules, lets them observe the replica's
+/// state, and saves the changes that were not urgent. Runs until the task is aborted.
 pub(crate) async fn follow_store(pins: Arc<Pins>) {
-    pins.roster.started().await;
-    // Intervals are counted, so that the time in which a process is stopped does not count.
+    pins.roster.until_started().await;
+    // Count intervals instead of reading the clock, so that time in which the process is suspended
+    // does not count.
     let mut intervals = interval_at(Instant::now() + INTERVAL, INTERVAL);
     let mut listened = Duration::ZERO;
     intervals.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            () = pins.unsaved.notified() => {}
+            () = pins.save_requested.notified() => {}
             _ = intervals.tick() => {
                 listened = listened.saturating_add(INTERVAL);
                 if listened.as_millis().is_multiple_of(LISTENING_PERIOD.as_millis()) {
@@ -131,16 +136,21 @@ pub(crate) async fn follow_store(pins: Arc<Pins>) {
                 }
             }
         }
-        let of_disk = pins.clone();
-        // The disk may hang. If it is full, the next interval tries again.
+        let task_pins = pins.clone();
+        // Save on a blocking thread, since the disk may hang. If it is full, the next interval
+        // retries.
         let saved = spawn_blocking(move || {
-            if of_disk.apply(|identity, view| identity.owes_vote(view)) {
-                of_disk.awaited.notify_one();
+            if task_pins.apply(|identity, view| identity.owes_vote(view)) {
+                task_pins.wake_replacement_task.notify_one();
             }
-            of_disk.save()
+            task_pins.save()
         });
         if let Ok(Err(error)) = saved.await {
-            log_throttle::warn("cannot pin", "pin", format_args!("{RECORD_FILE} cannot be written: {error}"));
+            log_throttle::warn(
+                "cannot save the disk ID of a peer",
+                "pin",
+                format_args!("{RECORD_FILE} cannot be written: {error}"),
+            );
         }
         pins.save_tried.send_replace(());
     }

@@ -26,31 +26,36 @@ use tokio::sync::mpsc::{self, error::TrySendError};
 /// At most this many bytes wait for one peer: the largest message and several small ones.
 const QUEUED_BYTES: usize = MESSAGE_MAX + (8 << 20);
 
-/// The size of the messages in one queue, and the gauge that reports it.
-struct QueuedBytes(AtomicUsize, metrics::Gauge);
+/// The total size of the messages in one queue, and the gauge that reports it.
+struct QueuedBytes {
+    bytes: AtomicUsize,
+    gauge: metrics::Gauge,
+}
 
 impl QueuedBytes {
-    /// Counts `message` if it fits. A node with little memory queues less, but any one message.
-    fn add(&self, message: &Encoded, most: usize) -> bool {
-        let before = self.0.load(Relaxed);
-        let fits = before + message.len() <= QUEUED_BYTES && before <= most;
+    /// Adds `message` to the total if it fits, and returns whether it may be queued. `bytes_max`
+    /// applies to the total before the message, so a node with little memory can still queue one
+    /// large message.
+    fn add(&self, message: &Encoded, bytes_max: usize) -> bool {
+        let before = self.bytes.load(Relaxed);
+        let fits = before + message.len() <= QUEUED_BYTES && before <= bytes_max;
         if fits {
-            self.0.fetch_add(message.len(), Relaxed);
-            self.1.increment(message.len() as f64);
+            self.bytes.fetch_add(message.len(), Relaxed);
+            self.gauge.increment(message.len() as f64);
         }
         fits || message.is_empty()
     }
 
-    fn take(&self, message: &Encoded) {
-        self.0.fetch_sub(message.len(), Relaxed);
-        self.1.decrement(message.len() as f64);
+    fn subtract(&self, message: &Encoded) {
+        self.bytes.fetch_sub(message.len(), Relaxed);
+        self.gauge.decrement(message.len() as f64);
     }
 }
 
-/// The queue to a peer that was removed or has moved is dropped with its messages.
+/// Corrects the gauge when a queue is dropped with its messages, because its peer left or moved.
 impl Drop for QueuedBytes {
     fn drop(&mut self) {
-        self.1.decrement(*self.0.get_mut() as f64);
+        self.gauge.decrement(*self.bytes.get_mut() as f64);
     }
 }
 
@@ -61,43 +66,49 @@ struct PeerQueue {
     sender: mpsc::Sender<Encoded>,
     queued: Arc<QueuedBytes>,
     writer: Arc<DirectWriter>,
-    reached: ReachedAddress,
+    connected_address: ReachedAddress,
     urgent: UrgentQueue,
 }
 
-/// For the frames of delegations. It is open only during a connection to a peer that reads them.
+/// The queue for delegation frames. It is open only while connected to a peer that supports them.
 type UrgentQueue = Arc<Mutex<Option<mpsc::Sender<Encoded>>>>;
 
 /// The address at which the peer is connected over TCP. UDP datagrams go to the same address,
 /// because UDP itself does not reveal which of the peer's addresses works.
 type ReachedAddress = Arc<AtomicCell<Option<SocketAddr>>>;
 
-/// Connects to the peer with this number and address, and sends what is queued for it.
+/// Starts the task that connects to the peer with this number and address, and sends its queue.
 type Begin = dyn Fn(u64, String, PeerQueueEnd) + Send + Sync;
 
-/// The queues to all peers, for one transport. Its clones are the same queues.
+/// The queues to all peers, for one transport. Clones share the queues.
 #[derive(Clone)]
 pub struct PeerQueues {
     memory: Gauge,
     /// The number of this node.
     node: u64,
-    /// For each peer its queue, and the address to which it leads.
+    /// The address and the queue of each peer.
     queues: Arc<RwLock<BTreeMap<Id, (String, PeerQueue)>>>,
-    begin: Arc<Begin>,
+    start_task: Arc<Begin>,
     pub(crate) links: Arc<Links>,
 }
 
 impl PeerQueues {
-    /// Makes a queue for each peer in `book`. For each new queue, `begin` is called with the peer's
-    /// number, its address and the queue's receiving end, to start the task that sends.
+    /// Creates a queue for each peer in `book`. For each new queue, `start_task` is called with the
+    /// peer's number, its address and the queue's receiving end.
     pub(crate) fn new(
         book: &AddressBook,
         memory: Gauge,
-        begin: impl Fn(u64, String, PeerQueueEnd) + Send + Sync + 'static,
+        start_task: impl Fn(u64, String, PeerQueueEnd) + Send + Sync + 'static,
     ) -> PeerQueues {
         let node = book.me.from;
-        let queues = PeerQueues { node, memory, queues: Arc::default(), begin: Arc::new(begin), links: Arc::default() };
-        queues.follow(&book.addresses);
+        let queues = PeerQueues {
+            node,
+            memory,
+            queues: Arc::default(),
+            start_task: Arc::new(start_task),
+            links: Arc::default(),
+        };
+        queues.update_peers(&book.addresses);
         queues
     }
 
@@ -105,8 +116,9 @@ impl PeerQueues {
         self.queues.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Keeps a queue for each of these peers, at these addresses, and for no other.
-    pub(crate) fn follow(&self, addresses: &BTreeMap<u64, String>) {
+    /// Updates the queues to match `addresses`: drops those of peers that left or moved, and
+    /// creates the missing ones.
+    pub(crate) fn update_peers(&self, addresses: &BTreeMap<u64, String>) {
         let number = |id: &Id| usize::from(*id) as u64;
         let mut queues = self.queues.write().unwrap_or_else(PoisonError::into_inner);
         // The task of a queue ends when the queue is dropped.
@@ -114,7 +126,7 @@ impl PeerQueues {
         for (node, address) in addresses {
             queues.entry(Id::from(*node as usize)).or_insert_with(|| {
                 let (queue, end) = PeerQueue::new(self.node, *node, self.links.clone(), self.memory);
-                (self.begin)(*node, address.clone(), end);
+                (self.start_task)(*node, address.clone(), end);
                 (address.clone(), queue)
             });
         }
@@ -125,7 +137,7 @@ impl PeerQueues {
             Some((_, queue)) => queue.push(dst, encoded),
             None => {
                 let node = usize::from(dst);
-                dropped("unknown_peer", format_args!("messages to node {node}, which is no peer of this one"));
+                dropped("unknown_peer", format_args!("messages to node {node}, which is not a peer of this node"));
             }
         }
     }
@@ -135,21 +147,22 @@ impl PeerQueues {
         self.queues().get(&dst).is_some_and(|(_, queue)| {
             let urgent = queue.urgent.lock();
             urgent.as_ref().is_some_and(|it| {
-                // A large frame needs more free places, which bounds the bytes to a few MiB.
+                // The fuller the queue, the smaller a frame must be. This bounds the total to a few
+                // MiB.
                 frame.len().saturating_mul(URGENT_MAX - it.capacity()) <= URGENT_BYTES && it.try_send(frame).is_ok()
             })
         })
     }
 
-    /// The address at which `dst` is connected.
-    pub(crate) fn reached(&self, dst: Id) -> Option<SocketAddr> {
-        self.queues().get(&dst)?.1.reached.load()
+    /// Returns the address at which `dst` is connected.
+    pub(crate) fn connected_address(&self, dst: Id) -> Option<SocketAddr> {
+        self.queues().get(&dst)?.1.connected_address.load()
     }
 
-    /// Sets the address at which `dst` is reached, for queues that can't find out.
-    pub(crate) fn set_reached(&self, dst: Id, address: Option<SocketAddr>) {
+    /// Sets the address at which `dst` is connected. UDP queues cannot find it out by themselves.
+    pub(crate) fn set_connected_address(&self, dst: Id, address: Option<SocketAddr>) {
         if let Some((_, queue)) = self.queues().get(&dst) {
-            queue.reached.store(address);
+            queue.connected_address.store(address);
         }
     }
 }
@@ -159,31 +172,33 @@ pub(crate) struct PeerQueueEnd {
     pub(crate) receiver: mpsc::Receiver<Encoded>,
     writer: Arc<DirectWriter>,
     queued: Arc<QueuedBytes>,
-    pub(crate) reached: ReachedAddress,
+    pub(crate) connected_address: ReachedAddress,
     urgent: UrgentQueue,
     pub(crate) links: Arc<Links>,
 }
 
 /// At most this many messages wait for one peer.
 const MESSAGES_MAX: usize = 16 * 1024;
-/// The same for urgent frames, and about how many bytes they may have.
+/// At most this many urgent frames wait for one peer.
 const URGENT_MAX: usize = 8 * 1024;
+/// An urgent frame is dropped if its size times the number of waiting frames exceeds this.
 const URGENT_BYTES: usize = 1 << 20;
 
 impl PeerQueue {
     fn new(node: u64, peer: u64, links: Arc<Links>, memory: Gauge) -> (PeerQueue, PeerQueueEnd) {
         let (sender, receiver) = mpsc::channel(MESSAGES_MAX);
-        let queued = Arc::new(QueuedBytes(0.into(), crate::telemetry::metrics::peer_queue_bytes(node, peer)));
+        let gauge = crate::telemetry::metrics::peer_queue_bytes(node, peer);
+        let queued = Arc::new(QueuedBytes { bytes: 0.into(), gauge });
         let writer = Arc::new(DirectWriter::default());
-        let reached = ReachedAddress::default();
+        let connected_address = ReachedAddress::default();
         let urgent = UrgentQueue::default();
-        let end = PeerQueueEnd { receiver, writer, queued, reached, urgent, links };
+        let end = PeerQueueEnd { receiver, writer, queued, connected_address, urgent, links };
         let queued = end.queued.clone();
         let writer = end.writer.clone();
-        let reached = end.reached.clone();
+        let connected_address = end.connected_address.clone();
         let urgent = end.urgent.clone();
         let sent_bytes = metrics::counter!("paxos_peer_sent_bytes_total", group::labels(&[]));
-        (PeerQueue { sent_bytes, memory, sender, queued, writer, reached, urgent }, end)
+        (PeerQueue { sent_bytes, memory, sender, queued, writer, connected_address, urgent }, end)
     }
 
     /// Writes encoded messages directly to the connection if possible, and queues them otherwise.
@@ -205,7 +220,7 @@ impl PeerQueue {
         if !self.queued.add(&encoded, bytes_max) {
             queue_full(dst, bytes_max);
         } else if let Err(TrySendError::Full(message) | TrySendError::Closed(message)) = self.sender.try_send(encoded) {
-            self.queued.take(&message);
+            self.queued.subtract(&message);
             queue_full(dst, bytes_max);
         }
     }
@@ -217,10 +232,11 @@ fn queue_full(dst: Id, bytes: usize) {
 }
 
 impl PeerQueueEnd {
-    /// The urgent frames for a new connection. There are none unless its peer `reads_them`.
-    pub(crate) fn open_urgent(&self, reads_them: bool) -> mpsc::Receiver<Encoded> {
+    /// Opens the queue of urgent frames for a new connection. It stays empty unless the peer
+    /// supports them (`is_supported`).
+    pub(crate) fn open_urgent(&self, is_supported: bool) -> mpsc::Receiver<Encoded> {
         let (sender, receiver) = mpsc::channel(URGENT_MAX);
-        *self.urgent.lock() = reads_them.then_some(sender);
+        *self.urgent.lock() = is_supported.then_some(sender);
         receiver
     }
 
@@ -243,15 +259,15 @@ impl PeerQueueEnd {
     }
 
     /// Records that `message` has left the queue.
-    pub(crate) fn taken(&self, message: &Encoded) {
-        self.queued.take(message);
+    pub(crate) fn mark_dequeued(&self, message: &Encoded) {
+        self.queued.subtract(message);
     }
 
     /// Drops all queued messages, since the peer could not be reached. They are old by now, and the
     /// replica sends again what still matters.
     pub(crate) fn discard(&mut self) {
         while let Ok(message) = self.receiver.try_recv() {
-            self.taken(&message);
+            self.mark_dequeued(&message);
             // An empty message was only there to wake the queue task.
             if !message.is_empty() {
                 count_dropped("not_connected");
@@ -268,10 +284,10 @@ mod tests {
     #[test]
     fn queued_bytes_are_bounded_and_leave_the_gauge_with_their_queue() {
         let gauge = Arc::new(AtomicU64::new(0));
-        let queued = QueuedBytes(0.into(), metrics::Gauge::from_arc(gauge.clone()));
+        let queued = QueuedBytes { bytes: 0.into(), gauge: metrics::Gauge::from_arc(gauge.clone()) };
         let messages = [QUEUED_BYTES - 3, 3, 1, 0].map(|bytes| Encoded::from(vec![0; bytes]));
         assert_eq!(messages.each_ref().map(|message| queued.add(message, QUEUED_BYTES)), [true, true, false, true]);
-        queued.take(&messages[0]);
+        queued.subtract(&messages[0]);
         assert_eq!(f64::from_bits(gauge.load(Relaxed)), 3.0);
         drop(queued);
         assert_eq!(f64::from_bits(gauge.load(Relaxed)), 0.0);

@@ -1,4 +1,4 @@
-//! Finds an address at which a peer answers, and introduces this node there.
+//! Dials a peer: finds an address at which it answers, and performs the handshake.
 
 use crate::addresses::{Name, connect};
 use crate::identity::address_book::AddressBook;
@@ -30,14 +30,15 @@ use tokio::time::{sleep, timeout};
 
 /// The connect timeout for each of several addresses. It allows for one lost SYN.
 const CONNECT_TIME: Duration = Duration::from_millis(1500);
-/// How long a restored node that has not voted waits for a handshake.
+/// The handshake timeout of a restored node that has not voted yet.
 const FIRST_CALL_TIME: Duration = Duration::from_secs(5);
-/// A connection is given up if sent data stays unacknowledged, or the peer's receive window stays
-/// full, for this time plus so many round trips. TCP by itself would retry for a quarter of an
-/// hour, with longer and longer pauses, and so notice the end of an outage much too late.
-const STALL_MAX: (Duration, u32) = (Duration::from_secs(3), 10);
+/// A connection is closed if sent data stays unacknowledged, or the peer's receive window stays
+/// full, for this time plus [`STALL_ROUND_TRIPS`] round trips. TCP by itself would retry for a
+/// quarter of an hour, with ever longer pauses, and so notice the end of an outage much too late.
+const STALL_TIMEOUT: Duration = Duration::from_secs(3);
+const STALL_ROUND_TRIPS: u32 = 10;
 
-/// Keeps that limit on `socket`, which leads to `peer`, until the result is dropped.
+/// Returns a future that keeps the stall timeout of `socket` in line with the round trip to `peer`.
 pub(crate) fn limit_stalls(
     socket: &TcpStream,
     peer: Id,
@@ -46,10 +47,10 @@ pub(crate) fn limit_stalls(
     let socket = socket2::SockRef::from(socket).try_clone();
     async move {
         let error = loop {
-            let limit = STALL_MAX.0 + STALL_MAX.1 * links.round_trip(peer);
+            let limit = STALL_TIMEOUT + STALL_ROUND_TRIPS * links.round_trip(peer);
             let set = |socket| platform::set_stall_timeout(socket, limit).map_err(|error| error.kind());
             match socket.as_ref().map_err(io::Error::kind).and_then(set) {
-                Ok(()) => sleep(STALL_MAX.0 / 3).await,
+                Ok(()) => sleep(STALL_TIMEOUT / 3).await,
                 Err(error) => break error,
             }
         };
@@ -58,13 +59,13 @@ pub(crate) fn limit_stalls(
     }
 }
 
-/// Whom this node calls, and why.
+/// The peer that this node dials, and the purpose of the connection.
 #[derive(Clone, Copy)]
 pub(crate) struct Call<'a> {
     pub(crate) node: u64,
-    /// As `host:port`.
+    /// The peer's address, as `host:port`.
     pub(crate) address: &'a str,
-    /// Whether it only asks who answers, so that neither side remembers the other.
+    /// Whether this node only checks who answers. Neither side then remembers the other.
     pub(crate) is_probe: bool,
 }
 
@@ -100,46 +101,49 @@ impl From<io::Error> for CallError {
 /// Why no address of a peer works.
 pub(crate) struct NotReached {
     pub(crate) why: String,
-    /// Whether an address did not answer in time, but may answer if it gets more time.
-    pub(crate) late: bool,
+    /// Whether an address timed out, so that a longer timeout may help.
+    pub(crate) timed_out: bool,
 }
 
-/// Tries a peer's addresses in turn, starting with the last that worked. Each has its own timeout,
-/// so a silent address cannot block the rest.
+/// Tries a peer's addresses in turn, starting with `last_address`, the one that worked last. Each
+/// has its own timeout, so a silent address cannot block the rest.
 pub(crate) async fn reach(
     call: Call<'_>,
     name: &mut Name,
-    before: Option<SocketAddr>,
-    patience: Duration,
+    last_address: Option<SocketAddr>,
+    time_limit: Duration,
     book: &AddressBook,
     pins: &Pins,
 ) -> Result<Reached, NotReached> {
-    let found = name.addresses(patience).await.map_err(|why| NotReached { why, late: false })?;
+    let found = name.addresses(time_limit).await.map_err(|why| NotReached { why, timed_out: false })?;
     let mut addresses = found.to_vec();
-    addresses.sort_by_key(|address| Some(*address) != before);
-    let connect_time = if addresses.len() > 1 { patience.min(CONNECT_TIME) } else { patience };
-    // A far founder may have restored the snapshot alone, and this node must hear that in time.
-    let listens =
+    addresses.sort_by_key(|address| Some(*address) != last_address);
+    let connect_timeout = if addresses.len() > 1 { time_limit.min(CONNECT_TIME) } else { time_limit };
+    // A distant initial member may have restored the snapshot alone. This node must learn that
+    // before its listening period ends, so it uses longer timeouts.
+    let is_listening =
         pins.is_restored && !call.is_probe && pins.admission.borrow().participation == Participation::Listening;
-    let (connect_time, patience) = if listens { (CONNECT_TIME, FIRST_CALL_TIME) } else { (connect_time, patience) };
+    let (connect_timeout, time_limit) =
+        if is_listening { (CONNECT_TIME, FIRST_CALL_TIME) } else { (connect_timeout, time_limit) };
     let mut failed = Vec::new();
-    let mut late = false;
+    let mut timed_out = false;
     for at in addresses {
-        let introduced = async |encrypts| {
-            let connected = timeout(connect_time, connect(at, pins.source)).await?;
-            let _awaited = listens.then(|| pins.first_calls.try_read());
+        let attempt = async |encrypts| {
+            let connected = timeout(connect_timeout, connect(at, pins.source)).await?;
+            let _awaited = is_listening.then(|| pins.first_calls.try_read());
             Ok::<_, Elapsed>(match connected {
-                Ok(stream) => timeout(patience, introduce(stream, encrypts, call, book, pins)).await?,
+                Ok(stream) => timeout(time_limit, introduce(stream, encrypts, call, book, pins)).await?,
                 Err(error) => Err(error.to_string().into()),
             })
         };
         let mode = pins.tls.as_ref().map_or(TlsMode::Off, |tls| tls.peers());
-        let mut ended = introduced(mode != TlsMode::Off).await;
-        // A revoked node must not get in plain text what it is denied with TLS.
-        let is_revoked = matches!(&ended, Ok(Err(CallError::Revoked(_))));
-        if mode == TlsMode::Optional && !is_revoked && !matches!(ended, Ok(Ok(_))) {
-            let encrypted = std::mem::replace(&mut ended, introduced(false).await);
-            match (&mut ended, encrypted) {
+        let mut result = attempt(mode != TlsMode::Off).await;
+        // Never fall back to plain text after a revoked certificate: that would bypass the
+        // revocation.
+        let is_revoked = matches!(&result, Ok(Err(CallError::Revoked(_))));
+        if mode == TlsMode::Optional && !is_revoked && !matches!(result, Ok(Ok(_))) {
+            let encrypted = std::mem::replace(&mut result, attempt(false).await);
+            match (&mut result, encrypted) {
                 (Ok(Ok(_)), Ok(Err(why))) => {
                     let why = format_args!("node {}: {why}", call.node);
                     log_throttle::warn("a connection to a peer does not use TLS", "certificate", why);
@@ -148,20 +152,20 @@ pub(crate) async fn reach(
                 _ => {}
             }
         }
-        let why = match ended {
+        let why = match result {
             Ok(Ok((stream, peer))) => return Ok(Reached { stream, peer, at, failed }),
             Ok(Err(why)) => why.to_string(),
             Err(_) => {
-                late = true;
+                timed_out = true;
                 "no answer in time".into()
             }
         };
         failed.push(format!("{at}: {why}"));
     }
-    Err(NotReached { why: failed.join("; "), late })
+    Err(NotReached { why: failed.join("; "), timed_out })
 }
 
-/// Introduces this node, and checks the answer.
+/// Sends this node's handshake, and checks the answer.
 async fn introduce(
     stream: TcpStream,
     encrypts: bool,
@@ -174,7 +178,7 @@ async fn introduce(
         Some(tls) => {
             let mut names = tls.accepted_names(node, pins.roster.host(node, book).as_deref());
             if is_probe {
-                // An operator may ask for a node at its new host.
+                // An operator may probe a node at its new host, so accept that host too.
                 names.extend(tls.accepted_names(node, split(address).map(|(host, _)| host)));
             }
             tls.connect(stream, &names).await?
@@ -186,17 +190,18 @@ async fn introduce(
     own.addendum.iter_mut().for_each(|addendum| addendum.is_probe = is_probe);
     write(&mut stream, &own.write(Vec::new())).await?;
     let answer = read(&mut stream, Seal::NONE, HELLO_MAX).await?;
-    let no_handshake = || "the answer is no handshake".to_owned();
+    let no_handshake = || "the answer is not a handshake".to_owned();
     let (verdict, peer) = Handshake::read_answer(&answer).ok_or_else(no_handshake)?;
     if node == book.me.from && verdict == Err(Rejection::Sender(node)) {
-        // This node itself answers there: it is no peer of its own.
+        // This node has dialed itself, so there is no peer to check.
         return Ok((stream, own));
     }
     if let Some(peer) = peer.as_ref().filter(|_| verdict.is_err() && !is_probe) {
         pins.note_if_foreign(peer);
         pins.apply(|identity, view| identity.heed_successor((id(node), address), &peer.predecessors, view));
-        // A recovered cluster never calls the members that it gave up, so one that returns empty
-        // has only this answer. It must not count against a disk with data: a drill gives it, too.
+        // A recovered cluster never dials the members that it dropped, so this answer is the only
+        // evidence for such a member that returns with an empty disk. It must not fence a disk with
+        // data, because a recovery drill gives the same answer.
         if !peer.predecessors.is_empty() && descends_from(&peer.hello.cluster, true, &book.me.cluster) {
             pins.apply_with_node_count(book.me.nodes, |identity, view| identity.overhear(&peer.greeting(), view));
         }
@@ -208,11 +213,12 @@ async fn introduce(
     }
     let is_of_other_cluster = matches!(verdict, Err(Rejection::Cluster(_)))
         || peer.as_ref().is_some_and(|peer| peer.hello.cluster != book.me.cluster);
-    // A node with data must not log the line after which an image erases it.
+    // A container image erases the data directory after this is logged, so a node with data must
+    // not log it.
     if is_of_other_cluster && !is_probe && pins.apply(|_, view| Identity::has_nothing_to_lose(view)) {
         pins.refused.note_displaced(node);
     }
-    // After a refusal for its names, a handshake is only that evidence.
+    // A handshake that follows a rejection of the names only serves as the evidence above.
     let peer = peer.filter(|peer| verdict.is_ok() || peer.addendum.as_ref().is_some_and(|it| it.refusal.is_some()));
     if let Some(from) = peer.as_ref().map(|peer| peer.hello.from).filter(|from| *from != node) {
         return Err(format!("node {from} answers at this address").into());
@@ -228,17 +234,17 @@ async fn introduce(
             peer: peer.greeting(),
             is_at_its_address: contact.is_at_its_address,
             original_answers: pins.versions.is_connected(node),
-            dialed_at: own.told.since,
+            dialed_at: own.advertised.since,
         };
         pins.repair_requests.send_modify(|requests| drop(requests.insert(node, request)));
     }
     if !is_probe {
-        let counts = pins.apply(|identity, view| match &peer {
+        let is_trusted = pins.apply(|identity, view| match &peer {
             Some(peer) => !identity.distrusts(&peer.greeting(), view),
-            // A release that refuses a store without a handshake has no higher level.
+            // A release that refuses a disk without sending a handshake supports no level above 1.
             None => view.settings.as_ref().is_none_or(|settings| settings.level <= 1),
         });
-        let verdict = if counts { verdict.clone() } else { Ok(()) };
+        let verdict = if is_trusted { verdict.clone() } else { Ok(()) };
         if matches!(verdict, Err(Rejection::Removed(_))) {
             pins.refused.note_removed();
         }
@@ -246,7 +252,7 @@ async fn introduce(
         pins.until_saved().await;
     }
     verdict.map_err(|rejection| {
-        let why = refusal.and_then(|refusal| explanation::of_refusal(refusal, (node, book.me.from)));
+        let why = refusal.and_then(|refusal| explanation::of_refusal(refusal, node, book.me.from));
         let why = why.unwrap_or_else(|| explanation::of_rejection(&rejection, pins.refused.setup_of(book.me.from)));
         format!("this node was rejected: {why}")
     })?;
@@ -255,18 +261,19 @@ async fn introduce(
     Ok((stream, peer))
 }
 
-/// Notes whether `node` has accepted this node (`verdict`). `own` is whether this node accepts
-/// `node`. An earlier release sends no handshake with a rejection.
+/// Records whether `node` has accepted this node (`verdict`). `own_verdict` says whether this node
+/// accepts `node`. An earlier release sends no handshake with a rejection.
 fn note_verdict(
     node: u64,
     verdict: &Result<(), Rejection>,
-    own: &Result<(), Refused>,
+    own_verdict: &Result<(), Refused>,
     has_handshake: bool,
     pins: &Pins,
 ) {
     let refuses_store = matches!(verdict, Err(Rejection::Store(_)));
-    // A wrong disk may refuse every healthy node, and a load balancer would then drop them all.
-    pins.refused.answered(node, refuses_store && !own.as_ref().is_err_and(Refused::is_for_wrong_disk));
+    // Ignore a refusal by a node with a wrong disk. It may refuse every healthy node, and a load
+    // balancer would then drop them all.
+    pins.refused.record_answer(node, refuses_store && !own_verdict.as_ref().is_err_and(Refused::is_for_wrong_disk));
     if refuses_store && !has_handshake {
         let greeting = Greeting::new(id(node), 0, None, None);
         pins.apply(|identity, view| identity.heed_verdict(&greeting, Err(Refusal::OtherStore), view));
@@ -282,7 +289,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     #[tokio::test]
-    async fn a_silent_address_keeps_nobody_from_the_next_one() {
+    async fn a_silent_address_does_not_block_the_next_one() {
         let hello = |from, to| Hello {
             protocol: PROTOCOL,
             cluster: "c".into(),
@@ -307,19 +314,19 @@ mod tests {
                 write(&mut stream, &postcard::to_stdvec(&answer).unwrap()).await.unwrap();
             }
         });
-        let patience = Duration::from_millis(300);
+        let time_limit = Duration::from_millis(300);
         let call = Call { node: 1, address: "test", is_probe: false };
-        let mut before = None;
+        let mut last_address = None;
         for failed in [2, 0] {
             let mut name = Name::with(addresses.to_vec());
-            let reached = reach(call, &mut name, before, patience, &book, &pins).await;
+            let reached = reach(call, &mut name, last_address, time_limit, &book, &pins).await;
             let reached = reached.unwrap_or_else(|not| panic!("{}", not.why));
             assert_eq!((reached.at, reached.failed.len()), (addresses[2], failed), "{:?}", reached.failed);
-            before = Some(reached.at);
+            last_address = Some(reached.at);
         }
         answering.await.unwrap();
-        let none = reach(call, &mut Name::with(addresses[..2].to_vec()), before, patience, &book, &pins).await;
-        let Err(NotReached { why, late: true }) = none else { panic!("nobody answers there") };
+        let none = reach(call, &mut Name::with(addresses[..2].to_vec()), last_address, time_limit, &book, &pins).await;
+        let Err(NotReached { why, timed_out: true }) = none else { panic!("nobody answers there") };
         assert!(why.contains(&format!("{}: ", addresses[0])) && why.contains("no answer in time"), "{why}");
     }
 }

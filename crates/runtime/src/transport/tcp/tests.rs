@@ -9,7 +9,7 @@ fn hello(from: u64, to: u64) -> Hello {
     Hello { protocol: PROTOCOL, cluster: "c".into(), nodes: 2, from, to, store: StoreId(from.into()) }
 }
 
-/// Takes a connection as node 1, and closes it.
+/// Accepts a connection as node 1, answers its handshake, and closes it.
 async fn accept_and_close(listener: &TcpListener) {
     let (mut stream, _) = timeout(Duration::from_secs(20), listener.accept()).await.expect("it comes here").unwrap();
     read(&mut stream, Seal::NONE, HELLO_MAX).await.unwrap();
@@ -18,14 +18,14 @@ async fn accept_and_close(listener: &TcpListener) {
 }
 
 #[tokio::test]
-async fn a_peer_is_first_looked_for_where_it_was_reached_last() {
+async fn a_peer_is_dialed_first_at_the_address_that_worked_last() {
     let old = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let new = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let [in_file, told] = [&old, &new].map(|listener| listener.local_addr().unwrap());
+    let [in_file, advertised] = [&old, &new].map(|listener| listener.local_addr().unwrap());
     let book = Arc::new(AddressBook { me: hello(0, 0), addresses: BTreeMap::from([(1, in_file.to_string())]) });
     let mut pins = Pins::open(None, 2, false).unwrap();
     pins.roster = Roster::new(Own { joins: true, ..Own::default() });
-    pins.roster.told(1, &Told { address: told.to_string(), ..Told::default() }, &book);
+    pins.roster.record_advertised(1, &Told { address: advertised.to_string(), ..Told::default() }, &book);
     drop(old);
     let _queues = connect(&book, &Arc::new(pins));
     accept_and_close(&new).await;

@@ -1,7 +1,7 @@
 //! The byte format of messages between nodes, and of the frames around them.
 //!
-//! Decoding accepts any bytes: the result is a message, or none. It never panics, and the memory
-//! that it takes is bounded.
+//! Decoding accepts any bytes, and returns either a message or `None`. It never panics, and its
+//! memory use is bounded.
 
 use super::client_limits;
 use crate::Msg;
@@ -19,19 +19,20 @@ use paxos_model::replica::room::Report;
 use paxos_model::replica::settings::WINDOW_MAX;
 use serde::{Deserialize, Serialize};
 
-/// The bytes of a message. An `Arc<[u8]>` would copy them once more.
+/// An encoded message. Converting to an `Arc<[u8]>` instead would copy the bytes.
 pub(crate) type Encoded = bytes::Bytes;
 
 /// The protocol version that a node states in its handshake (`Hello`). It stays fixed, because
 /// nodes of the first release refuse any other. [`super::versions`] explains how nodes agree on a
 /// later version.
 pub const PROTOCOL: u16 = 3;
-/// The largest message, in bytes. This is enough for the largest possible promise. That reports a
-/// vote for a full batch in every slot in which an acceptor may vote, and some larger entries.
+/// The maximum size of a message, in bytes. This is enough for the largest possible promise, which
+/// reports a vote for a full batch in every slot in which an acceptor may vote, plus some larger
+/// entries.
 pub const MESSAGE_MAX: usize = 104 << 20;
 const _: () = assert!(2 * WINDOW_MAX as usize * ((1 << 20) + 4096) + VOTES_BYTES_MAX + COMMAND_BYTES_MAX < MESSAGE_MAX);
-/// The most bytes of entries in a promise that consist of many small parts. The parts of a request
-/// that makes an entry larger than 1 MiB count as 80 bytes each.
+/// The maximum total size of the entries in a promise that consist of many small parts. If a
+/// request makes an entry larger than 1 MiB, each of its parts counts as 80 bytes.
 const BATCHED_MAX: usize = 72 << 20;
 /// The most elements that all sequences in a message may have together. A valid message stays
 /// within this limit, because log entries are limited by their computed size, and each write in an
@@ -44,7 +45,7 @@ pub const ELEMENTS_MAX: usize = BATCHED_MAX / 16;
 /// detects a corrupted length at once, instead of waiting for bytes that were never sent.
 pub const HEADER: usize = 12;
 
-/// How a node introduces itself to a peer.
+/// The handshake message, with which a node identifies itself to a peer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     /// The version of the protocol that the node speaks.
@@ -57,7 +58,7 @@ pub struct Hello {
     pub from: u64,
     /// The number of the peer that it wants to talk to.
     pub to: u64,
-    /// The identity of its store.
+    /// The disk ID of its data directory.
     pub store: StoreId,
 }
 
@@ -67,11 +68,11 @@ pub fn encode(message: &Msg) -> Option<Vec<u8>> {
     encode_for::<Kv>(message)
 }
 
-/// The same for a machine of one's own.
+/// Like [`encode`], for any state machine.
 #[doc(hidden)]
 pub fn encode_for<M: Hosted>(message: &MessageOf<M>) -> Option<Vec<u8>> {
-    let room = Vec::with_capacity(sizes::of_message::<M>(message) + 2 * size_of::<Report>());
-    let bytes = crate::machine::append_encoded(message, room);
+    let buffer = Vec::with_capacity(sizes::of_message::<M>(message) + 2 * size_of::<Report>());
+    let bytes = crate::machine::append_encoded(message, buffer);
     (bytes.len() <= MESSAGE_MAX).then_some(bytes)
 }
 
@@ -82,7 +83,7 @@ pub fn decode(bytes: &[u8]) -> Option<Msg> {
     decode_for::<Kv>(bytes)
 }
 
-/// The same for a machine of one's own.
+/// Like [`decode`], for any state machine.
 #[doc(hidden)]
 pub fn decode_for<M: Hosted>(bytes: &[u8]) -> Option<MessageOf<M>> {
     decode_envelope::<M>(bytes).filter(|(_, report)| report.is_none()).map(|(message, _)| message)
@@ -91,10 +92,10 @@ pub fn decode_for<M: Hosted>(bytes: &[u8]) -> Option<MessageOf<M>> {
 /// Appends `report` to an `encoded` message.
 #[doc(hidden)]
 pub fn with_report(encoded: &[u8], report: &Report) -> Vec<u8> {
-    postcard::to_extend(report, encoded.to_vec()).expect("a report has a form in bytes")
+    postcard::to_extend(report, encoded.to_vec()).expect("a report can be encoded")
 }
 
-/// Like [`decode_for`], for a message that its sender's report may follow.
+/// Like [`decode_for`], for a message that may be followed by its sender's free-space report.
 #[doc(hidden)]
 pub fn decode_envelope<M: Hosted>(bytes: &[u8]) -> Option<Envelope<M>> {
     let bounds = match M::IS_BUILT_IN {
@@ -117,15 +118,16 @@ pub fn decode_envelope<M: Hosted>(bytes: &[u8]) -> Option<Envelope<M>> {
 pub struct Seal(u32);
 
 impl Seal {
-    /// For introductions, which come first, and for datagrams, each of which holds an introduction.
+    /// The seal for handshakes, which come before any `Hello` is known, and for datagrams, each of
+    /// which contains its own `Hello`.
     pub const NONE: Seal = Seal(0);
 
-    /// For the frames that follow `hello`.
+    /// Returns the seal for the frames that follow `hello`.
     pub fn of(hello: &Hello) -> Seal {
-        Seal(crc32fast::hash(&postcard::to_stdvec(hello).expect("a hello has a form in bytes")))
+        Seal(crc32fast::hash(&postcard::to_stdvec(hello).expect("a hello can be encoded")))
     }
 
-    /// The checksum of `body`, or of any other part of a frame.
+    /// Returns the checksum of `body`, or of any other part of a frame.
     pub fn checksum(self, body: &[u8]) -> u32 {
         let mut hasher = crc32fast::Hasher::new();
         hasher.update(&self.0.to_le_bytes());
@@ -140,7 +142,7 @@ pub fn frame(to: &mut Vec<u8>, seal: Seal, body: &[u8]) {
     to.extend_from_slice(body);
 }
 
-/// Appends only the header of that frame.
+/// Appends the header of a frame with `body` to `to`, without the body.
 pub(crate) fn header_of(to: &mut Vec<u8>, seal: Seal, body: &[u8]) {
     let length = u32::try_from(body.len()).expect("a message is shorter than 4 GiB");
     to.extend_from_slice(&length.to_le_bytes());
@@ -153,8 +155,8 @@ pub(crate) fn header_of(to: &mut Vec<u8>, seal: Seal, body: &[u8]) {
 pub fn header(seal: Seal, bytes: [u8; HEADER]) -> Option<(usize, u32)> {
     let [a, b, c, d, e, f, g, h, i, j, k, l] = bytes;
     let length = [a, b, c, d];
-    let sound = seal.checksum(&length) == u32::from_le_bytes([e, f, g, h]);
-    sound.then(|| (u32::from_le_bytes(length) as usize, u32::from_le_bytes([i, j, k, l])))
+    let is_intact = seal.checksum(&length) == u32::from_le_bytes([e, f, g, h]);
+    is_intact.then(|| (u32::from_le_bytes(length) as usize, u32::from_le_bytes([i, j, k, l])))
 }
 
 #[cfg(test)]

@@ -1,11 +1,11 @@
-//! The largest and the deepest messages of feature level 2.
+//! Tests the largest and the most deeply nested messages of feature level 2.
 
 use super::{decode_for, encode_for};
 use crate::MessageOf;
 use crate::machine::Hosted;
 use paxos_model::mvcc::limits::{DEPTH_MAX, REQUEST_BYTES_MAX};
 use paxos_model::mvcc::{
-    Call, Caller, Command, Delete, KeyRange, Mvcc, Operation as Step, Put, Request, RequestLimits, Txn,
+    Call, Caller, Command, Delete, KeyRange, Mvcc, Operation as TxnOperation, Put, Request, RequestLimits, Txn,
 };
 use paxos_model::replica::acceptor::VOTES_BYTES_MAX;
 use paxos_model::replica::ballot::Ballot;
@@ -26,11 +26,11 @@ fn promise(command: Command, count: u64) -> MessageOf<Mvcc> {
 }
 
 fn nested(depth: usize) -> Command {
-    let innermost = Txn::of(vec![Step::Delete(Delete { keys: KeyRange::all(), previous: true })]);
-    call(Request::Txn((1..depth).fold(innermost, |txn, _| Txn::of(vec![Step::Txn(txn.into())]))))
+    let innermost = Txn::of(vec![TxnOperation::Delete(Delete { keys: KeyRange::all(), previous: true })]);
+    call(Request::Txn((1..depth).fold(innermost, |txn, _| Txn::of(vec![TxnOperation::Txn(txn.into())]))))
 }
 
-fn arrives(message: &MessageOf<Mvcc>) -> bool {
+fn survives_round_trip(message: &MessageOf<Mvcc>) -> bool {
     decode_for::<Mvcc>(&encode_for::<Mvcc>(message).expect("it fits")).as_ref() == Some(message)
 }
 
@@ -38,25 +38,26 @@ fn arrives(message: &MessageOf<Mvcc>) -> bool {
 fn the_largest_promise_fits_a_message() {
     let put = |bytes: usize| {
         let put = Put { key: "k".into(), value: vec![0xff; bytes].into(), ..Put::default() };
-        Request::Txn(Txn::of(vec![Step::Put(put)]))
+        Request::Txn(Txn::of(vec![TxnOperation::Put(put)]))
     };
     let largest = call(put(RequestLimits::CEILING.bytes + 7));
     assert!(Mvcc::is_allowed(&largest) && !Mvcc::is_allowed(&call(put(RequestLimits::CEILING.bytes + 8))));
-    assert!(arrives(&promise(call(put(REQUEST_BYTES_MAX - put(0).size())), 2 * WINDOW_MAX)));
-    assert!(arrives(&promise(largest, 1 + VOTES_BYTES_MAX.div_ceil(RequestLimits::CEILING.bytes) as u64)));
+    assert!(survives_round_trip(&promise(call(put(REQUEST_BYTES_MAX - put(0).size())), 2 * WINDOW_MAX)));
+    assert!(survives_round_trip(&promise(largest, 1 + VOTES_BYTES_MAX.div_ceil(RequestLimits::CEILING.bytes) as u64)));
 }
 
 #[test]
-fn transactions_arrive_up_to_their_greatest_depth() {
-    assert!(arrives(&promise(nested(DEPTH_MAX), 1)));
-    assert!(!arrives(&promise(nested(DEPTH_MAX + 1), 1)));
+fn transactions_are_decoded_up_to_the_maximum_depth() {
+    assert!(survives_round_trip(&promise(nested(DEPTH_MAX), 1)));
+    assert!(!survives_round_trip(&promise(nested(DEPTH_MAX + 1), 1)));
 }
 
 #[test]
 fn endless_nesting_does_not_overflow_the_stack() {
     let [two, three] = [2, 3].map(|depth| encode_for::<Mvcc>(&promise(nested(depth), 1)).expect("it fits"));
     let common = two.iter().zip(&three).take_while(|(a, b)| a == b).count();
-    // A level opens with the variant, the number of compares and the number of operations.
+    // Each level of nesting begins with three bytes: the variant, the number of comparisons and the
+    // number of operations.
     let endless = [&three[..common], &three[common..common + 3].repeat(1 << 20)].concat();
     assert_eq!(decode_for::<Mvcc>(&endless), None);
 }

@@ -123,12 +123,12 @@ fn place() -> impl Strategy<Value = SnapshotKeyOf<Kv>> {
     ]
 }
 
-fn kept() -> impl Strategy<Value = kv::Entry> {
+fn stored_entry() -> impl Strategy<Value = kv::Entry> {
     (text(), text(), any::<u64>()).prop_map(|(key, val, ver)| kv::Entry { key, val, ver })
 }
 
 fn done() -> impl Strategy<Value = Done<Reply>> {
-    let written = prop_oneof![kept().prop_map(Written::Applied), kept().prop_map(Written::Conflict)];
+    let written = prop_oneof![stored_entry().prop_map(Written::Applied), stored_entry().prop_map(Written::Conflict)];
     prop_oneof![
         session().prop_map(Done::Opened),
         Just(Done::Expired),
@@ -189,7 +189,7 @@ fn message() -> impl Strategy<Value = Msg> {
         }),
         (any::<u64>(), option::of(place()), vec((place(), piece()), 0..4), any::<bool>()).prop_map(
             |(slot, after, mut pieces, last)| {
-                // An item of the state machine has a place there.
+                // An item of the state machine is valid only under a key of the state machine.
                 pieces.retain(|(place, piece)| {
                     matches!(place, SnapshotKey::Item(_)) || !matches!(piece, SnapshotItem::Item(_))
                 });
@@ -212,7 +212,7 @@ fn clients_message() -> impl Strategy<Value = Msg> {
     ];
     let outcome = prop_oneof![
         done().prop_map(Outcome::Done),
-        (any::<u64>(), kept())
+        (any::<u64>(), stored_entry())
             .prop_map(|(applied, entry)| Outcome::Answer { applied, answer: kv::Answer::Entry(entry) }),
         Just(Outcome::Refused(Refusal::Busy)),
         Just(Outcome::Unknown(Uncertainty::Superseded)),
@@ -266,23 +266,23 @@ proptest! {
         prop_assert!(bytes.len() <= operation_bytes::<Kv>(&operation), "{}", bytes.len());
     }
 
-    /// The same holds for the items of a snapshot.
+    /// The estimated size of a snapshot item must never be less than its encoded size either.
     #[test]
     fn an_encoded_snapshot_item_is_no_larger_than_its_estimate(key in text(), val in text(), ver: u64, reply in done()) {
         let place = kv::StoreKey::Key(key);
         let item = Versioned { val, ver };
-        let reckoned = Kv::item_size(&place, &item);
+        let estimate = Kv::item_size(&place, &item);
         let place: SnapshotKeyOf<Kv> = SnapshotKey::Item(place);
         let piece: SnapshotItemOf<Kv> = SnapshotItem::Item(item);
         let bytes = postcard::to_stdvec(&(place, piece)).expect("it has a form in bytes");
-        prop_assert!(bytes.len() <= reckoned, "{}", bytes.len());
+        prop_assert!(bytes.len() <= estimate, "{}", bytes.len());
         if let Done::Applied(reply) = &reply {
-            let beside = 64;
-            let reckoned = beside + Kv::reply_size(reply);
+            let overhead = 64;
+            let estimate = overhead + Kv::reply_size(reply);
             let session = SessionId { slot: u64::MAX, position: u32::MAX };
             let place: SnapshotKeyOf<Kv> = SnapshotKey::Done(OperationId { session, sequence: u64::MAX });
             let bytes = postcard::to_stdvec(&(place, SnapshotItemOf::<Kv>::Done(Done::Applied(reply.clone()))));
-            prop_assert!(bytes.expect("it has a form in bytes").len() <= reckoned);
+            prop_assert!(bytes.expect("it has a form in bytes").len() <= estimate);
         }
     }
 
@@ -329,7 +329,7 @@ proptest! {
 }
 
 #[test]
-fn each_introduction_gives_frames_another_checksum() {
+fn each_handshake_gives_frames_a_different_checksum() {
     let seals = [hello(PROTOCOL, 1), hello(PROTOCOL + 1, 1), hello(PROTOCOL, 2)].map(|hello| Seal::of(&hello));
     let mut sums: Vec<u32> = seals.iter().chain([&Seal::NONE]).map(|seal| seal.checksum(b"body")).collect();
     sums.sort_unstable();

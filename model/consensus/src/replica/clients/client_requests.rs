@@ -315,7 +315,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     pub(crate) fn serve_reads(&mut self) {
         let applied = self.state.executor.applied;
         let ready = |read: &PendingRead<S>| matches!(read.stage, ReadStage::From(_, slot) if slot <= applied);
-        let numbers: Vec<u64> = self.state.gateway.reads.iter().filter(|(_, read)| ready(read)).map(|(number, _)| *number).collect();
+        let numbers: Vec<u64> =
+            self.state.gateway.reads.iter().filter(|(_, read)| ready(read)).map(|(number, _)| *number).collect();
         for number in numbers {
             let gateway = &mut self.state.to_mut().gateway;
             gateway.current = true;

@@ -143,7 +143,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         // repeats them.
         let needs_poll = |write: &PendingWrite<S>| matches!(write.act, Act::RaiseLevel(_) | Act::ChangeMembers { .. });
         let repeats = |number: u64, write: &PendingWrite<S>| again && (self.is_due(number) || needs_poll(write));
-        for (number, write) in gateway.writes.iter().filter(|(number, write)| repeats(**number, write) || !write.handed_on) {
+        for (number, write) in
+            gateway.writes.iter().filter(|(number, write)| repeats(**number, write) || !write.handed_on)
+        {
             if let Some((id, acknowledged_below)) = write.id {
                 LaterPoint::PollRepeated.hit_if(write.handed_on && !self.is_due(*number));
                 let by_node = write.by_node;

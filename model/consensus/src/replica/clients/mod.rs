@@ -1,4 +1,5 @@
-//! The requests of clients, from their arrival at a node to the leader's batches.
+//! Handles client requests: a node accepts them and forwards them to the leader, which groups them
+//! into batches.
 
 mod batching;
 pub mod client_requests;

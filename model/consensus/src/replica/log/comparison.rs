@@ -166,7 +166,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let Some(comparison) = &mut self.state.to_mut().comparison else { return };
         comparison.digests.insert(src, digest);
         let digests = comparison.digests.clone();
-        let nodes_with = |digest: u64| digests.iter().filter(move |(_, other)| **other == digest).map(|(node, _)| *node);
+        let nodes_with =
+            |digest: u64| digests.iter().filter(move |(_, other)| **other == digest).map(|(node, _)| *node);
         let configurations = self.all_configurations();
         let configuration = configurations.at(slot);
         let is_agreed = |digest: &&u64| configuration.is_quorum(&nodes_with(**digest).collect::<BTreeSet<Id>>());

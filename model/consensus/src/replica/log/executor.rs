@@ -101,7 +101,9 @@ impl<S: StateMachine> Executor<S> {
             .map(|(operation, position)| {
                 let position_in_log = SessionId { slot, position };
                 let verdict = match operation {
-                    Operation::Open { node, incarnation } => self.open_for_node(position_in_log, (*node, *incarnation), configuration),
+                    Operation::Open { node, incarnation } => {
+                        self.open_for_node(position_in_log, (*node, *incarnation), configuration)
+                    }
                     Operation::InSession { id, by_node, acknowledged_below, act } => {
                         if self.sessions.get(&id.session).is_some_and(|session| session.owner.is_some() == *by_node) {
                             self.perform(position_in_log, *id, *acknowledged_below, act, configuration)

@@ -1,4 +1,5 @@
-//! The log: its entries, what of it is stored and applied, and how a replica gets what it lacks.
+//! The replicated log. These modules define its entries, store and apply them, take snapshots, and
+//! let a lagging replica catch up.
 
 mod applying;
 pub mod catching_up;

@@ -193,7 +193,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// [`Options::kept_bytes`] plus the bytes of the snapshot that they have received.
     fn end_transfers_far_behind(&mut self) {
         let kept_bytes = self.replica.options.kept_bytes;
-        let is_too_far_behind = |transfer: &OutgoingTransfer<S>| transfer.behind > kept_bytes.saturating_add(transfer.given);
+        let is_too_far_behind =
+            |transfer: &OutgoingTransfer<S>| transfer.behind > kept_bytes.saturating_add(transfer.given);
         if self.state.serving.values().any(is_too_far_behind) {
             CoveragePoint::ServedTooFarBehind.hit();
             self.state.to_mut().serving.retain(|_, transfer| !is_too_far_behind(transfer));
@@ -528,7 +529,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
         let has_ended = |id: &OperationId| !executor.sessions.contains_key(&id.session);
         let named = gateway.named.iter();
-        let lost = named.filter(|((id, by_node), number)| *by_node && has_ended(id) && gateway.writes[number].handed_on);
+        let lost =
+            named.filter(|((id, by_node), number)| *by_node && has_ended(id) && gateway.writes[number].handed_on);
         let lost: Vec<u64> = lost.map(|(_, number)| *number).collect();
         for (key, verdict) in results {
             self.complete(key, verdict);

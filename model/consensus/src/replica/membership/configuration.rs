@@ -138,8 +138,9 @@ impl Configurations {
     /// Every configuration that a slot in `slots` has. An empty range counts as the single slot
     /// `slots.start`.
     pub fn over(&self, slots: Range<Slot>) -> impl Iterator<Item = &Configuration> {
-        std::iter::once(self.at(slots.start))
-            .chain(self.from.range(slots.start + 1..slots.end.max(slots.start + 1)).map(|(_, configuration)| configuration))
+        std::iter::once(self.at(slots.start)).chain(
+            self.from.range(slots.start + 1..slots.end.max(slots.start + 1)).map(|(_, configuration)| configuration),
+        )
     }
 
     /// Whether `nodes` contains a quorum of every configuration that applies to any slot in
@@ -166,7 +167,10 @@ mod tests {
                 .collect();
             let quorums: Vec<_> = subsets.iter().filter(|subset| configuration.is_quorum(subset)).collect();
             assert!(quorums.iter().all(|a| quorums.iter().all(|b| !a.is_disjoint(b))), "{count}");
-            assert!(subsets.iter().all(|subset| configuration.is_quorum(subset) == (subset.len() > count / 2)), "{count}");
+            assert!(
+                subsets.iter().all(|subset| configuration.is_quorum(subset) == (subset.len() > count / 2)),
+                "{count}"
+            );
             let lost = |nodes: &BTreeSet<Id>| count - nodes.len();
             assert_eq!(quorums.iter().map(|quorum| lost(quorum)).max(), Some(configuration.may_fail()));
         }

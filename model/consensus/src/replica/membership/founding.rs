@@ -69,7 +69,9 @@ impl<S: StateMachine> Durable<S> {
 impl<C: Value> Proposer<C> {
     /// Whether every promise so far has reported the bootstrap marker.
     fn is_bootstrapping(&self) -> bool {
-        let raises = |entry: &Entry<C>| entry.operations().iter().any(|operation| matches!(operation, Operation::InSession { .. }));
+        let raises = |entry: &Entry<C>| {
+            entry.operations().iter().any(|operation| matches!(operation, Operation::InSession { .. }))
+        };
         self.votes.get(&0).is_some_and(|(ballot, entry)| *ballot == Ballot::default() && raises(entry))
     }
 
@@ -85,7 +87,8 @@ impl<C: Value> Proposer<C> {
             && let Some((_, entry)) = self.votes.get_mut(&0)
         {
             // The entry opens a session, and then raises the level by one at a time.
-            *entry = Entry::Batch(entry.operations().iter().take(1 + level_of_marker(&marker.entry)).cloned().collect());
+            *entry =
+                Entry::Batch(entry.operations().iter().take(1 + level_of_marker(&marker.entry)).cloned().collect());
         }
     }
 }

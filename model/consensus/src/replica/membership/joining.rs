@@ -56,7 +56,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// a voter and this replica has no leader to learn from. This does not set `fetching`, so that
     /// a node which never answers cannot hold back the fetches from others.
     pub(crate) fn fetch_from_unlisted_voter(&mut self, src: Id, message: &MessageOf<S>) {
-        let is_from_leader_or_candidate = matches!(message, Message::PreVote { .. } | Message::Prepare { .. } | Message::Heartbeat { .. });
+        let is_from_leader_or_candidate =
+            matches!(message, Message::PreVote { .. } | Message::Prepare { .. } | Message::Heartbeat { .. });
         if is_from_leader_or_candidate && !self.may_be_voter(src) && self.state.following.is_none() {
             self.send_fetch(src);
         }

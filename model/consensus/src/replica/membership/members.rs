@@ -81,7 +81,8 @@ impl Settings {
         let next_number_needed = members.iter().map(|(node, _)| usize::from(*node) + 1).max();
         is_allowed.then(|| {
             let configurations = self.configurations.followed_by(slot, slot + 1 + self.horizon, configuration);
-            let is_member = |node: &Id| configurations.iter().any(|(_, scheduled)| scheduled.members.contains_key(node));
+            let is_member =
+                |node: &Id| configurations.iter().any(|(_, scheduled)| scheduled.members.contains_key(node));
             Settings {
                 since: slot + 1,
                 next_number: next_number_needed.unwrap_or(0).max(self.next_number),

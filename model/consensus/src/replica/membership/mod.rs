@@ -1,4 +1,5 @@
-//! The members and the settings of a cluster: how it begins, changes and is recovered.
+//! Cluster membership and settings. These modules bootstrap a cluster, change its members, settings
+//! and feature level, and recover it from a surviving node.
 
 pub mod configuration;
 pub mod founding;

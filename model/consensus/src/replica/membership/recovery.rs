@@ -91,7 +91,8 @@ impl Settings {
             self.registered
                 .push((node, Registration { rpc, http, promotion: Promotion::Votes, store: Arc::default() }));
         }
-        self.cluster_id = cluster_id; self.configurations = Configurations::new(configuration);
+        self.cluster_id = cluster_id;
+        self.configurations = Configurations::new(configuration);
     }
 }
 

@@ -112,7 +112,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             CoveragePoint::AcceptBeyondHorizon.hit();
             return false;
         }
-        let is_first_undecided = slot == durable.decided; is_repeated || is_first_undecided || !self.overfills_promise(entry)
+        let is_first_undecided = slot == durable.decided;
+        is_repeated || is_first_undecided || !self.overfills_promise(entry)
     }
 
     /// Whether `entry` is larger than a batch, and a vote for it would exceed [`VOTES_BYTES_MAX`].

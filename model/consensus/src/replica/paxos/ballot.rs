@@ -8,17 +8,18 @@ use std::fmt;
 /// the same one.
 ///
 /// *Paxos Made Simple*, section 2.5: "different proposers choose their numbers from disjoint sets
-/// of numbers". The default, round 0 of node 0, is below every ballot that a node begins.
+/// of numbers". The default, round 0 of node 0, is lower than any ballot that a node starts.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Ballot {
-    /// The round, which counts up. Round 0 means that no ballot was begun.
+    /// The round number, which only increases. Round 0 means that no ballot has been started yet.
     pub round: u64,
     /// The owner: only this node proposes in the ballot.
     pub node: Id,
 }
 
 impl Ballot {
-    /// The ballot of `node` in the next round. It is above every ballot of this round.
+    /// Returns the ballot that `node` owns in the next round. It is higher than every ballot of the
+    /// current round.
     pub fn next(self, node: Id) -> Ballot {
         Ballot { round: self.round + 1, node }
     }
@@ -46,7 +47,7 @@ impl fmt::Display for Ballot {
     }
 }
 
-/// A position in the log, from 0.
+/// A position in the log, counted from 0.
 pub type Slot = u64;
 
 #[cfg(test)]
@@ -60,7 +61,8 @@ mod tests {
         assert!(ballot(1, 2) < ballot(2, 0));
         assert!(ballot(1, 0) < ballot(1, 1));
         assert_eq!(ballot(3, 2).next(0.into()), ballot(4, 0));
-        assert_eq!((ballot(3, 2).before(), ballot(0, 0).before()), (ballot(3, 1), ballot(0, 0)));
+        assert_eq!(ballot(3, 2).before(), ballot(3, 1));
+        assert_eq!(ballot(0, 0).before(), ballot(0, 0));
         let before = ballot(3, 0).before();
         assert!(ballot(2, 1000) < before && before < ballot(3, 0));
     }

@@ -8,11 +8,12 @@
 //! | phase 2b: an acceptor votes | `on_accept` | `acceptor.rs` |
 //! | the decision: a quorum has voted | `decide_chosen` | `learner.rs` |
 //!
-//! The paper's proposal number is a ballot here (`ballot.rs`). Between the phases,
-//! `lead_if_promised` in `proposer.rs` picks the values that the new leader is bound to.
+//! The paper's proposal number is called a ballot here (`ballot.rs`). Between the two phases,
+//! `lead_if_promised` in `proposer.rs` picks the values that the new leader must propose again.
 //!
 //! The other files add what the paper leaves open: linearizable reads (`reads.rs`), answers in one
-//! round trip (`shortcuts.rs`), and who proposes when (`election.rs`, `backoff.rs`, `handover.rs`).
+//! round trip (`shortcuts.rs`), and the choice of a leader (`election.rs`, `backoff.rs`,
+//! `handover.rs`).
 
 pub mod acceptor;
 pub mod backoff;

@@ -36,14 +36,14 @@ pub struct Proposer<C: Value> {
 }
 
 impl<C: Value> Proposer<C> {
-    /// A new candidacy, with the candidate's own promise.
+    /// Starts a candidacy, and counts the candidate's own promise.
     pub fn new(ballot: Ballot, node: Id, decided: Slot, votes: Vec<Vote<C>>) -> Self {
         let mut this = Proposer { ballot, promised: BTreeSet::new(), votes: BTreeMap::new(), first: 0, source: node };
         this.take(node, decided, votes);
         this
     }
 
-    /// Adds the promise of `src`.
+    /// Records the promise of `src`. For each slot, keeps only the vote with the highest ballot.
     fn take(&mut self, src: Id, first: Slot, votes: Vec<Vote<C>>) {
         self.promised.insert(src);
         if first > self.first {
@@ -67,9 +67,9 @@ impl<C: Value> Proposer<C> {
 }
 
 impl<S: StateMachine> Handler<'_, '_, S> {
-    /// Phase 1a: begins a new ballot. This node promises the ballot itself and saves that before
-    /// any other node sees the ballot. So it never begins the same ballot again, even after a
-    /// crash.
+    /// Phase 1a: starts a new ballot. This node promises the ballot itself, and saves the promise
+    /// before any other node sees the ballot. So it never starts the same ballot twice, even after
+    /// a crash.
     pub(crate) fn prepare(&mut self) {
         let ballot = self.next_ballot();
         self.promise(ballot);
@@ -80,11 +80,13 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.lead_if_promised();
     }
 
-    /// A ballot of this node that is above every promise that it has made or heard of.
+    /// Returns a ballot of this node that is higher than every promise that it has made or heard
+    /// of.
     pub(crate) fn next_ballot(&self) -> Ballot {
         self.state.durable.promised.max(self.state.outbid).next(self.id)
     }
 
+    /// Sends `Prepare` to the other voters, if this replica is a candidate.
     pub(crate) fn send_prepares(&mut self) {
         if let Role::Preparing(proposer) = &self.state.role {
             let message = Message::Prepare { ballot: proposer.ballot };

@@ -48,7 +48,13 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let follows = self.replica.mode.takes_shortcuts && self.state.following == Some(ballot);
         let has_voted = self.state.durable.accepted.get(&slot) == Some(&ballot);
         LaterPoint::SharedVoteOfSecondBallot.hit_if(
-            follows && self.state.durable.accepted.get(&slot).is_some_and(|voted| voted.node == ballot.node && *voted < ballot),
+            follows
+                && self
+                    .state
+                    .durable
+                    .accepted
+                    .get(&slot)
+                    .is_some_and(|voted| voted.node == ballot.node && *voted < ballot),
         );
         LaterPoint::SharedVoteUnfollowed.hit_if(has_voted && !follows);
         if !(follows && has_voted && self.is_quorum_with(ballot.node, slot)) {
@@ -94,7 +100,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let Role::Leading(leader) = &self.state.role else { return None };
         LaterPoint::ShortcutAwaitsMembers.hit_if(self.replica.mode.takes_shortcuts && self.awaits_members());
         let mut proposed = leader.proposals.values().flat_map(|proposal| proposal.entry.operations());
-        let is_change = |operation: &Operation<_>| matches!(operation, Operation::InSession { act: Act::ChangeMembers { .. }, .. });
+        let is_change =
+            |operation: &Operation<_>| matches!(operation, Operation::InSession { act: Act::ChangeMembers { .. }, .. });
         (self.replica.mode.takes_shortcuts && !self.awaits_members() && !proposed.any(is_change)).then_some(leader)
     }
 }

@@ -1,10 +1,10 @@
-//! Parses the value of each bound.
+//! Parses the value of each bound, as given on the command line or in a file.
 
 use super::{Ballots, Crashes, TimerNames};
 
-/// The most replicas.
+/// The maximum number of replicas.
 const REPLICAS_MAX: usize = 7;
-/// The most of anything else. A scope that ends has far fewer.
+/// The maximum of every other bound. A search only finishes with far lower values.
 const COUNT_MAX: u64 = 64;
 /// The separators in a list. Reports print lists with `+`.
 const SEPARATORS: [char; 2] = [',', '+'];
@@ -23,10 +23,10 @@ pub(super) fn replicas(text: &str) -> Result<usize, String> {
 }
 
 pub(super) fn ballots(text: &str) -> Result<Ballots, String> {
-    let each = text
+    let counts = text
         .split(SEPARATORS)
         .map(|count| count.trim().parse::<u8>().ok().filter(|count| u64::from(*count) <= COUNT_MAX));
-    let all: Option<Vec<u8>> = each.collect();
+    let all: Option<Vec<u8>> = counts.collect();
     all.filter(|all| all.len() <= REPLICAS_MAX).map(Ballots).ok_or("give a number for each replica, as in 1,1,0".into())
 }
 

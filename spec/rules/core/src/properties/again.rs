@@ -29,8 +29,10 @@ pub fn answered_otherwise<S: Judged>(replica: &Replica<S>, seen: &Seen<'_, S>, a
     }
     let to_sender = |(dst, message): &(Id, MessageOf<S>)| (*dst == src).then(|| message.clone());
     let first: Vec<MessageOf<S>> = seen.sends.iter().filter_map(to_sender).collect();
-    let repeated: Vec<MessageOf<S>> = cluster::split(second.outputs, |_, _| {}).1.iter().filter_map(to_sender).collect();
+    let repeated: Vec<MessageOf<S>> =
+        cluster::split(second.outputs, |_, _| {}).1.iter().filter_map(to_sender).collect();
     let answers = |all: &[MessageOf<S>]| display::listed(all, display::message::<S>);
-    (first != repeated)
-        .then(|| format!("answers {} with {}, and the second time with {}", request(), answers(&first), answers(&repeated)))
+    (first != repeated).then(|| {
+        format!("answers {} with {}, and the second time with {}", request(), answers(&first), answers(&repeated))
+    })
 }

@@ -254,7 +254,9 @@ pub fn misfit<M: Specified>(
 /// request with `Deadline` only in the step in which that request's deadline timer fires.
 fn is_caused<M: Specified>(
     seen: &Seen<'_, AuditOf<M>>,
-    before: &State<AuditOf<M>>, after: &State<AuditOf<M>>, attempt: (Id, u64),
+    before: &State<AuditOf<M>>,
+    after: &State<AuditOf<M>>,
+    attempt: (Id, u64),
     name: Option<OperationId>,
     outcome: &OutcomeOf<AuditOf<M>>,
 ) -> bool {
@@ -312,7 +314,11 @@ fn is_skipped_by_snapshot<M: Specified>(
 /// an intermediate state. Returns `None` if the step did not pass through that state, or if a slot
 /// needed to rebuild it has no chosen value.
 fn answer_at<M: Specified>(
-    rules: &Configuration, record: &RecordOf<M>, before: &State<AuditOf<M>>, after: &State<AuditOf<M>>, applied: Slot,
+    rules: &Configuration,
+    record: &RecordOf<M>,
+    before: &State<AuditOf<M>>,
+    after: &State<AuditOf<M>>,
+    applied: Slot,
     query: &M::Query,
 ) -> Option<M::Answer> {
     let executor = &after.executor;
@@ -357,6 +363,8 @@ fn holds<M: Specified>(
             let operation = record.decided(slot).and_then(|entry| entry.operations().get(position as usize));
             slot < applied && operation.is_some_and(is_wanted)
         }
-        None => (0..applied).filter_map(|slot| record.decided(slot)).any(|entry| entry.operations().iter().any(is_wanted)),
+        None => {
+            (0..applied).filter_map(|slot| record.decided(slot)).any(|entry| entry.operations().iter().any(is_wanted))
+        }
     }
 }

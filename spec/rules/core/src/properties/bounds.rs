@@ -32,12 +32,14 @@ use std::collections::{BTreeSet, VecDeque};
 /// Describes the first limit that the replica exceeds, either in its state after the step or in the
 /// messages that it sends. Returns `None` if it keeps all limits.
 pub fn broken<S: Judged>(limits: (&Options, &Configuration), seen: &Seen<'_, S>, state: &State<S>) -> Option<String> {
-    let (options, configuration) = limits; broken_within(options, configuration, Measurements::default(), seen, state)
+    let (options, configuration) = limits;
+    broken_within(options, configuration, Measurements::default(), seen, state)
 }
 
 /// Like [`broken`], for a replica whose `measured` inputs override some of its options.
 pub(crate) fn broken_within<S: Judged>(
-    options: &Options, configuration: &Configuration,
+    options: &Options,
+    configuration: &Configuration,
     measured: Measurements,
     seen: &Seen<'_, S>,
     state: &State<S>,
@@ -148,7 +150,9 @@ fn message_too_large<S: Judged>(options: &Options, window: Option<Window>, messa
     let (count, bytes) = match row(message).load {
         Load::Proposed(entry) => (entry.operations().len(), size_of_batch(entry.operations())),
         Load::Forwarded(operations) => (operations.len(), size_of_batch(operations)),
-        Load::Decisions(entries) => (entries.len(), entries.iter().map(|entry| size_of_batch(entry.operations())).sum()),
+        Load::Decisions(entries) => {
+            (entries.len(), entries.iter().map(|entry| size_of_batch(entry.operations())).sum())
+        }
         Load::Chunk(pieces) => (pieces.len(), pieces.iter().map(piece_bytes::<S>).sum()),
         Load::Nothing | Load::Votes(_) => return None,
     };
@@ -209,7 +213,9 @@ fn lacks_credit<S: Judged>(credit: Option<u64>, seen: &Seen<'_, S>) -> bool {
     credit.is_some_and(|credit| {
         // A flush first queues the requests of the leader's own clients, and may drop values.
         let proposed: usize = after.proposals.range(before.next..).map(|(_, proposal)| proposal.bytes).sum();
-        let unqueued_writes = seen.before.gateway.writes.values().filter(|write| !write.handed_on); let own: usize = unqueued_writes.map(|write| {
+        let unqueued_writes = seen.before.gateway.writes.values().filter(|write| !write.handed_on);
+        let own: usize = unqueued_writes
+            .map(|write| {
                 let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence: 0 };
                 operation_bytes::<S>(&Operation::InSession {
                     id,
@@ -217,7 +223,12 @@ fn lacks_credit<S: Judged>(credit: Option<u64>, seen: &Seen<'_, S>) -> bool {
                     acknowledged_below: 0,
                     act: write.act.clone(),
                 })
-            }).sum(); let queued_bytes = |queue: &VecDeque<_>| queue.iter().map(operation_bytes::<S>).sum::<usize>(); let bytes_before = queued_bytes(&before.queue) + own; let bytes_after = proposed + queued_bytes(&after.queue); credit < bytes_before.max(bytes_after) as u64
+            })
+            .sum();
+        let queued_bytes = |queue: &VecDeque<_>| queue.iter().map(operation_bytes::<S>).sum::<usize>();
+        let bytes_before = queued_bytes(&before.queue) + own;
+        let bytes_after = proposed + queued_bytes(&after.queue);
+        credit < bytes_before.max(bytes_after) as u64
     })
 }
 
@@ -226,7 +237,12 @@ fn lacks_credit<S: Judged>(credit: Option<u64>, seen: &Seen<'_, S>) -> bool {
 /// A leader may propose such a partial batch only if that empties its queue and leaves at most
 /// `pipeline` slots undecided. No-ops are exempt from the `pipeline` limit, because the leader
 /// needs them to complete a membership change. So is a batch that the flow lets overlap.
-fn early_partial_batch<S: Judged>(options: &Options, flow: Option<Flow>, seen: &Seen<'_, S>, state: &State<S>) -> Option<String> {
+fn early_partial_batch<S: Judged>(
+    options: &Options,
+    flow: Option<Flow>,
+    seen: &Seen<'_, S>,
+    state: &State<S>,
+) -> Option<String> {
     let Role::Leading(leader) = &state.role else { return None };
     let (last, proposal) = leader.proposals.last_key_value()?;
     let proposes = |(_, message): &_| matches!(message, Message::Accept { slot, .. } if slot == last);
@@ -249,7 +265,11 @@ fn early_partial_batch<S: Judged>(options: &Options, flow: Option<Flow>, seen: &
     })
 }
 
-fn message_over_limit<S: Judged>(options: &Options, delivered: Option<&MessageOf<S>>, message: &MessageOf<S>) -> Option<String> {
+fn message_over_limit<S: Judged>(
+    options: &Options,
+    delivered: Option<&MessageOf<S>>,
+    message: &MessageOf<S>,
+) -> Option<String> {
     match message {
         Message::Accept { slot, entry, .. } if entry.operations().len() > options.batch_max => Some(format!(
             "proposes {} operations in slot {slot}, but at most {} are allowed",

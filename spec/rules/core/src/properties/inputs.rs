@@ -31,7 +31,9 @@ pub(super) fn ignores_measurements<S: Judged>(measured: &Measurements, seen: &Se
         Input::Timeout(Timer::Flush) => beyond_credit(measured, seen).or_else(|| off_route(measured.flow?, seen)),
         Input::Timeout(Timer::Resend) => {
             let flow = measured.flow?;
-            off_route(flow, seen).or_else(|| wrong_resent_proposals(flow, seen)).or_else(|| wrong_resent_requests(flow, seen))
+            off_route(flow, seen)
+                .or_else(|| wrong_resent_proposals(flow, seen))
+                .or_else(|| wrong_resent_requests(flow, seen))
         }
         Input::Deliver { .. } => wrong_chunks(measured.window?, seen),
         Input::Start | Input::Timeout(_) => None,
@@ -75,9 +77,12 @@ fn wrong_resent_proposals<S: Judged>(flow: Flow, seen: &Seen<'_, S>) -> Option<S
     }
     let Proposals { voter, from, below } = flow.proposals.filter(|due| due.voter != seen.node)?;
     let settings = seen.before.executor.settings.as_ref();
-    let votes_in = |slot| settings.map_or(!sent.is_empty(), |settings| settings.configurations.at(slot).is_voter(voter));
-    let mut due =
-        leader.proposals.iter().filter(|(slot, proposal)| (from..below).contains(slot) && !proposal.votes.contains(&voter));
+    let votes_in =
+        |slot| settings.map_or(!sent.is_empty(), |settings| settings.configurations.at(slot).is_voter(voter));
+    let mut due = leader
+        .proposals
+        .iter()
+        .filter(|(slot, proposal)| (from..below).contains(slot) && !proposal.votes.contains(&voter));
     let (slot, _) = due.find(|(slot, _)| votes_in(**slot) && !sent.contains(slot))?;
     Some(format!("does not repeat its proposal in slot {slot}, which is due at node {}", usize::from(voter)))
 }
@@ -109,7 +114,8 @@ fn wrong_resent_requests<S: Judged>(flow: Flow, seen: &Seen<'_, S>) -> Option<St
             _ => {}
         }
     }
-    let is_not_repeated = |stage| matches!(stage, ReadStage::Asked(round) | ReadStage::From(round, _) if !rounds.contains(&round));
+    let is_not_repeated =
+        |stage| matches!(stage, ReadStage::Asked(round) | ReadStage::From(round, _) if !rounds.contains(&round));
     let (number, _) =
         gateway.reads.iter().find(|(number, read)| **number < flow.requests_below && is_not_repeated(read.stage))?;
     Some(format!("does not repeat its read {number}, which is due"))

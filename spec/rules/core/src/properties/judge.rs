@@ -252,8 +252,8 @@ impl<M: Specified> Judge<M> {
     /// Describes the command with this tag.
     fn command(&self, tag: u8) -> String {
         let wants = self.scripts.values().flatten().map(|item| &item.want);
-        let mut commands =
-            wants.filter(|want| matches!(want, WantOf::Command(command) | WantOf::Named(_, command) if command.tag == tag));
+        let mut commands = wants
+            .filter(|want| matches!(want, WantOf::Command(command) | WantOf::Named(_, command) if command.tag == tag));
         commands.next().map_or_else(|| format!("command {tag}"), WantOf::in_words)
     }
 
@@ -370,7 +370,9 @@ impl<M: Specified> Judge<M> {
         seen: &Seen<'_, AuditOf<M>>,
         broken: &mut Vec<(Rule, String)>,
     ) {
-        let index = item_of(number); let in_history = operation(item).is_some(); let ret = match outcome {
+        let index = item_of(number);
+        let in_history = operation(item).is_some();
+        let ret = match outcome {
             Outcome::Done(Done::Applied(reply)) => Some(RetOf::Reply(reply.clone())),
             Outcome::Done(Done::Opened(session)) => Some(RetOf::Session(*session)),
             Outcome::Done(Done::Expired | Done::Set { .. }) => None,

@@ -114,7 +114,10 @@ fn check_recovered_state<M: Specified>(
         (settings.since == new.executor.applied, "its settings do not date from the recovery"),
         (settings.next_number >= had.next_number.max(usize::from(node) + 1), "a number that was used is free"),
         (settings.registered.iter().eq(own), "it has other registrations than its own"),
-        (new_durable.promised >= old_durable.promised && new_durable.incarnation >= old_durable.incarnation, "it may use a number again"),
+        (
+            new_durable.promised >= old_durable.promised && new_durable.incarnation >= old_durable.incarnation,
+            "it may use a number again",
+        ),
         (new_durable.arriving.is_none(), "it keeps a part of a snapshot of the old cluster"),
         (new_durable.first() == new_durable.decided, "it keeps entries that others would apply with the old members"),
     ];
@@ -212,7 +215,8 @@ impl<M: Specified> RecoveredCluster<M> {
             let Message::Accept { slot, entry, .. } = message else { continue };
             self.proposed.get_or_insert_with(*slot, || entry.clone());
         }
-        let answers = self.network.send(node, &mut stepped, |message| message); self.answers.extend(answers.into_iter().map(|(_, outcome)| outcome));
+        let answers = self.network.send(node, &mut stepped, |message| message);
+        self.answers.extend(answers.into_iter().map(|(_, outcome)| outcome));
         self.nodes.insert(node.into(), stepped.state.into_owned());
         Ok(())
     }

@@ -83,8 +83,9 @@ impl ReferenceModel {
     fn read<C: Value>(&mut self, here: SessionId, operation: &Operation<Tagged<C>>, limits: &Configuration) {
         match operation {
             Operation::Open { node, incarnation } => {
-                let of_node =
-                    |session: &LoggedSession| session.owner.filter(|(owner, _)| owner == node).map(|(_, opened_in)| opened_in);
+                let of_node = |session: &LoggedSession| {
+                    session.owner.filter(|(owner, _)| owner == node).map(|(_, opened_in)| opened_in)
+                };
                 if self.sessions.iter().filter_map(of_node).all(|opened_in| opened_in < *incarnation) {
                     self.sessions.retain(|session| of_node(session).is_none());
                     self.open(here, Some((*node, *incarnation)), limits);
@@ -134,7 +135,10 @@ impl ReferenceModel {
 }
 
 /// Reads a log from its first slot on. `limits` are those at feature level 0.
-fn read<'a, C: Value>(log: impl Iterator<Item = (Slot, &'a Entry<Tagged<C>>)>, limits: &Configuration) -> ReferenceModel {
+fn read<'a, C: Value>(
+    log: impl Iterator<Item = (Slot, &'a Entry<Tagged<C>>)>,
+    limits: &Configuration,
+) -> ReferenceModel {
     let mut reference = ReferenceModel::default();
     for (slot, entry) in log {
         reference.apply(slot, entry, limits);
@@ -175,7 +179,11 @@ pub fn differ<M: Specified>(reference: &mut ReferenceModel, executor: &Executor<
         let missing = reference.sessions.iter().find(|session| !sessions.contains(session));
         let extra = sessions.iter().find(|session| !reference.sessions.contains(session));
         let describe = |session: Option<&LoggedSession>| session.map_or_else(|| "none".into(), LoggedSession::in_words);
-        return Some(format!("has another session than the log implies: {}, not {}", describe(extra), describe(missing)));
+        return Some(format!(
+            "has another session than the log implies: {}, not {}",
+            describe(extra),
+            describe(missing)
+        ));
     }
     let differ = match (&executor.settings, &reference.settings) {
         (Some(settings), Some(implied)) => implied.differ(executor.applied, settings),

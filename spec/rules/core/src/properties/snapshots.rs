@@ -36,7 +36,8 @@ pub fn broken<S: Judged>(
 
 /// Like [`broken`], for a replica with `measured` inputs, such as a window or a lack of memory.
 pub(crate) fn broken_within<S: Judged>(
-    options: &Options, measured: Measurements,
+    options: &Options,
+    measured: Measurements,
     seen: &Seen<'_, S>,
     before: &State<S>,
     after: &State<S>,
@@ -49,7 +50,8 @@ pub(crate) fn broken_within<S: Judged>(
 }
 
 fn broken_in_memory<S: Judged>(
-    options: &Options, measured: Measurements,
+    options: &Options,
+    measured: Measurements,
     seen: &Seen<'_, S>,
     before: &State<S>,
     after: &State<S>,
@@ -65,7 +67,8 @@ fn broken_in_memory<S: Judged>(
         return Some(why);
     }
     let is_early = measured.takes_snapshot && after.durable.snapshot.applied == after.executor.applied;
-    let counts_tick = *seen.input == Input::Timeout(Timer::Resend) && !measured.flow.is_some_and(|flow| flow.awaits_chunk);
+    let counts_tick =
+        *seen.input == Input::Timeout(Timer::Resend) && !measured.flow.is_some_and(|flow| flow.awaits_chunk);
     goes_back(seen, before, after)
         .or_else(|| misplaced_snapshot(options, is_early, seen, before, after, extent))
         .or_else(|| wrong_truncation(options, &measured, counts_tick, seen, before, after))
@@ -84,7 +87,8 @@ fn broken_in_memory<S: Judged>(
 fn goes_back<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
     let decided_before = before.durable.decided;
     let decided_after = after.durable.decided;
-    (decided_after < decided_before && !seen.is_restart()).then(|| format!("knew {decided_before} slots to be decided, and goes back to {decided_after}"))
+    (decided_after < decided_before && !seen.is_restart())
+        .then(|| format!("knew {decided_before} slots to be decided, and goes back to {decided_after}"))
 }
 
 /// The slot at which the replica's latest snapshot should be: the last multiple of `snapshot_every`
@@ -126,7 +130,8 @@ pub fn not_the_common_one<S: Judged>(options: &Options, state: &State<S>) -> Opt
 /// A deployed node starts with the snapshot that its storage has chosen, which may be of any slot.
 /// It keeps that one until it reaches the next multiple, and so one that `is_early`.
 fn misplaced_snapshot<S: Judged>(
-    options: &Options, is_early: bool,
+    options: &Options,
+    is_early: bool,
     seen: &Seen<'_, S>,
     before: &State<S>,
     state: &State<S>,
@@ -166,7 +171,9 @@ fn misplaced_snapshot<S: Judged>(
 /// A member is too far behind if the log entries that it still needs exceed its byte budget. The
 /// budget is the option `kept_bytes` plus the snapshot bytes that the member has already received.
 fn wrong_truncation<S: Judged>(
-    options: &Options, measured: &Measurements, counts_tick: bool,
+    options: &Options,
+    measured: &Measurements,
+    counts_tick: bool,
     seen: &Seen<'_, S>,
     before: &State<S>,
     after: &State<S>,
@@ -232,7 +239,7 @@ fn miscounted<S: Judged>(before: &State<S>, after: &State<S>, extent: Extent) ->
         };
         let counted = (served.behind, served.given);
         let behind = behind.sum::<usize>();
-        
+
         (counted != (behind, given)).then(|| {
             let node = usize::from(*node);
             let (lacks, has) = counted;
@@ -272,7 +279,12 @@ fn truncated_too_early<S: Judged>(seen: &Seen<'_, S>, state: &State<S>) -> Optio
 /// - The sender starts to send a later snapshot.
 ///
 /// After a restart it must keep the chunks that are on its disk, which may be a new one.
-fn discarded_too_early<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
+fn discarded_too_early<S: Judged>(
+    options: &Options,
+    seen: &Seen<'_, S>,
+    before: &State<S>,
+    after: &State<S>,
+) -> Option<String> {
     let stored = stored_or_empty(seen.stored_before);
     let had = if seen.is_restart() { &stored.arriving } else { &before.durable.arriving };
     let was = had.as_ref()?;
@@ -292,7 +304,8 @@ fn discarded_too_early<S: Judged>(options: &Options, seen: &Seen<'_, S>, before:
 /// The transfer's field `silent` counts these ticks, so each tick must raise it, unless a chunk is
 /// under way. It may fall only when the receiver asks for later data.
 fn wrong_transfer_timeout<S: Judged>(
-    options: &Options, counts_tick: bool,
+    options: &Options,
+    counts_tick: bool,
     seen: &Seen<'_, S>,
     before: &State<S>,
     after: &State<S>,
@@ -327,7 +340,12 @@ fn wrong_transfer_timeout<S: Judged>(
 /// Checks that a replica remembers which node sent the latest chunk of its incoming snapshot. If
 /// the transfer stalls, the replica's `Fetch` requests must alternate between that node and the
 /// leader.
-fn wrong_snapshot_source<S: Judged>(options: &Options, seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
+fn wrong_snapshot_source<S: Judged>(
+    options: &Options,
+    seen: &Seen<'_, S>,
+    before: &State<S>,
+    after: &State<S>,
+) -> Option<String> {
     match seen.delivered()? {
         (src, Message::Part { slot, after: place, .. }) => {
             let was = before.durable.arriving.as_ref().map_or(Slot::MAX, |was| was.executor.applied);
@@ -461,7 +479,8 @@ pub(super) fn may_have_unsaved_chunks<S: Judged>(is_full: bool, seen: &Seen<'_, 
     let before = &seen.before.durable;
     let after = &seen.after.durable;
     let takes_one = is_full && matches!(seen.delivered(), Some((_, Message::Part { .. })));
-    let had_some = || before.arriving.as_ref() != seen.stored_before.as_ref().and_then(|stored| stored.arriving.as_ref());
+    let had_some =
+        || before.arriving.as_ref() != seen.stored_before.as_ref().and_then(|stored| stored.arriving.as_ref());
     let takes_none = || after.arriving.is_none() || after.arriving == before.arriving;
     (takes_one || had_some() && takes_none() && !seen.is_restart()) && seen.stored_after == seen.stored_before
 }

@@ -1,6 +1,6 @@
-//! Visits every state of the abstract protocol within bounds.
+//! Enumerates the reachable states of the abstract protocol within given bounds.
 
-#![allow(clippy::disallowed_types, reason = "the order of a set of states is not looked at")]
+#![allow(clippy::disallowed_types, reason = "the order of a set of states does not matter")]
 
 pub use crate::released_names::explore::Bounds;
 
@@ -14,14 +14,15 @@ use std::collections::{BTreeSet, HashSet};
 use std::ops::Range;
 use std::sync::{Arc, mpsc};
 
-/// Which actions take place: `SpecVotes`, `SpecCounted` or `Spec` of `spec/tla/`.
+/// The set of enabled actions, which corresponds to `SpecVotes`, `SpecCounted` or `Spec` in
+/// `spec/tla/`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Specification {
     /// Phases 1 and 2.
     Votes,
     /// Phases 1 and 2, and leaders that count votes.
     Counted,
-    /// All.
+    /// All actions.
     All,
 }
 
@@ -32,9 +33,9 @@ pub struct Instance {
     pub nodes: usize,
     /// The members of the first slots. The members of a slot decide by majority.
     pub first: BTreeSet<Id>,
-    /// The sets of members that values name.
+    /// The memberships that a value can change to.
     pub members: Vec<BTreeSet<Id>>,
-    /// The number of slots between an entry that names members and the first slot that they rule.
+    /// The number of slots between a membership change and the first slot in which it takes effect.
     pub window: Slot,
     /// The number of ballots. Who leads in a ballot does not matter to the abstract protocol.
     pub ballots: u64,
@@ -43,7 +44,7 @@ pub struct Instance {
     /// The number of ordinary values, which leave the membership unchanged. They are the values
     /// `0..plain`. The value `plain + i` changes the membership to `members[i]`.
     pub plain: u8,
-    /// Which actions take place.
+    /// The enabled actions.
     pub specification: Specification,
 }
 
@@ -57,7 +58,7 @@ pub struct Found {
 }
 
 impl Instance {
-    /// The bounds that a file of `spec/tla/scopes/` gives. `None` if it lacks one of them.
+    /// Parses the bounds from a file in `spec/tla/scopes/`. Returns `None` if one is missing.
     pub fn of_scope(text: &str) -> Option<Self> {
         let line = |start: &str| text.lines().find_map(|line| line.trim().strip_prefix(start));
         let set = |name: &str| line(name)?.strip_prefix(" = {")?.strip_suffix('}');
@@ -109,20 +110,20 @@ impl Instance {
         let mut all = vec![VecSet::from_iter([&self.first])];
         for slot in 1..self.slots {
             let before = all.last().cloned().unwrap_or_default();
-            let ruling = match slot.checked_sub(self.window + 1) {
+            let effective = match slot.checked_sub(self.window + 1) {
                 None => before,
-                Some(named_in) => {
-                    let values = decided.iter().filter(|(at, _)| *at == named_in).map(|(_, value)| value);
+                Some(changed_in) => {
+                    let values = decided.iter().filter(|(at, _)| *at == changed_in).map(|(_, value)| value);
                     let named = |value: &u8| self.members.get(usize::from(value.checked_sub(self.plain)?));
                     values.flat_map(|value| named(value).map_or_else(|| before.clone(), |it| collect([it]))).collect()
                 }
             };
-            all.push(ruling);
+            all.push(effective);
         }
         all
     }
 
-    /// Every action that may be possible in some state.
+    /// Returns every action that may be enabled in some state.
     fn actions(&self) -> Vec<Action<u8>> {
         let domain = self.domain(&Protocol::default());
         let nodes = || (0..self.nodes).map(Id::from);
@@ -151,7 +152,7 @@ impl Instance {
         all
     }
 
-    /// Every state that can be reached in at most this many steps.
+    /// Returns every state that can be reached in at most `steps` steps.
     pub fn within(&self, steps: usize) -> HashSet<Protocol<u8>> {
         let (states, reached) = mpsc::channel();
         let instance = self.clone();
@@ -174,13 +175,13 @@ impl Instance {
         reached.try_iter().collect()
     }
 
-    /// The clauses that do not hold in a state.
+    /// Returns the names of the clauses that `state` violates.
     pub fn broken(&self, state: &Protocol<u8>) -> Vec<&'static str> {
         let domain = self.domain(state);
         clauses().into_iter().filter(|(_, holds)| !holds(state, &domain)).map(|(name, _)| name).collect()
     }
 
-    /// Visits every reachable state and judges the invariant in each.
+    /// Visits every reachable state and checks the invariant in each.
     pub fn exhaust(&self) -> Found {
         let states = self.within(usize::MAX);
         let broken = states.iter().find_map(|state| self.broken(state).first().copied());

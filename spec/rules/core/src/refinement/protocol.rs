@@ -13,21 +13,21 @@ pub type Vote<V> = (Ballot, V);
 /// empty list means that the members of those slots are not yet known.
 pub type Quorums = BTreeMap<Slot, Vec<BTreeSet<Id>>>;
 
-/// The constants of the protocol, as far as a caller looks at them.
+/// The constants of the protocol, limited to the ballots and slots that a caller checks.
 #[derive(Clone, Debug, Hash)]
 pub struct Domain {
     /// The smallest quorums of slot 0, and of every slot before the first one in `later`.
     pub quorums: Vec<BTreeSet<Id>>,
     /// The smallest quorums after each change of the members.
     pub later: Quorums,
-    /// The ballots that the invariant looks at.
+    /// The ballots for which the invariant is checked.
     pub ballots: Vec<Ballot>,
-    /// The slots that are looked at.
+    /// The slots for which the invariant is checked.
     pub slots: Range<Slot>,
 }
 
 impl Domain {
-    /// The domain of this many nodes that decide by majority.
+    /// Creates the domain of `nodes` nodes that decide by majority.
     pub fn of_majorities(nodes: usize, ballots: Vec<Ballot>, slots: Range<Slot>) -> Self {
         let nodes: Vec<Id> = (0..nodes).map(Id::from).collect();
         Domain { quorums: majorities(&nodes), later: Quorums::new(), ballots, slots }
@@ -61,7 +61,7 @@ pub struct Protocol<V: Ord> {
     /// For each node and slot, its latest vote. A slot that the node has stored as decided has no
     /// entry.
     pub accepted: BTreeMap<(Id, Slot), Vote<V>>,
-    /// Every node has stored the slots below this one as decided. They are not looked at.
+    /// Every node has stored the slots below this one as decided, so they are not checked.
     pub first: Slot,
     /// For each node, the values that it has stored as decided, from slot `first` on.
     pub log: BTreeMap<Id, Vec<V>>,
@@ -74,7 +74,7 @@ pub struct Protocol<V: Ord> {
     pub votes: BTreeSet<(Ballot, Slot, V, Id)>,
     /// For each ballot, the slot below which its leader says that everything is decided.
     pub marks: BTreeMap<Ballot, Slot>,
-    /// The values that some replica has taken for decided.
+    /// The values that some replica considers decided.
     pub decided: BTreeSet<(Slot, V)>,
 }
 
@@ -92,34 +92,34 @@ pub enum Action<V> {
     Decide { ballot: Ballot, slot: Slot, value: V },
     /// A leader says that one more slot is decided.
     Mark { ballot: Ballot, slot: Slot, value: V },
-    /// A node takes its own vote for decided, because the leader says that the slot is decided.
+    /// A node decides the value that it voted for, because the leader says that the slot is
+    /// decided.
     DecideMarked { node: Id, ballot: Ballot, slot: Slot, value: V },
     /// A node stores one more slot as decided.
     Store { node: Id, slot: Slot, value: V },
 }
 
 impl<V> Action<V> {
-    /// Describes the action as a phrase, such as `votes for a in slot 0 at ballot 1.0`. `tell`
-    /// formats a value.
-    pub fn phrase(&self, tell: impl Fn(&V) -> String) -> String {
+    /// Describes the action as a phrase, such as `votes for a in slot 0 at ballot 1.0`.
+    pub fn phrase(&self, format_value: impl Fn(&V) -> String) -> String {
         match self {
             Action::Promise { ballot, .. } => format!("promises ballot {ballot}"),
             Action::Propose { ballot, slot, value } => {
-                format!("proposes {} in slot {slot} at ballot {ballot}", tell(value))
+                format!("proposes {} in slot {slot} at ballot {ballot}", format_value(value))
             }
             Action::CastVote { ballot, slot, value, .. } => {
-                format!("votes for {} in slot {slot} at ballot {ballot}", tell(value))
+                format!("votes for {} in slot {slot} at ballot {ballot}", format_value(value))
             }
             Action::Decide { ballot, slot, value } => {
-                format!("decides {} in slot {slot} at ballot {ballot}", tell(value))
+                format!("decides {} in slot {slot} at ballot {ballot}", format_value(value))
             }
             Action::Mark { ballot, slot, .. } => {
                 format!("says as the leader of ballot {ballot} that slot {slot} is decided")
             }
             Action::DecideMarked { ballot, slot, value, .. } => {
-                format!("decides {} in slot {slot}, for which it voted at ballot {ballot}", tell(value))
+                format!("decides {} in slot {slot}, for which it voted at ballot {ballot}", format_value(value))
             }
-            Action::Store { slot, value, .. } => format!("stores {} as decided in slot {slot}", tell(value)),
+            Action::Store { slot, value, .. } => format!("stores {} as decided in slot {slot}", format_value(value)),
         }
     }
 }
@@ -147,18 +147,20 @@ fn guard(holds: bool, otherwise: &'static str) -> Result<(), &'static str> {
 
 impl<V: Ord> Protocol<V> {
     /// The same state with every value replaced.
-    pub fn map<W: Ord>(self, of: impl Fn(V) -> W) -> Protocol<W> {
-        let vote = |(ballot, value): Vote<V>| (ballot, of(value));
+    pub fn map<W: Ord>(self, convert: impl Fn(V) -> W) -> Protocol<W> {
+        let vote = |(ballot, value): Vote<V>| (ballot, convert(value));
         Protocol {
             promised: self.promised,
             accepted: collect(self.accepted.into_iter().map(|(place, accepted)| (place, vote(accepted)))),
             first: self.first,
-            log: collect(self.log.into_iter().map(|(node, log)| (node, log.into_iter().map(&of).collect()))),
+            log: collect(self.log.into_iter().map(|(node, log)| (node, log.into_iter().map(&convert).collect()))),
             reports: collect(self.reports.into_iter().map(|(place, reported)| (place, reported.map(vote)))),
-            proposals: collect(self.proposals.into_iter().map(|(ballot, slot, value)| (ballot, slot, of(value)))),
-            votes: collect(self.votes.into_iter().map(|(ballot, slot, value, node)| (ballot, slot, of(value), node))),
+            proposals: collect(self.proposals.into_iter().map(|(ballot, slot, value)| (ballot, slot, convert(value)))),
+            votes: collect(
+                self.votes.into_iter().map(|(ballot, slot, value, node)| (ballot, slot, convert(value), node)),
+            ),
             marks: self.marks,
-            decided: collect(self.decided.into_iter().map(|(slot, value)| (slot, of(value)))),
+            decided: collect(self.decided.into_iter().map(|(slot, value)| (slot, convert(value)))),
         }
     }
 }
@@ -214,13 +216,14 @@ impl<V: Clone + Ord> Protocol<V> {
                 guard(*slot >= self.marked(*ballot), "the leader of the ballot has said that the slot is decided")?;
                 let quorums = domain.quorums_at(*slot);
                 guard(!quorums.is_empty(), "the members of the slot are not known")?;
-                let heard = |quorum: &&BTreeSet<Id>| self.speaks(quorum, *ballot, *slot);
+                let has_reported = |quorum: &&BTreeSet<Id>| self.speaks(quorum, *ballot, *slot);
                 guard(
-                    quorums.iter().any(|quorum| heard(&quorum)),
+                    quorums.iter().any(|quorum| has_reported(&quorum)),
                     "no quorum has promised the ballot and reported its votes in the slot",
                 )?;
-                let heeded = quorums.iter().filter(heard).any(|quorum| self.heeds(quorum, (*ballot, *slot), value));
-                guard(heeded, "another value was reported there with the highest ballot")?;
+                let is_allowed =
+                    quorums.iter().filter(has_reported).any(|quorum| self.heeds(quorum, *ballot, *slot, value));
+                guard(is_allowed, "another value was reported there with the highest ballot")?;
                 self.proposals.insert((*ballot, *slot, value.clone()));
             }
             Action::CastVote { node, ballot, slot, value } => {
@@ -268,7 +271,7 @@ impl<V: Clone + Ord> Protocol<V> {
     /// If the quorum reported no vote in the slot, any value is allowed. Otherwise, take the
     /// highest ballot among the quorum's reported votes. Some node must have reported a vote for
     /// `value` in that ballot or a higher one. That node need not be in the quorum.
-    fn heeds(&self, quorum: &BTreeSet<Id>, (ballot, slot): (Ballot, Slot), value: &V) -> bool {
+    fn heeds(&self, quorum: &BTreeSet<Id>, ballot: Ballot, slot: Slot, value: &V) -> bool {
         let reported = self.reports.iter().filter(|((_, b, s), _)| (*b, *s) == (ballot, slot));
         let reported = reported.filter_map(|((node, ..), vote)| Some((node, vote.as_ref()?)));
         let highest = reported.clone().filter(|(node, _)| quorum.contains(node)).map(|(_, vote)| vote.0).max();

@@ -53,7 +53,8 @@ pub fn step<'a, S: StateMachine>(
 /// Like [`step`], for a node that knows which peers it `reaches`, and retransmits only to those.
 pub fn step_among<'a, S: StateMachine>(
     replica: &Replica<S>,
-    node: Id, reaches: &dyn Fn(Id) -> bool,
+    node: Id,
+    reaches: &dyn Fn(Id) -> bool,
     state: Cow<'a, State<S>>,
     input: InputOf<S>,
 ) -> Stepped<'a, S> {
@@ -88,7 +89,11 @@ pub fn split<M, R, S>(
 /// Runs one step or restart of a host, and updates its state, storage and timers. Calls `on_set`
 /// for each timer that the step sets.
 pub fn advance<A: Actor<Timer = Timer>>(
-    actor: &A, host: usize, state: &mut A::State, stored: &mut Option<A::Storage>, timers: &mut BTreeSet<Timer>,
+    actor: &A,
+    host: usize,
+    state: &mut A::State,
+    stored: &mut Option<A::Storage>,
+    timers: &mut BTreeSet<Timer>,
     input: &Input<A::Msg, Timer>,
     mut on_set: impl FnMut(&Timer),
 ) -> Advanced<A::Msg> {
@@ -102,12 +107,24 @@ pub fn advance<A: Actor<Timer = Timer>>(
         timers.remove(&timer);
         timers.extend(is_set.then_some(timer).inspect(&mut on_set));
     });
-    let has_saved = saved.is_some(); if has_saved { *stored = saved; } let has_changed = taken.state.is_some(); if let Some(next) = taken.state { *state = next; } Advanced { sends, has_saved, has_changed } }
+    let has_saved = saved.is_some();
+    if has_saved {
+        *stored = saved;
+    }
+    let has_changed = taken.state.is_some();
+    if let Some(next) = taken.state {
+        *state = next;
+    }
+    Advanced { sends, has_saved, has_changed }
+}
 
 /// The result of [`advance`].
-pub struct Advanced<M> { pub sends: Vec<(Id, M)>, pub has_saved: bool,
-/// Whether the handler produced a new state.
-pub has_changed: bool }
+pub struct Advanced<M> {
+    pub sends: Vec<(Id, M)>,
+    pub has_saved: bool,
+    /// Whether the handler produced a new state.
+    pub has_changed: bool,
+}
 
 /// The messages and flush timers that have not been handled yet.
 #[derive(Clone, Debug, Hash)]
@@ -178,7 +195,12 @@ pub(crate) fn settle<W, M>(
 }
 
 /// Like `settle`, on a new, empty network. Begins by giving `input` to `host`.
-pub fn exchange<M>(host: usize, input: Input<M, Timer>, mut handle: impl FnMut(&mut Network<M>, usize, Input<M, Timer>)) {
+pub fn exchange<M>(
+    host: usize,
+    input: Input<M, Timer>,
+    mut handle: impl FnMut(&mut Network<M>, usize, Input<M, Timer>),
+) {
     let mut network = Network::default();
-    handle(&mut network, host, input); settle(&mut network, |network| network, handle);
+    handle(&mut network, host, input);
+    settle(&mut network, |network| network, handle);
 }

@@ -137,7 +137,12 @@ impl<W: Coarse> Space for CoarseSpace<W> {
         if self.has_begun() { self.scope.actions(&self.world(visit)) } else { Vec::new() }
     }
 
-    fn take(&self, visit: &SearchState<W>, (set, action): &Self::Action, findings: &mut Findings) -> Check<Next<SearchState<W>>> {
+    fn take(
+        &self,
+        visit: &SearchState<W>,
+        (set, action): &Self::Action,
+        findings: &mut Findings,
+    ) -> Check<Next<SearchState<W>>> {
         if set.is_some_and(|set| visit.left[set] == 0) {
             return Ok(Next::Skipped);
         }
@@ -193,8 +198,10 @@ pub(crate) fn explore<W: Coarse + Send + Sync>(
 /// Returns the findings of `run`. A panic becomes a violation of `no-panic`.
 #[doc(hidden)]
 pub fn caught(run: impl FnOnce() -> Findings) -> Findings {
-    let mut findings = catch_unwind(AssertUnwindSafe(run))
-        .unwrap_or_else(|payload| Findings { violated: collect([(NO_PANIC, panic_text(&*payload))]), ..Findings::default() });
+    let mut findings = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|payload| Findings {
+        violated: collect([(NO_PANIC, panic_text(&*payload))]),
+        ..Findings::default()
+    });
     findings.seen.insert(NO_PANIC);
     findings
 }
@@ -229,8 +236,11 @@ impl<W: Coarse> CoarseScope<W> {
     /// All actions in the order of both pages of the Explorer, each with the number of its set.
     #[doc(hidden)]
     pub fn actions(&self, world: &W) -> Vec<(Option<usize>, W::Action)> {
-        let counted =
-            self.moves.iter().enumerate().flat_map(|(set, (_, all))| all.iter().map(move |action| (Some(set), action.clone())));
+        let counted = self
+            .moves
+            .iter()
+            .enumerate()
+            .flat_map(|(set, (_, all))| all.iter().map(move |action| (Some(set), action.clone())));
         counted.chain(world.free_steps().into_iter().map(|action| (None, action))).collect()
     }
 
@@ -245,8 +255,11 @@ impl<W: Coarse> CoarseScope<W> {
                     .for_each(|(name, why)| worlds.of_script.require(name, false, || why));
             }
         }
-        let start =
-            SearchState { world: share(world), left: self.moves.iter().map(|(steps, _)| *steps).collect(), path: Vec::new() };
+        let start = SearchState {
+            world: share(world),
+            left: self.moves.iter().map(|(steps, _)| *steps).collect(),
+            path: Vec::new(),
+        };
         let mut model =
             SpaceModel::new(worlds, NO_PANIC, vec![(self.script.iter().map(ToString::to_string).collect(), Ok(start))]);
         (model.properties, model.witnesses) = (self.properties(), self.witnesses.clone());

@@ -41,7 +41,8 @@ impl Recorder {
 pub fn record(run: impl FnOnce()) -> Vec<(&'static str, Value)> {
     Recorder(Some(Arc::default())).enter();
     run();
-    let Recorder(Some(recording)) = RECORDER.take() else { return Vec::new() }; recording.lock().map(|mut recording| std::mem::take(&mut recording.values)).unwrap_or_default()
+    let Recorder(Some(recording)) = RECORDER.take() else { return Vec::new() };
+    recording.lock().map(|mut recording| std::mem::take(&mut recording.values)).unwrap_or_default()
 }
 
 /// Records a value under `name`. Does nothing outside of [`record`].

@@ -98,7 +98,12 @@ fn faults() -> Vec<FullDiskStep> {
 
 fn explore(script: &[FullDiskStep], moves: Vec<(u8, Vec<FullDiskStep>)>, witnesses: &[&'static str]) -> Found {
     let witnesses = [&[HELD_SPACE_USED, VALUE_DROPPED], witnesses].concat();
-    coarse::explore::<FullDiskWorld>([&[Elect("012"), FullDiskStep::Begin], script].concat(), moves, (0..NODES).collect(), &witnesses)
+    coarse::explore::<FullDiskWorld>(
+        [&[Elect("012"), FullDiskStep::Begin], script].concat(),
+        moves,
+        (0..NODES).collect(),
+        &witnesses,
+    )
 }
 
 /// A coarse step. A group of nodes is written as a string of digits, such as `"012"`.
@@ -152,8 +157,9 @@ impl NodeWithDisk {
     /// Writes the durable state `value` to the disk. Returns false if there is no space for it.
     fn commit(&mut self, value: &Arc<Durable<Kv>>, findings: &mut Findings) -> bool {
         let has_value = |entry: &Entry<Command>| entry.operations().iter().any(is_value);
-        let values =
-            |durable: &Durable<Kv>| durable.log.range(value.first()..).filter(|(_, entry)| has_value(entry)).count() as u8;
+        let values = |durable: &Durable<Kv>| {
+            durable.log.range(value.first()..).filter(|(_, entry)| has_value(entry)).count() as u8
+        };
         let added = values(value).saturating_sub(values(&self.stored));
         let is_new =
             |(slot, entry): &(&Slot, &Entry<Command>)| has_value(entry) && self.stored.log.get(*slot) != Some(*entry);
@@ -166,7 +172,8 @@ impl NodeWithDisk {
         let fits = needs <= self.free && (is_owed || self.has_reserve);
         if fits {
             findings.seen.extend((added > 0 && !self.has_reserve).then_some(HELD_SPACE_USED));
-            self.free -= added; self.stored = value.clone();
+            self.free -= added;
+            self.stored = value.clone();
         }
         self.grant.renew(&before, &self.stored, self.room());
         fits
@@ -353,8 +360,17 @@ impl Coarse for FullDiskWorld {
         let node = |at: usize| {
             let state = replica.on_start(Id::from(at), &None, &mut Out::new());
             let (stored, grant, reports, retained, is_full, shown) = Default::default();
-            let mut node =
-                NodeWithDisk { state, stored, grant, reports, retained, free: AMPLE, has_reserve: true, is_full, shown };
+            let mut node = NodeWithDisk {
+                state,
+                stored,
+                grant,
+                reports,
+                retained,
+                free: AMPLE,
+                has_reserve: true,
+                is_full,
+                shown,
+            };
             node.grant = Grant::at_start(&node.stored, node.room());
             node
         };

@@ -81,8 +81,10 @@ struct SmallDiskWorld {
 fn fits(value: &Durable<Kv>) -> bool {
     let keys =
         |state: &Executor<Kv>| KEYS.iter().filter(|key| !state.machine.get(&(**key).into()).val.is_empty()).count();
-    let in_log = value.log.values().flat_map(|entry| entry.operations()).filter(|operation| is_value(operation)).count();
-    keys(&value.snapshot) + value.arriving.as_ref().map_or(0, |arriving| keys(&arriving.executor)) + in_log <= VALUES_MAX
+    let in_log =
+        value.log.values().flat_map(|entry| entry.operations()).filter(|operation| is_value(operation)).count();
+    keys(&value.snapshot) + value.arriving.as_ref().map_or(0, |arriving| keys(&arriving.executor)) + in_log
+        <= VALUES_MAX
 }
 
 fn without_decided_entries(state: &State<Kv>) -> Durable<Kv> {
@@ -105,7 +107,8 @@ impl SmallDiskWorld {
         let mut stepped = cluster::step(&self.replica, at.into(), Cow::Borrowed(before), input);
         let state = &*stepped.state;
         if stepped.saved.is_none() {
-            let has_installed = is_last_part && state.durable.decided > before.durable.decided; self.found.seen.extend(has_installed.then_some(IN_MEMORY));
+            let has_installed = is_last_part && state.durable.decided > before.durable.decided;
+            self.found.seen.extend(has_installed.then_some(IN_MEMORY));
         } else if is_full {
             return false;
         } else if at != SMALL || fits(&state.durable) {
@@ -147,7 +150,8 @@ impl SmallDiskWorld {
     /// it tests whether its applied state fits. Otherwise it just tries its next save.
     fn probe(&mut self) {
         let (state, stored) = &self.nodes[SMALL];
-        self.is_full &= (has_skipped(stored, &state.durable) || !fits(&state.durable)) && !fits(&without_decided_entries(state));
+        self.is_full &=
+            (has_skipped(stored, &state.durable) || !fits(&state.durable)) && !fits(&without_decided_entries(state));
     }
 }
 

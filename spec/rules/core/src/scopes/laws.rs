@@ -56,8 +56,8 @@ impl<M: StateMachine> Hash for ByItems<M> {
 
 fn explore<M: Checkable>() -> Found {
     let start = M::default();
-    let start =
-        guarded(|| state_violation(&start).or_else(|| equality_mismatch(&start, &M::default()))).map_or(Ok(ByItems(start)), Err);
+    let start = guarded(|| state_violation(&start).or_else(|| equality_mismatch(&start, &M::default())))
+        .map_or(Ok(ByItems(start)), Err);
     let apply = |ByItems(machine): &mut ByItems<M>, (_, command): &(String, M::Command)| {
         check_command(&machine.clone(), machine, command).map_or(Ok(true), Err)
     };
@@ -142,7 +142,8 @@ fn state_violation<M: Checkable>(machine: &M) -> Option<String> {
         if !machine.items(Some(place)).eq(items[index + 1..].iter().cloned()) {
             return Some(format!("`items` after {place:?} has other items than those that follow it"));
         }
-        let wrong = round_trip_mismatch("a key", place, ITEM_MAX).or_else(|| round_trip_mismatch("an item", item, ITEM_MAX - written(place)));
+        let wrong = round_trip_mismatch("a key", place, ITEM_MAX)
+            .or_else(|| round_trip_mismatch("an item", item, ITEM_MAX - written(place)));
         let wrong = wrong.or_else(|| size_too_small("item_size", &(place, item), M::item_size(place, item)));
         if wrong.is_some() {
             return wrong;
@@ -168,7 +169,9 @@ fn state_violation<M: Checkable>(machine: &M) -> Option<String> {
 
 /// Reports a value that does not survive being serialized and read back as nodes do it.
 fn round_trip_mismatch<T: Value>(what: &str, value: &T, bytes_max: usize) -> Option<String> {
-    check_round_trip(value, bytes_max, usize::MAX).err().map(|why| format!("{what} {why}\nit is {}", debug_prefix(value)))
+    check_round_trip(value, bytes_max, usize::MAX)
+        .err()
+        .map(|why| format!("{what} {why}\nit is {}", debug_prefix(value)))
 }
 
 /// The first 2,000 characters of the debug output of `value`, which may be huge.

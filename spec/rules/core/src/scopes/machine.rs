@@ -177,6 +177,7 @@ fn explore() -> Found {
         let differs = answer_mismatch(machine, &mut store.clone()).or_else(|| round_trip_mismatch(machine));
         differs.or_else(|| changes_mismatch(before, machine)).map_or(Ok(()), Err)
     };
-    let commands = Commands { steps: commands().into_iter().map(with_description).collect(), depth: usize::MAX, last: Vec::new() };
+    let commands =
+        Commands { steps: commands().into_iter().map(with_description).collect(), depth: usize::MAX, last: Vec::new() };
     commands.model(vec![(Vec::new(), Ok(Default::default()))], apply, inspect).found()
 }

@@ -302,7 +302,10 @@ impl<M: Specified> ScopeOf<M> {
             bounds.push(format!("other options at node {nodes}"));
         }
         if !self.initial_members().is_empty() {
-            bounds.push(format!("a new store at node {}", list(&mut self.initial_members().into_iter().map(usize::from))));
+            bounds.push(format!(
+                "a new store at node {}",
+                list(&mut self.initial_members().into_iter().map(usize::from))
+            ));
         }
         if !self.old.is_empty() {
             bounds.push(format!("feature level 0 at node {}", list(&mut self.old.iter().copied())));

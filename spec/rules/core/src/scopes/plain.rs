@@ -1,4 +1,5 @@
-//! The scopes of [`paxos_agreement`], as `check` lists and reports them.
+//! Adapts the scopes of [`paxos_agreement`], which use stateright's plain `ActorModel`, so that
+//! `check` can list, run and report them.
 
 use super::run::OUT_OF_TIME;
 use super::space::Ui;
@@ -24,7 +25,8 @@ pub const SCOPES: [Alone; PLAIN.len() + WITH_CLIENTS.len()] = [
     with_clients::<2>(),
 ];
 
-/// The index is a constant because [`Alone::explore`] can capture nothing.
+/// Wraps the scope at `INDEX`. The index is a const parameter because [`Alone::explore`] is a
+/// function pointer and cannot capture variables.
 const fn scope<const INDEX: usize>() -> Alone {
     Alone {
         name: PLAIN[INDEX].name,
@@ -61,7 +63,8 @@ fn found(ui: Ui, search: &dyn Fn(&Options) -> Outcome) -> Found {
         return Found::default();
     }
     let (options, deadline) = context();
-    // A message to nobody changes every fingerprint, and nothing else.
+    // Applies the salt as a message to a node that does not exist. This changes every fingerprint,
+    // but no behaviour.
     let msg = Msg(Message::Fetch { from: options.salt, arriving: None });
     let in_flight = if options.salt == 0 { vec![] } else { vec![Envelope { src: 9.into(), dst: 9.into(), msg }] };
     let options = Options { threads: options.threads, time_limit: deadline.map(|end| end - now()), in_flight };
@@ -70,7 +73,7 @@ fn found(ui: Ui, search: &dyn Fn(&Options) -> Outcome) -> Found {
     let broken = match verdict {
         Verdict::Holds | Verdict::OutOfTime => None,
         Verdict::Violated { steps, reason } => Some((steps, reason)),
-        Verdict::NotWitnessed(witness) => Some((vec!["every run".into()], format!("not so: {witness}"))),
+        Verdict::NotWitnessed(witness) => Some((vec!["every run".into()], format!("never reached: {witness}"))),
     };
     Found { unique: unique_states, generated: generated_states, depth, broken }
 }

@@ -97,7 +97,9 @@ impl Play {
                 format!("{}, with what is sent to node {} late", admit(client), nodes.join(", "))
             }
             Play::Restart(node) => format!("node {node} crashes and starts again"),
-            Play::ReplaceDisk(node, FIRST_BOOTSTRAP_STORE..) => format!("node {node} starts with a store for a new cluster"),
+            Play::ReplaceDisk(node, FIRST_BOOTSTRAP_STORE..) => {
+                format!("node {node} starts with a store for a new cluster")
+            }
             Play::ReplaceDisk(node, _) => format!("node {node} loses its disk, and starts again with a new one"),
         };
         what + ", and all that follows happens"

@@ -111,7 +111,8 @@ impl<M: Specified> Referee<M> {
         let successors = judge.names_members.then_some(StateProperty::Successors);
         let founding = (!scope.initial_members().is_empty()).then_some(StateProperty::Founding);
         let recovery = scope.recovers.then_some(StateProperty::Recovery);
-        let asked = [Some(StateProperty::TimersSet), progress, successors, founding, recovery, Some(StateProperty::Invariant)];
+        let asked =
+            [Some(StateProperty::TimersSet), progress, successors, founding, recovery, Some(StateProperty::Invariant)];
         let state_properties = asked.into_iter().flatten().collect();
         let common = scope.witnesses.iter().map(|witness| Self::WITNESSES[*witness as usize]);
         let witnesses = common.chain(scope.machine_witnesses.iter().copied()).collect();
@@ -138,7 +139,11 @@ impl<M: Specified> Referee<M> {
             Some(ParticipantOf::Replica(replica)) => replica,
             _ => self.judge.replica_of(seen.node),
         };
-        self.judge.broken_by(replica, self.scope.measured.iter().flatten().any(|measured| measured.takes_snapshot), seen)
+        self.judge.broken_by(
+            replica,
+            self.scope.measured.iter().flatten().any(|measured| measured.takes_snapshot),
+            seen,
+        )
     }
 
     /// Whether the rule `name` has applied to any step so far. Always true for properties that are

@@ -164,7 +164,8 @@ impl<M: Specified> Search for ScopeInMode<M> {
                 Ok(system) => system,
                 Err(broken) => return failed_setup(self, &broken, true),
             };
-            let generated_before = total.as_ref().map_or(0, |total| total.generated); let seconds_before = total.as_ref().map_or(0.0, |total| total.seconds);
+            let generated_before = total.as_ref().map_or(0, |total| total.generated);
+            let seconds_before = total.as_ref().map_or(0.0, |total| total.seconds);
             let found = engine::simulate(&system, &walk, |now| {
                 let now = progress_of(now);
                 let generated_states = now.generated_states + generated_before as u64;
@@ -198,7 +199,8 @@ impl<M: Specified> Search for ScopeInMode<M> {
     }
 
     fn properties(&self, reductions: bool) -> Vec<String> {
-        let names = checked_properties(self, reductions).into_iter(); names.filter(|name| !name.starts_with("sometimes ")).map(str::to_owned).collect()
+        let names = checked_properties(self, reductions).into_iter();
+        names.filter(|name| !name.starts_with("sometimes ")).map(str::to_owned).collect()
     }
 }
 

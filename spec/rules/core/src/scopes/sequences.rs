@@ -33,7 +33,11 @@ pub struct Commands<C> {
 type Apply<S, C> = dyn Fn(&mut S, &C) -> Check<bool> + Send + Sync;
 type Inspect<S> = dyn Fn(&S, &S) -> Check + Send + Sync;
 
-struct Sequences<S, C> { commands: Commands<C>, apply: Box<Apply<S, C>>, inspect: Box<Inspect<S>> }
+struct Sequences<S, C> {
+    commands: Commands<C>,
+    apply: Box<Apply<S, C>>,
+    inspect: Box<Inspect<S>>,
+}
 
 impl<C: Step> Commands<C> {
     /// Visits every state. `inspect` is called with the predecessor of each new state, and that
@@ -56,7 +60,8 @@ impl<C: Step> Commands<C> {
         inspect: impl Fn(&S, &S) -> Check + Send + Sync + 'static,
     ) -> SpaceModel {
         let starts = starts.into_iter().map(|(story, state)| (story, state.map(|state| (state, self.depth)))).collect();
-        let space = Sequences { commands: self, apply: Box::new(apply), inspect: Box::new(inspect) }; SpaceModel::new(space, "as-specified", starts)
+        let space = Sequences { commands: self, apply: Box::new(apply), inspect: Box::new(inspect) };
+        SpaceModel::new(space, "as-specified", starts)
     }
 
     fn get(&self, number: usize) -> &C {
@@ -70,7 +75,9 @@ impl<S: Clone + Debug + Hash + Send + Sync + 'static, C: Step> Space for Sequenc
     type Action = usize;
 
     fn actions(&self, (_, left): &(S, usize)) -> Vec<usize> {
-        let Commands { steps, last, .. } = &self.commands; let first = if *left > 0 { 0 } else { steps.len() }; (first..steps.len() + last.len()).collect()
+        let Commands { steps, last, .. } = &self.commands;
+        let first = if *left > 0 { 0 } else { steps.len() };
+        (first..steps.len() + last.len()).collect()
     }
 
     fn take(&self, (state, left): &(S, usize), number: &usize, _: &mut Findings) -> Check<Next<(S, usize)>> {

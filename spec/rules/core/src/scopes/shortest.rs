@@ -26,7 +26,8 @@ pub struct Sought {
 pub fn to_witness<M: Specified>(scope: &ScopeInMode<M>, witness: Witness, limits: Limits) -> Option<Sought> {
     // The engine would evaluate `progress` along with the witness, at many times its cost.
     let mut scope = scope.clone();
-    scope.scope.witnesses = vec![witness]; scope.scope.progress = Vec::new();
+    scope.scope.witnesses = vec![witness];
+    scope.scope.progress = Vec::new();
     let system = scope.system(Variation { sought: Some(BEGINNING), ..Variation::default() }).ok()?;
     let name = system.predicates().first()?.name;
     // With more threads, the first path that is found need not be a shortest one.

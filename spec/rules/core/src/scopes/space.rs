@@ -288,7 +288,8 @@ impl SpaceModel {
         let path = path.ok().flatten().map(|path| path.into_vec()).unwrap_or_default();
         let start = path.first().and_then(|(first, _)| model.init_states().iter().position(|start| start == first));
         let actions = || path.iter().filter_map(|(_, action)| action.as_ref());
-        let story = self.starts[start.unwrap_or(0)].0.iter().cloned().chain(actions().map(|action| format!("{action:?}")));
+        let story =
+            self.starts[start.unwrap_or(0)].0.iter().cloned().chain(actions().map(|action| format!("{action:?}")));
         let broken = discovered.values().next().map(|why| (story.collect(), why.clone()));
         let found = Found { unique, generated, depth: checker.max_depth().saturating_sub(1), broken };
         let path = actions().map(|action| action.1).collect();
@@ -375,7 +376,9 @@ impl SpaceModel {
             // Another thread may have ended the search meanwhile, and its path must stand.
             if let Some(mut tally) = Some(self.tally()).filter(|tally| !tally.is_over) {
                 if (!discovered.is_empty() || self.is_at_limit.load(Relaxed)) && !self.is_shown {
-                    tally.is_cut = true; tally.is_over = true; tally.discovered = discovered.clone();
+                    tally.is_cut = true;
+                    tally.is_over = true;
+                    tally.discovered = discovered.clone();
                 }
                 state.by_inspection.get_or_init(|| discovered);
             }

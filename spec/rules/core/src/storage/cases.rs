@@ -2,11 +2,13 @@
 //! takes, the exact bytes of a sector, and damage other than a sector that fails its checksum.
 
 use super::catalogue::PLAIN;
-use super::disk::{Action, Choices, Codec, Files, FreeSpace, DiskRun, SECTOR};
+use super::disk::{Action, Choices, Codec, DiskRun, Files, FreeSpace, SECTOR};
 use super::saves::Save::{Chunk, LosingVote, PeerSnapshot, Promise, Snapshot, Votes};
 use super::saves::{Value, applied, chosen, is_equivalent};
 use super::search::{Scope, State, take};
-use super::world::StorageStep::{self, Commit, FlipBit, Idle, Kill, Measure, Offer, PowerCut, Raise, RunLegacyRelease, Start, Zero};
+use super::world::StorageStep::{
+    self, Commit, FlipBit, Idle, Kill, Measure, Offer, PowerCut, Raise, RunLegacyRelease, Start, Zero,
+};
 use super::world::{Check, STORE};
 use crate::scopes::standalone::{Alone, Found};
 use paxos_model::kv::Kv;

@@ -66,17 +66,26 @@ pub(super) struct Files {
 /// A checkpoint that a background thread is writing.
 #[derive(Clone, Debug, Hash)]
 struct Checkpoint {
-/// The database after the checkpoint.
-database: Database,
-/// Whether storage has already seen that the thread has ended.
-has_ended: bool }
+    /// The database after the checkpoint.
+    database: Database,
+    /// Whether storage has already seen that the thread has ended.
+    has_ended: bool,
+}
 
 impl Files {
     /// A new store: its journal has only zeros.
     pub(super) fn new(start: Start, format: Format) -> Files {
         let journal = vec![Sector::default(); start.sectors];
         let database = Database { value: None, start, format };
-        Files { journal, database, unsettled: None, checkpoint: None, needed: format, free_space: FreeSpace::Ample, faults: 0 }
+        Files {
+            journal,
+            database,
+            unsettled: None,
+            checkpoint: None,
+            needed: format,
+            free_space: FreeSpace::Ample,
+            faults: 0,
+        }
     }
 
     pub(super) fn has_checkpoint(&self) -> bool {

@@ -1,6 +1,6 @@
 //! The states and steps of one process on one disk.
 
-use super::disk::{Action, Choices, Codec, Files, DiskRun, SECTOR};
+use super::disk::{Action, Choices, Codec, DiskRun, Files, SECTOR};
 use super::saves::{Save, chosen};
 use super::words;
 use super::world::{StorageNode, StorageStep};
@@ -64,7 +64,11 @@ struct StepOutcome {
 }
 
 /// The search space of a storage scope.
-struct StorageSearch { scope: Scope, witness_names: Vec<&'static str>, codec: Mutex<Codec> }
+struct StorageSearch {
+    scope: Scope,
+    witness_names: Vec<&'static str>,
+    codec: Mutex<Codec>,
+}
 
 impl Scope {
     pub(super) fn limits(&self) -> Limits {
@@ -90,7 +94,13 @@ impl Scope {
         // gets its format with its first commit.
         let mut files = Files::new(Start::after(u64::from(u32::MAX) - 1, self.sectors.0), Format::Linear);
         let mut node = StorageNode::new(self.limits(), self.compacts);
-        let first = [StorageStep::Start, StorageStep::Raise(self.format), StorageStep::Commit(Save::Promise), StorageStep::Kill, StorageStep::Start];
+        let first = [
+            StorageStep::Start,
+            StorageStep::Raise(self.format),
+            StorageStep::Commit(Save::Promise),
+            StorageStep::Kill,
+            StorageStep::Start,
+        ];
         for (number, step) in first.iter().chain(self.script).enumerate() {
             let mut run = DiskRun::new(files, Choices::default(), codec);
             take(&mut node, *step, &mut run)?;
@@ -107,11 +117,23 @@ impl Scope {
         if state.node.process.is_some() {
             // Always allow a crash after the last step, to check what that step stored.
             let ends = (state.crashes > 0 || state.steps == 0).then_some(StorageStep::Kill);
-            return self.steps.iter().copied().filter(|_| state.steps > 0).chain([StorageStep::Idle]).chain(ends).collect();
+            return self
+                .steps
+                .iter()
+                .copied()
+                .filter(|_| state.steps > 0)
+                .chain([StorageStep::Idle])
+                .chain(ends)
+                .collect();
         }
         let sectors = 0..if state.damages > 0 { state.files.journal.len() } else { 0 };
-        let zeroed = sectors.clone().filter(|_| state.files.database.format == Format::Checksummed).map(StorageStep::Zero);
-        [StorageStep::Start, StorageStep::PowerCut].into_iter().chain(sectors.map(StorageStep::FlipBit)).chain(zeroed).collect()
+        let zeroed =
+            sectors.clone().filter(|_| state.files.database.format == Format::Checksummed).map(StorageStep::Zero);
+        [StorageStep::Start, StorageStep::PowerCut]
+            .into_iter()
+            .chain(sectors.map(StorageStep::FlipBit))
+            .chain(zeroed)
+            .collect()
     }
 
     pub(super) fn search(&self) -> Found {
@@ -120,7 +142,8 @@ impl Scope {
         let start =
             (["a new store commits a promise".into()].into_iter().chain(script).collect(), self.begin(&mut codec));
         let names = Vec::from_iter(self.witnesses.iter().map(|witness| &*format!("sometimes {witness:?}").leak()));
-        let space = StorageSearch { scope: *self, witness_names: names.clone(), codec: codec.into() }; let mut model = SpaceModel::new(space, "commit-survives", vec![start]);
+        let space = StorageSearch { scope: *self, witness_names: names.clone(), codec: codec.into() };
+        let mut model = SpaceModel::new(space, "commit-survives", vec![start]);
         model.witnesses = names;
         model.found()
     }
@@ -144,7 +167,8 @@ impl Space for StorageSearch {
                 let mut reach = |node, files, done: usize, is_killed: bool| {
                     let steps = state.steps - u8::from(self.scope.steps.contains(&step));
                     let crashes = state.crashes.saturating_sub(u8::from(is_killed || step == StorageStep::Kill));
-                    let damages = state.damages - u8::from(matches!(step, StorageStep::FlipBit(_) | StorageStep::Zero(_)));
+                    let damages =
+                        state.damages - u8::from(matches!(step, StorageStep::FlipBit(_) | StorageStep::Zero(_)));
                     let next = result.clone().map(|_| State { node, files, steps, crashes, damages });
                     all.push(StepOutcome {
                         step,
@@ -154,7 +178,9 @@ impl Space for StorageSearch {
                         next,
                     });
                 };
-                if let Some(crash_points) = crash_points.filter(|crash_points| result.is_ok() && !crash_points.is_empty()) {
+                if let Some(crash_points) =
+                    crash_points.filter(|crash_points| result.is_ok() && !crash_points.is_empty())
+                {
                     let killed = state.node.killed_in(step);
                     crash_points.into_iter().for_each(|(done, files)| reach(killed.clone(), files, done, true));
                 }
@@ -166,7 +192,8 @@ impl Space for StorageSearch {
     }
 
     fn take(&self, state: &State, outcome: &StepOutcome, findings: &mut Findings) -> Check<Next<State>> {
-        let seen = self.scope.witnesses.iter().zip(&self.witness_names).filter(|(witness, _)| witness.is_in(state, outcome));
+        let seen =
+            self.scope.witnesses.iter().zip(&self.witness_names).filter(|(witness, _)| witness.is_in(state, outcome));
         findings.seen.extend(seen.map(|(_, name)| name));
         outcome.next.clone().map(Next::To)
     }

@@ -11,7 +11,9 @@ pub(super) fn step(step: StorageStep, actions: &[Action]) -> String {
         StorageStep::Commit(Save::Votes(0)) => "the replica commits its decisions".into(),
         StorageStep::Commit(Save::Votes(1)) => "the replica commits its decisions and a vote".into(),
         StorageStep::Commit(Save::Votes(count)) => format!("the replica commits its decisions and {count} votes"),
-        StorageStep::Commit(Save::Snapshot(tail)) => format!("the replica commits a snapshot, keeping {tail} of its entries"),
+        StorageStep::Commit(Save::Snapshot(tail)) => {
+            format!("the replica commits a snapshot, keeping {tail} of its entries")
+        }
         StorageStep::Commit(save) => format!("the replica commits its {}", lower(&save)),
         StorageStep::Offer => "the replica offers its applied state".into(),
         StorageStep::Idle => "the process is idle".into(),

@@ -7,7 +7,7 @@
 //! - Nothing fails without a fault, and nothing is committed after an I/O error.
 //! - A commit to the journal syncs once.
 
-use super::disk::{Action, Files, FreeSpace, DiskRun, SECTOR};
+use super::disk::{Action, DiskRun, Files, FreeSpace, SECTOR};
 use super::saves::{Save, Value, applied, difference, is_equivalent};
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::{Configuration, Configurations};
@@ -53,7 +53,14 @@ pub(super) struct StorageNode {
 
 impl StorageNode {
     pub(super) fn new(limits: Limits, compacts: bool) -> StorageNode {
-        StorageNode { limits, compacts, process: None, allowed: vec![Value::default()], refusals_allowed: 0, has_failed: false }
+        StorageNode {
+            limits,
+            compacts,
+            process: None,
+            allowed: vec![Value::default()],
+            refusals_allowed: 0,
+            has_failed: false,
+        }
     }
 
     /// This node after it is killed during `step`.
@@ -77,7 +84,9 @@ impl StorageNode {
             (StorageStep::Idle, Some((storage, _))) => {
                 self.has_failed |= matches!(storage.while_idle(disk), Err(Fault::Failed(_)));
             }
-            (StorageStep::Commit(_) | StorageStep::Offer | StorageStep::Idle, None) => return Err("the process has ended".into()),
+            (StorageStep::Commit(_) | StorageStep::Offer | StorageStep::Idle, None) => {
+                return Err("the process has ended".into());
+            }
             (StorageStep::Measure(free_space), _) => disk.files.free_space = free_space,
             (StorageStep::Raise(format), _) => disk.files.needed = disk.files.needed.max(format),
             (StorageStep::Kill, _) => *self = self.killed_in(step),
@@ -149,7 +158,8 @@ impl StorageNode {
             }
             Err(Fault::Full(_)) => {
                 if !has_fault {
-                    self.refusals_allowed = self.refusals_allowed.checked_sub(1).ok_or("commits are still refused after the faults")?;
+                    self.refusals_allowed =
+                        self.refusals_allowed.checked_sub(1).ok_or("commits are still refused after the faults")?;
                 }
                 value = match storage.load(disk) {
                     Ok(found) => found.unwrap_or_default(),

@@ -151,7 +151,8 @@ impl Replicas {
                 let Some((state, stored)) = self.0.get_mut(&at).filter(|_| group.contains(&at)) else { return };
                 let mut stepped = cluster::step_among(
                     replica,
-                    at.into(), &|peer| group.contains(&peer.into()),
+                    at.into(),
+                    &|peer| group.contains(&peer.into()),
                     Cow::Borrowed(state),
                     input,
                 );
@@ -194,8 +195,8 @@ struct LostMajorityWorld {
     identities: VecMap<usize, Identity>,
     /// The identity record of node 0 while it is stopped.
     survivor_record: Record,
-/// Whether the disk of node 0 has been retired, so that it no longer starts.
-is_survivor_retired: bool,
+    /// Whether the disk of node 0 has been retired, so that it no longer starts.
+    is_survivor_retired: bool,
     new: Option<Successor>,
     clock: i64,
     /// Ghost state: the highest revision that a client has received.
@@ -215,7 +216,9 @@ impl LostMajorityWorld {
     }
 
     fn takes_part(&self, node: usize) -> bool {
-        self.identities.get(&node).is_some_and(|identity| identity.participation(&self.view(node)) != Participation::Excluded)
+        self.identities
+            .get(&node)
+            .is_some_and(|identity| identity.participation(&self.view(node)) != Participation::Excluded)
     }
 
     fn write_old(&mut self, group: &str, found: &mut Findings) {
@@ -283,8 +286,11 @@ impl LostMajorityWorld {
         let (recovered, cluster) = self.recovered(3, stored, self.clock);
         let new = recovered.snapshot.settings.as_ref().map(|settings| settings.cluster_id);
         found.require(OLD_CLUSTER_ENDS, new != cluster, || "the new cluster has the ID of the old one".into());
-        let predecessors =
-            Predecessors::default().after(Predecessor { cluster, survivor: 0.into(), store: self.survivor_record.store });
+        let predecessors = Predecessors::default().after(Predecessor {
+            cluster,
+            survivor: 0.into(),
+            store: self.survivor_record.store,
+        });
         let mut replicas = Replicas::default();
         replicas.start(&replica(0), 0, recovered);
         self.new = Some(Successor { replicas, file: 0, address, predecessors });
@@ -342,7 +348,8 @@ impl LostMajorityWorld {
             return;
         }
         self.old.start(&replica(3), node, Durable::clone(&self.old.0[&node].1));
-        self.identities.insert(node, Identity::start(node.into(), running.unwrap_or(self.survivor_record.clone()), None));
+        self.identities
+            .insert(node, Identity::start(node.into(), running.unwrap_or(self.survivor_record.clone()), None));
     }
 }
 
@@ -367,11 +374,14 @@ impl Coarse for LostMajorityWorld {
         (0..3)
             .for_each(|node| old.start(&replica(3), node, Durable::of_founder_at(7 << node << 40, mvcc::NEWEST_LEVEL)));
         let identities = (0..3).map(|node| (node, Identity::start(node.into(), record(node), None))).collect();
-        
+
         let replaced = Vec::new();
         LostMajorityWorld {
             old,
-            identities, survivor_record: record(0), is_survivor_retired: false, new: None,
+            identities,
+            survivor_record: record(0),
+            is_survivor_retired: false,
+            new: None,
             clock: CLOCK,
             highest: 0,
             leases: VecSet::new(),

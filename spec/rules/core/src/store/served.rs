@@ -163,8 +163,14 @@ impl Coarse for SurvivorWorld {
     }
 
     fn new(_: &[()]) -> SurvivorWorld {
-        let initial_member = |node| StoreNode::start(node, Durable::of_founder_at(7 << node << 40, mvcc::NEWEST_LEVEL).into());
-        SurvivorWorld { nodes: (0..3).map(initial_member).collect(), writes: 0, at_ticks: Default::default(), has_fetched: false }
+        let initial_member =
+            |node| StoreNode::start(node, Durable::of_founder_at(7 << node << 40, mvcc::NEWEST_LEVEL).into());
+        SurvivorWorld {
+            nodes: (0..3).map(initial_member).collect(),
+            writes: 0,
+            at_ticks: Default::default(),
+            has_fetched: false,
+        }
     }
 
     fn apply(&mut self, step: &SurvivorStep) -> Findings {

@@ -1,9 +1,9 @@
-//! Scopes in which a node misses a membership change or the raise of the feature level, and is
-//! needed afterwards. Most judge `progress` with a minority down and after restarts.
+//! Scopes in which a node misses a membership change or a raise of the feature level, and is needed
+//! afterwards. Most check `progress` with a minority down and after restarts.
 //!
-//! They begin like those of [`super::members`].
+//! They start from the same state as the scopes in [`super::members`].
 
-use super::members::{Additions, Nodes, RAISED, begun, name, named, narrow, polling, promoting};
+use super::members::{Additions, Nodes, RAISED, begun, change_members, named, narrow, polling, promoting};
 use super::{options, put};
 use crate::properties::participants::{Client, Want};
 use crate::properties::progress::Links;
@@ -17,27 +17,29 @@ use paxos_model::replica::{Options, Timer};
 /// The first client of a scope with four nodes.
 const CLIENT: usize = 4;
 
-/// Node 2 of the voters 0, 1 and 2 is cut off while node 3 joins and these members are named. Then
-/// only nodes 2 and 3 are left. A restart takes node 2 back to feature level 0.
+/// Builds a scope with the voters 0, 1 and 2, in which node 2 is cut off while node 3 joins and the
+/// membership changes to `voters` and `learners`. Then only nodes 2 and 3 stay up. A restart takes
+/// node 2 back to feature level 0.
 fn left_with_a_stranger(voters: &[usize], learners: &[usize]) -> Scope {
     Scope {
         elections: vec![0, 0, 0, 1],
         slots: 9,
         losses: Losses::Sides,
         progress: vec![Links::among(&[2, 3])],
-        ..begun(polling(), (&[0, 1, 2], &[], &[3]))
+        ..begun(polling(), Nodes { voters: &[0, 1, 2], learners: &[], joining: &[3] })
             .after(Want::Members(RAISED, named(&[0, 1, 2], &[3])), vec![Play::AdmitWithout(CLIENT, vec![2])])
             .after(Want::Members(RAISED + 1, named(voters, learners)), promoting(CLIENT, &[2]))
             .with_restart(&[2, 3])
     }
 }
 
-/// Node 2 is cut off while node 3, a learner of the file, takes the place of node 0.
+/// Builds a scope in which node 2 is cut off while node 3, a learner in the configuration file,
+/// replaces node 0.
 fn left_with_a_learner() -> Scope {
     Scope {
         slots: 6,
         progress: vec![Links::among(&[2, 3])],
-        ..begun(polling(), (&[0, 1, 2], &[3], &[]))
+        ..begun(polling(), Nodes { voters: &[0, 1, 2], learners: &[3], joining: &[] })
             .after(Want::Members(RAISED, named(&[1, 2, 3], &[])), vec![Play::AdmitWithout(CLIENT, vec![2])])
     }
 }
@@ -45,12 +47,12 @@ fn left_with_a_learner() -> Scope {
 fn at_level_0() -> Vec<Scope> {
     let mut never_raised = Scope {
         name: "voter-never-raised",
-        description: "A voter that has no entry at all gets a snapshot, chunk by chunk, from a candidate that its file lacks.",
+        description: "A voter with an empty log receives a snapshot in chunks from a candidate that is not in its configuration file.",
         differing: vec![(3, Options { bytes_max: 200, ..narrow() })],
         restarting: vec![2],
         ..left_with_a_stranger(&[1, 2, 3], &[])
     };
-    // Node 2 hears only the question which levels it supports.
+    // Node 2 receives only the message that asks which feature levels it supports.
     never_raised.prefix[0] = elect_without(0, &[2]);
     never_raised.prefix[1] = Play::AdmitWithout(CLIENT, vec![2]);
     never_raised.prefix[3] = Play::FireWithout(0, Timer::Resend, vec![2]);
@@ -78,7 +80,7 @@ fn at_level_0() -> Vec<Scope> {
 }
 
 fn outbidding() -> Vec<Scope> {
-    // Node 3 has said that it has caught up when the level was raised.
+    // Node 3 already reported that it had caught up, when the level was raised.
     let promoted = vec![Play::AdmitWithout(CLIENT, vec![3])];
     let alone = || elect_without(2, &[0, 1]);
     let demoted = vec![Play::AdmitWithout(3, vec![2]), alone(), alone(), Play::Restart(2)];
@@ -89,7 +91,8 @@ fn outbidding() -> Vec<Scope> {
         slots: 8,
         losses: Losses::Heartbeats,
         progress: vec![Links::among(&[0, 1, 2])],
-        ..begun(narrow(), (&[0, 1, 2], &[], &[])).after(Want::Members(RAISED, named(&[0, 1], &[2])), demoted)
+        ..begun(narrow(), Nodes { voters: &[0, 1, 2], learners: &[], joining: &[] })
+            .after(Want::Members(RAISED, named(&[0, 1], &[2])), demoted)
     };
     // A request makes node 2 fetch the change.
     learns.clients.push(script([read_at(2)]));
@@ -100,25 +103,26 @@ fn outbidding() -> Vec<Scope> {
         differing: vec![(1, narrow())],
         ..left_with_a_stranger(&[3], &[2])
     };
-    // Node 1 has not heard that the new members rule.
+    // Node 1 does not know that the new membership is in effect.
     unknown.prefix.extend(vec![elect_without(1, &[0, 3]); 2]);
     vec![
         unknown,
         learns,
         Scope {
             name: "outbid-among-learners",
-            description: "A voter that takes itself and a candidate for learners has promised a higher ballot.",
+            description: "A voter has promised a higher ballot, and believes that it and a candidate are learners.",
             elections: vec![0, 0, 1, 0],
             differing: vec![(2, narrow())],
             slots: 6,
             losses: Losses::FirstApart,
             progress: vec![Links::among(&[1, 3])],
-            ..begun(polling(), (&[0], &[1, 2, 3], &[])).after(Want::Members(RAISED, named(&[1, 2, 3], &[])), promoted)
+            ..begun(polling(), Nodes { voters: &[0], learners: &[1, 2, 3], joining: &[] })
+                .after(Want::Members(RAISED, named(&[1, 2, 3], &[])), promoted)
         },
         // The ballot of node 1 must be two rounds ahead to outbid the next one of node 3.
         Scope {
             name: "outbid-as-a-learner",
-            description: "A voter that takes a candidate for a learner has promised a higher ballot.",
+            description: "A voter has promised a higher ballot, and believes that a candidate is a learner.",
             elections: vec![0, 2, 0, 0],
             differing: vec![(1, narrow())],
             losses: Losses::Heartbeats,
@@ -149,7 +153,7 @@ fn promise_of_a_lost_disk(name: &'static str, description: &'static str, options
         slots: 10,
         losses: Losses::Counting,
         witnesses: vec![Witness::Recovered],
-        ..begun(options, (&all, &[], &[]))
+        ..begun(options, Nodes { voters: &all, learners: &[], joining: &[] })
             .after(Want::Members(RAISED, named(&[0, 1, 3, 4], &[2])), demoted)
             .after(Want::Members(RAISED + 1, named(&all, &[])), promoted)
             .after(Want::Command(put(1, "k", "a", None)), written)
@@ -157,24 +161,26 @@ fn promise_of_a_lost_disk(name: &'static str, description: &'static str, options
     }
 }
 
-/// Node 0 makes `voters` the only members, while node 2 hears nothing. Each group in `left` is a
-/// majority of the old and of the new voters.
-fn amid(nodes: Nodes<'_>, voters: &[usize], left: &[&[usize]]) -> Scope {
-    let mut scope = begun(polling(), nodes).sending(0, 2, vec![name(RAISED, voters, &[])]);
+/// Builds a scope in which node 0 makes `voters` the only members, while node 2 receives nothing.
+/// Progress is checked for each group in `survivors`, which is a majority of both the old and the
+/// new voters.
+fn amid(nodes: Nodes<'_>, voters: &[usize], survivors: &[&[usize]]) -> Scope {
+    let mut scope = begun(polling(), nodes).sending(0, 2, vec![change_members(RAISED, voters, &[])]);
     scope.elections[0] = 1;
     Scope {
         slots: 6,
         losses: Losses::Third,
-        progress: left.iter().map(|nodes| Links::among(nodes)).collect(),
+        progress: survivors.iter().map(|nodes| Links::among(nodes)).collect(),
         ..scope.with_restart(&[0, 1])
     }
 }
 
-/// Node 1 joins node 0. The client has opened a second session in slot 2, at feature level 0. That
-/// ends its first one under the limit in the file, and would not under that of a node without a
-/// file.
+/// Builds a scope in which node 1 joins node 0. The client has opened a second session in slot 2,
+/// at feature level 0. Under the session limit in the configuration file, that evicts its first
+/// session. Under the limit of a node without a file, it would not.
 fn joins(name: &'static str, description: &'static str) -> Scope {
-    let mut scope = begun(narrow(), (&[0], &[], &[1])).after(Want::Members(RAISED + 1, named(&[0], &[1])), vec![]);
+    let mut scope = begun(narrow(), Nodes { voters: &[0], learners: &[], joining: &[1] })
+        .after(Want::Members(RAISED + 1, named(&[0], &[1])), vec![]);
     if let Client::Script(script) = &mut scope.clients[0] {
         script.insert(0, session(0));
     }
@@ -189,7 +195,7 @@ fn joins(name: &'static str, description: &'static str) -> Scope {
     }
 }
 
-/// The scopes of this file.
+/// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
     let always = |options| Options { snapshot_every: 1, ..options };
     let others = vec![
@@ -211,18 +217,18 @@ pub(super) fn scopes() -> Vec<Scope> {
         Scope {
             name: "restart-amid-a-promotion",
             description: "A node restarts and a minority fails for good, at each point of the promotion of two learners.",
-            ..amid((&[0], &[1, 2], &[]), &[0, 1, 2], &[&[0, 1], &[0, 2]])
+            ..amid(Nodes { voters: &[0], learners: &[1, 2], joining: &[] }, &[0, 1, 2], &[&[0, 1], &[0, 2]])
         },
         Scope {
             name: "restart-amid-a-removal",
             description: "A node restarts at each point of the removal of a voter, which stays down or returns.",
-            ..amid((&[0, 1, 2], &[], &[]), &[0, 1], &[&[0, 1], &[0, 1, 2]])
+            ..amid(Nodes { voters: &[0, 1, 2], learners: &[], joining: &[] }, &[0, 1], &[&[0, 1], &[0, 1, 2]])
         },
         Scope {
             name: "minority-down-amid-an-exchange",
             description: "A node restarts and a minority fails for good, at each point of the exchange of a voter.",
             restarting: vec![1, 3],
-            ..amid((&[0, 1, 2], &[3], &[]), &[1, 2, 3], &[&[1, 2], &[0, 2, 3]])
+            ..amid(Nodes { voters: &[0, 1, 2], learners: &[3], joining: &[] }, &[1, 2, 3], &[&[1, 2], &[0, 2, 3]])
         },
         // Node 2 lacks both slots, which the others have truncated.
         Scope {

@@ -1,4 +1,5 @@
-//! Scopes for any state machine, with the commands and queries that it names.
+//! Scopes that work for any state machine. They use the sample commands and queries that the
+//! machine provides.
 
 use super::{base, item, options};
 use crate::bounds::{Ballots, Bounds, Crashes};
@@ -10,7 +11,7 @@ use crate::scopes::prefix::Play;
 use crate::scopes::witness::Witness;
 use paxos_model::replica::{Options, Timer};
 
-/// How many commands a replica has missed that receives a snapshot.
+/// The number of commands that the receiver of a snapshot has missed.
 const MISSED: u8 = 3;
 
 /// The standard scopes of the machine `M`.

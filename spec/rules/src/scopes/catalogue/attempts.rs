@@ -1,4 +1,5 @@
-//! Scopes about requests that come too late, too early, or where there is no room for them.
+//! Scopes about requests that arrive too late, too early, or at a node that has no capacity for
+//! them.
 
 use super::{command, elect, item, options, put};
 use crate::properties::audit::Tagged;
@@ -11,7 +12,7 @@ use crate::scopes::witness::Witness;
 use paxos_model::replica::Options;
 use paxos_model::replica::message::{OperationId, SessionId};
 
-/// The scopes of this file.
+/// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
     let other: Tagged = put(3, "k", "c", None);
     let ahead = OperationId { session: SessionId { slot: 1, position: 0 }, sequence: 3 };

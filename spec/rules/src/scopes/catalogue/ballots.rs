@@ -13,7 +13,7 @@ fn openings(nodes: &[usize]) -> Vec<Client> {
     nodes.iter().map(|node| Client::Script(vec![item(Want::Session, &[*node])])).collect()
 }
 
-/// The scopes of this file.
+/// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
     let votes = |name, description| Scope { overfull: false, losses: Losses::Heartbeats, ..base(name, description) };
     let two_slots = |name, description| Scope {
@@ -112,7 +112,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             ..large("five-replicas-three-owners", "Three of five replicas compete for one slot.", 1, &[1, 1, 1, 0, 0])
         },
         // Candidates ask for pre-votes, as in production. An operation takes 90 bytes and
-        // `bytes_max` is 100, so a message has room for one operation.
+        // `bytes_max` is 100, so a message holds only one operation.
         Scope {
             elections: vec![0, 1, 0],
             restarts: Some(0),
@@ -255,7 +255,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             progress: vec![Links::among(&[0, 1])],
             ..base(
                 "full-of-bytes",
-                "Entries and the leader's window are full by their bytes before they are full by their number.",
+                "Entries and the leader's window reach their limits in bytes before their limits in count.",
             )
         },
     ]

@@ -10,7 +10,7 @@ use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
 use paxos_model::replica::Options;
 
-/// The scopes of this file.
+/// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
     let quick = Timers { deadline: true, ..CORE };
     let delete = |nodes: &[usize]| item(Want::Command(put(3, "k", "", Some(2))), nodes);
@@ -47,14 +47,14 @@ pub(super) fn scopes() -> Vec<Scope> {
         // conflicting put.
         Scope {
             name: "two-clients",
-            description: "Two clients meet in a conflict, a delete and a read, and a node restarts.",
+            description: "Two clients issue a conflicting put, a delete and a read, and a node restarts.",
             witnesses: vec![Witness::CommandDone, Witness::ReadAnswered, Witness::Conflict],
             elections: vec![0, 0, 0],
             ..two_clients(delete(&[0]), vec![conflict(), read_at(1)])
         },
         Scope {
             name: "two-clients-new-leader",
-            description: "Two clients meet in a conflict, a delete and a read, over a retry and a change of leader.",
+            description: "Two clients issue a conflicting put, a delete and a read, over a retry and a change of leader.",
             restarts: Some(0),
             ..two_clients(delete(&[0, 1]), vec![conflict(), read_at(1)])
         },
@@ -78,7 +78,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         // Both operations of each client may be carried out at any point.
         Scope {
             name: "two-clients-restart",
-            description: "Two clients meet in a conflict, a delete and a read, in any order, and a node restarts.",
+            description: "Two clients issue a conflicting put, a delete and a read, in any order, and a node restarts.",
             prefix: vec![elect(), Play::Admit(3), Play::Admit(4)],
             default: false,
             witnesses: vec![Witness::CommandDone, Witness::ReadAnswered, Witness::Conflict],
@@ -87,7 +87,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             name: "two-clients-conflict",
-            description: "Two clients meet in a conflict, a delete and a read, over a retry, a change of leader and a restart.",
+            description: "Two clients issue a conflicting put, a delete and a read, over a retry, a change of leader and a restart.",
             default: false,
             ..two_clients(delete(&[0, 1]), vec![conflict(), read_at(1)])
         },
@@ -100,7 +100,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             name: "two-clients-everything",
-            description: "Two clients meet in a conflict, a delete and a read, each with a retry, over a change of leader and a restart.",
+            description: "Two clients issue a conflicting put, a delete and a read, each with a retry, over a change of leader and a restart.",
             default: false,
             ..two_clients(delete(&[0, 1]), vec![conflict(), item(read("k"), &[1, 0])])
         },

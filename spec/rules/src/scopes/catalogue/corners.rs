@@ -10,7 +10,7 @@ use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
 use paxos_model::replica::Options;
 
-/// The scopes of this file.
+/// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
     let alone = |name, description| Scope { progress: vec![Links::among(&[0])], ..solo(name, description) };
     let two_operations = |name, description| Scope {

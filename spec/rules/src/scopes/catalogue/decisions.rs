@@ -20,7 +20,7 @@ pub(super) fn succession(name: &'static str, description: &'static str) -> Scope
     }
 }
 
-/// The scopes of this file.
+/// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
     vec![
         Scope {
@@ -29,7 +29,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             restarting: vec![0, 1, 2],
             ..succession(
                 "decided-mark",
-                "Two leaders follow each other in one slot, and heartbeats tell all nodes what is decided.",
+                "Two leaders follow each other in one slot, and heartbeats announce the decision to all nodes.",
             )
         },
         Scope {
@@ -51,7 +51,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         // Node 0 asks node 3 for decisions, and then leads with the promises of nodes 1 and 3.
         // Nodes 2 to 4 elect another leader, and node 0 does not hear of it. Only then does node 3
-        // answer the delayed request. It tells node 0 a decision that differs from the value that
+        // answer the delayed request. It sends node 0 a decision that differs from the value that
         // nodes 0 and 1 voted for.
         Scope {
             replicas: 5,
@@ -66,7 +66,10 @@ pub(super) fn scopes() -> Vec<Scope> {
                 Client::Source(vec![for_leader(0, &[1]), for_leader(2, &[3])]),
             ],
             witnesses: vec![Witness::Chosen],
-            ..base("overruled-leader", "A deposed leader of five replicas is told a decision that it did not propose.")
+            ..base(
+                "overruled-leader",
+                "A deposed leader of five replicas learns of a decision that it did not propose.",
+            )
         },
     ]
 }

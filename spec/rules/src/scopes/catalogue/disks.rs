@@ -9,7 +9,7 @@ use crate::scopes::prefix::Play;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Scope, Timers};
 
-/// The scopes of this file.
+/// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
     let replaced = |name, description, [first, second]: [u64; 2]| Scope {
         learners: vec![1],

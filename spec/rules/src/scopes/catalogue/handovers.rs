@@ -1,5 +1,5 @@
-//! Scopes about a new leader: what it takes over from the one before, and what becomes of requests
-//! that were forwarded to the old one.
+//! Scopes about a new leader: which votes it takes over from its predecessor, and what happens to
+//! requests that were forwarded to the predecessor.
 
 use super::decisions::succession;
 use super::{CORE, command, elect, for_leader, majorities, options};
@@ -11,7 +11,7 @@ use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
 use paxos_model::replica::Options;
 
-/// The scopes of this file.
+/// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
     let handover = |name, description| Scope {
         slots: 2,
@@ -79,7 +79,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             progress: vec![Links::among(&[0, 1])],
             ..handover(
                 "told-below-chosen",
-                "A new leader is told a decision below a slot that was chosen in its own ballot.",
+                "A new leader learns of a decision below a slot that was chosen in its own ballot.",
             )
         },
         // Nodes 3 and 4 have restarted, and have forgotten that the last slot is decided. Only node

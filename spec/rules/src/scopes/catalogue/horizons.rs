@@ -4,7 +4,7 @@
 //! They begin like those in `members.rs`. With a horizon of 2 slots, a change in slot 3 takes
 //! effect at slot 6, and is complete once 8 slots are decided.
 
-use super::members::{Additions, RAISED, begun, name, named};
+use super::members::{Additions, Nodes, RAISED, begun, change_members, named};
 use super::{CORE, options, put};
 use crate::properties::participants::Want;
 use crate::scopes::prefix::Play;
@@ -19,7 +19,7 @@ fn wide() -> Options {
     Options { horizon: 2, ..options() }
 }
 
-/// The scopes of this file.
+/// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
     let write = |tag: u8| put(tag, "k", "a", None);
     let register = |based_on, node: usize| {
@@ -28,21 +28,23 @@ pub(super) fn scopes() -> Vec<Scope> {
     };
     let pending = vec![
         register(RAISED, 1),
-        name(RAISED + 1, &[0], &[]),
+        change_members(RAISED + 1, &[0], &[]),
         Act::ChangeSettings(vec![Change::Window(2), Change::RepliesMax(9)]),
         register(RAISED + 3, 0),
-        name(RAISED + 4, &[0], &[2]),
+        change_members(RAISED + 4, &[0], &[2]),
         register(RAISED + 4, 1),
     ];
     let writes = (1..=3).map(|tag| Act::Apply(write(tag))).collect();
     let missed = || Play::AdmitWithout(2, vec![1]);
-    // All three voters have voted to leave node 0 as the only one. Nobody knows that it is chosen.
+    // All three voters have voted to make node 0 the only voter. No node knows that this change is
+    // chosen.
     let shrinking = |options| {
-        begun(options, (&[0, 1, 2], &[], &[]))
+        begun(options, Nodes { voters: &[0, 1, 2], learners: &[], joining: &[] })
             .after(Want::Members(RAISED, named(&[0], &[])), vec![Play::AdmitUnheard(3, vec![0])])
     };
-    // Node 0 can propose in its first slot as the only voter while the slot before is open. Its own
-    // vote chooses there. Node 1 needs a promise of node 0 to learn of that.
+    // Node 0 can propose in its first slot as the only voter while the slot before is undecided. In
+    // that first slot, its own vote is a quorum. Node 1 needs a promise from node 0 to learn of
+    // that vote.
     let overtaken = Scope {
         name: "last-voter-overtaken",
         description: "Three voters are to become one, while a removed one is elected by the old majority.",
@@ -58,7 +60,9 @@ pub(super) fn scopes() -> Vec<Scope> {
             elections: vec![1, 1],
             slots: 8,
             witnesses: vec![Witness::NamedRule, Witness::Left],
-            ..begun(wide(), (&[0], &[1], &[])).sending(0, 2, vec![name(RAISED, &[1], &[])]).with_restart(&[0, 1])
+            ..begun(wide(), Nodes { voters: &[0], learners: &[1], joining: &[] })
+                .sending(0, 2, vec![change_members(RAISED, &[1], &[])])
+                .with_restart(&[0, 1])
         },
         // The leader takes the operations in their order, one for each slot. The second change of
         // members comes too early, and the last registration is that of a removed node.
@@ -69,23 +73,26 @@ pub(super) fn scopes() -> Vec<Scope> {
             losses: Losses::Heartbeats,
             slots: 9,
             witnesses: vec![Witness::NamedRule, Witness::Truncated],
-            ..begun(Options { horizon: 3, snapshot_every: 2, requests_max: 6, ..options() }, (&[0], &[1], &[]))
-                .sending(0, 2, pending)
-                .with_restart(&[0])
+            ..begun(
+                Options { horizon: 3, snapshot_every: 2, requests_max: 6, ..options() },
+                Nodes { voters: &[0], learners: &[1], joining: &[] },
+            )
+            .sending(0, 2, pending)
+            .with_restart(&[0])
         },
         // Node 1 has missed three slots, which is one more than the horizon. The leader's timer
-        // ends the report that node 1 gave when the level was raised.
+        // expires the report that node 1 gave when the level was raised.
         Scope {
             name: "learner-far-behind",
             description: "A learner that is too far behind is to vote, catches up, and restarts.",
             elections: vec![1, 0],
             timers: Timers { resend: true, ..CORE },
             witnesses: vec![Witness::AllApplied],
-            ..begun(wide(), (&[0], &[1], &[]))
+            ..begun(wide(), Nodes { voters: &[0], learners: &[1], joining: &[] })
                 .after(Want::Command(write(1)), vec![missed()])
                 .after(Want::Command(write(2)), vec![missed()])
                 .after(Want::Command(write(3)), vec![missed(), Play::Fire(0, Timer::Election)])
-                .sending(0, 5, vec![name(RAISED, &[0, 1], &[])])
+                .sending(0, 5, vec![change_members(RAISED, &[0, 1], &[])])
                 .with_restart(&[1])
         },
         Scope {

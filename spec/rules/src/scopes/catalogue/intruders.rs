@@ -1,4 +1,4 @@
-//! A scope in which a sender that is no member sends messages to the nodes.
+//! A scope in which a sender that is not a member sends forged messages to the nodes.
 
 use super::{command, for_leader};
 use crate::properties::participants::{Client, Msg};
@@ -18,22 +18,22 @@ fn lies() -> Vec<(Id, Msg)> {
     let high = Ballot { round: 9, node: INTRUDER.into() };
     let first = Ballot { round: 1, node: 0.into() };
     let second = Ballot { round: 2, node: 1.into() };
-    let lie = match for_leader(0, &[9]).1 {
+    let forged_entry = match for_leader(0, &[9]).1 {
         Message::Forward { operations, .. } => Entry::Batch(operations),
         _ => Entry::Noop,
     };
-    let vote = Vote { slot: 2, ballot: first, entry: lie.clone() };
+    let vote = Vote { slot: 2, ballot: first, entry: forged_entry.clone() };
     let read = ReadId { origin: 1.into(), incarnation: 1, number: 1 };
     vec![
         (0.into(), Message::Prepare { ballot: high }),
-        (0.into(), Message::Accept { ballot: high, slot: 2, entry: lie.clone() }),
+        (0.into(), Message::Accept { ballot: high, slot: 2, entry: forged_entry.clone() }),
         (0.into(), Message::Accepted { ballot: first, slot: 2 }),
         (0.into(), Message::HeartbeatAck { ballot: first, round: 1 }),
         (0.into(), Message::PreVote { ballot: high, promised: high }),
         (1.into(), Message::PreVoted { ballot: second }),
         (1.into(), Message::Promise { ballot: second, first: 2, votes: vec![vote] }),
         (1.into(), Message::Heartbeat { ballot: high, decided: 2, round: 0 }),
-        (1.into(), Message::Decided { from: 1, entries: vec![lie] }),
+        (1.into(), Message::Decided { from: 1, entries: vec![forged_entry] }),
         (1.into(), Message::ReadSlot { read, slot: 0 }),
         (1.into(), Message::ReadIndex { read: ReadId { number: 2, ..read }, relayed: false }),
         (1.into(), Message::Fetch { from: 0, arriving: None }),

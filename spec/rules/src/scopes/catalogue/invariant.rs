@@ -4,23 +4,23 @@
 use super::{ballots, decisions};
 use crate::scopes::Scope;
 
-/// The scopes of this file: copies of others that forget no vote.
+/// Returns copies of other scopes that keep every vote.
 pub(super) fn scopes() -> Vec<Scope> {
     let others: Vec<Scope> = ballots::scopes().into_iter().chain(decisions::scopes()).collect();
-    let whole = |name, description, of: &str| {
-        let of = others.iter().find(|scope| scope.name == of).expect("there is one of that name");
-        Scope { name, description, collapse: false, ..of.clone() }
+    let keeping_votes = |name, description, original: &str| {
+        let original = others.iter().find(|scope| scope.name == original).expect("the original scope exists");
+        Scope { name, description, collapse: false, ..original.clone() }
     };
     vec![
         Scope {
             restarts: Some(1),
-            ..whole(
+            ..keeping_votes(
                 "invariant-decided",
                 "Two leaders follow each other in one slot, and the record keeps every vote.",
                 "decided-mark",
             )
         },
-        whole(
+        keeping_votes(
             "invariant-three-ballots",
             "Three nodes compete for one slot, and the record keeps every vote.",
             "one-slot-three-owners",
@@ -28,7 +28,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         // `hole` checks progress from the same states of the replicas.
         Scope {
             progress: Vec::new(),
-            ..whole("invariant-hole", "A new leader fills a hole, and the record keeps every vote.", "hole")
+            ..keeping_votes("invariant-hole", "A new leader fills a hole, and the record keeps every vote.", "hole")
         },
     ]
 }

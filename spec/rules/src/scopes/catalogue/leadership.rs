@@ -10,7 +10,7 @@ use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
 use paxos_model::replica::Options;
 
-/// The scopes of this file.
+/// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
     // Two nodes compete, and each majority must make progress from every state.
     let rivals = |name, description| Scope {
@@ -105,7 +105,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             ..behind("catch-up", "A replica that was cut off catches up, two decisions at a time.")
         },
         Scope {
-            // Two entries are more than one message takes.
+            // Two entries do not fit into one message.
             options: Options { window: 2, fetch_max: 2, bytes_max: 100, ..options() },
             ..behind("candidate-behind", "A replica that was cut off wants to lead before it has caught up.")
         },

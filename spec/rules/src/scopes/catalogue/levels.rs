@@ -22,11 +22,13 @@ use paxos_model::replica::{Options, Timer};
 use stateright::actor::Id;
 use std::sync::Arc;
 
-/// The first client. Its session is opened in slot 1, after that of the node that it asks.
+/// The ID of the first client. Its session is opened in slot 1, after the session of the node that
+/// it contacts.
 const CLIENT: usize = 3;
 const SESSION: SessionId = SessionId { slot: 1, position: 0 };
 
-/// The settings that the level is raised with: those of the options, with limits of the scope.
+/// Returns the settings that the raise of the level installs: the options, plus the scope's session
+/// limits.
 fn settings() -> Arc<Settings> {
     let configuration = Configuration { sessions_max: 4, replies_max: 7, ..Configuration::of_voters(3) };
     Arc::new(Settings::of_file(&configuration, &always()))
@@ -42,7 +44,7 @@ pub(super) fn acts(node: usize, first: u64, acts: Vec<Act<Tagged>>) -> (Id, Msg)
     (Id::from(node), Message::Forward { operations: (first..).zip(acts).map(operation).collect(), relayed: true })
 }
 
-/// The scopes of this file.
+/// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
     // Node 0 leads, and a client has a session.
     let begun = || Scope {
@@ -53,7 +55,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         ..trio("", "")
     };
     let raise = || Act::RaiseLevel(settings());
-    // The settings are those since slot 3 until somebody registers.
+    // The settings date from slot 3 until a node registers.
     let register = || {
         let registration = Registration { rpc: "a:1".into(), ..Registration::default() };
         Act::Register { based_on: 3, node: 1.into(), registration: registration.into() }
@@ -88,7 +90,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             name: "level-not-supported",
-            description: "A member runs the version before, and the feature level is not raised.",
+            description: "A member runs the previous release, and the feature level is not raised.",
             old: vec![2],
             clients: vec![
                 script([session(0)]),
@@ -112,10 +114,11 @@ pub(super) fn scopes() -> Vec<Scope> {
             clients: vec![raised(), Client::Source(vec![acts(0, 2, changes)])],
             ..begun().with_restart(&[1])
         },
-        // Node 2 has said that it supports the level, and was then started with the version before.
+        // Node 2 has reported that it supports the level, and was then restarted with the previous
+        // release.
         Scope {
             name: "level-unknown",
-            description: "A member goes back to the version before while the feature level is raised, and applies nothing of it.",
+            description: "A member goes back to the previous release while the feature level is raised, and applies nothing of it.",
             downgraded: vec![2],
             prefix: vec![elect(), Play::Admit(CLIENT), Play::Admit(CLIENT), Play::Restart(2)],
             witnesses: vec![Witness::Truncated],

@@ -1,7 +1,8 @@
-//! Versions of other scopes whose replicas are given measurements, after the scripted beginning.
+//! Variants of other scopes in which the replicas receive [`Measurements`] of their links, disks
+//! and memory once the setup script has ended.
 //!
-//! No safety property may depend on them, so some are wrong on purpose: they take for sent what
-//! never was. `progress` uses a fair flow instead.
+//! No safety property may depend on measurements, so some are deliberately wrong: they claim that
+//! data is in flight which was never sent. `progress` is checked with a fair flow instead.
 
 use super::{elect, for_leader, options};
 use crate::properties::audit::Audit;
@@ -15,21 +16,22 @@ use paxos_model::replica::inputs::{Flow, Measurements, Mode, Proposals, Window};
 use paxos_model::replica::message::{Message, operation_bytes};
 use std::time::Duration;
 
+/// A variant of the scope called `original`.
 struct Version {
     name: &'static str,
     original: &'static str,
     description: &'static str,
     change: fn(&mut Scope),
-    /// Each step of a node has any one of these.
+    /// Returns the measurements of a node. Each step of that node is tried with each of them.
     measured: fn(usize) -> Vec<Measurements>,
 }
 
-/// All requests go to `route`, and each tick repeats them.
+/// Returns a flow that sends all requests to `route`, and repeats them on each resend tick.
 fn via(route: usize) -> Flow {
     Flow { route: Some(route.into()), requests_below: u64::MAX, ..Flow::default() }
 }
 
-/// Each chunk has one entry or item.
+/// Returns a window of `chunks` chunks, each with one entry or item.
 fn chunks(chunks: usize) -> Window {
     Window { chunks, chunk_bytes: 1, ..Window::default() }
 }
@@ -51,23 +53,28 @@ fn windows(all: &[Window]) -> Vec<Measurements> {
     all.iter().map(|window| Measurements { window: Some(*window), ..Measurements::default() }).collect()
 }
 
-/// No limit, or any one of these.
+/// Returns the default measurements, which limit nothing, and one copy of them for each of
+/// `changes`.
 fn or_none(changes: &[fn(&mut Measurements)]) -> Vec<Measurements> {
     let mut all = vec![Measurements::default(); 1 + changes.len()];
     all[1..].iter_mut().zip(changes).for_each(|(measured, change)| change(measured));
     all
 }
 
-/// The next batch or round waits for the one before, or follows at once, or a little later.
+/// The delays of the next batch or read round: until the previous one is complete, none, or a short
+/// one.
 const WAITS: [Option<Duration>; 3] = [None, Some(Duration::ZERO), Some(Duration::from_millis(1))];
 
-/// A size that two of [`three_values`] fit into.
+/// Returns a size in bytes that holds two of the values of [`three_values`], but not three.
 fn two_values() -> usize {
-    let (_, Message::Forward { operations, .. }) = for_leader(0, &[1]) else { unreachable!("it forwards") };
+    let (_, Message::Forward { operations, .. }) = for_leader(0, &[1]) else {
+        unreachable!("`for_leader` returns a `Forward` message")
+    };
     operation_bytes::<Audit>(&operations[0]) * 5 / 2
 }
 
-/// Node 0 leads, and gets three values. Its follower learns no decision.
+/// Changes `scope` so that node 0 leads and has three values to propose. Its follower learns no
+/// decision.
 fn three_values(scope: &mut Scope) {
     (scope.elections, scope.prefix, scope.progress) = (vec![0, 0], vec![elect()], Vec::new());
     (scope.losses, scope.overfull, scope.witnesses) = (Losses::Heartbeats, false, vec![Witness::Chosen]);
@@ -138,7 +145,7 @@ const VERSIONS: &[Version] = &[
     Version {
         name: "window-awaited",
         original: "snapshot-resent",
-        description: "A snapshot is sent in larger chunks, and its sender's ticks do not count against its patience.",
+        description: "A snapshot is sent in larger chunks, and its sender's ticks do not count towards its timeout.",
         change: |_| {},
         measured: |node| fixed(Flow { awaits_chunk: node == 0, ..via(0) }, Window { chunk_bytes: 150, ..chunks(2) }),
     },
@@ -262,7 +269,7 @@ const VERSIONS: &[Version] = &[
     },
 ];
 
-/// The versions of these `originals`.
+/// Returns the variants of the scopes in `originals`.
 pub(super) fn scopes(originals: &[Scope]) -> Vec<ScopeInMode> {
     let scope = |&Version { name, original, description, change, measured }: &Version| {
         let original = originals.iter().find(|scope| scope.name == original).expect("the original exists");

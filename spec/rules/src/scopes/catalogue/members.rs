@@ -22,19 +22,21 @@ use std::sync::Arc;
 
 /// The first client of a scope with three nodes.
 const CLIENT: usize = 3;
-/// The settings since this slot are those with which the level is raised.
+/// The first slot of the settings that the raise of the level installs.
 pub(super) const RAISED: u64 = 3;
 
+/// Returns options with a horizon of one slot.
 pub(super) fn narrow() -> Options {
     Options { horizon: 1, ..options() }
 }
 
+/// Returns the options of [`narrow`], with pre-votes.
 pub(super) fn polling() -> Options {
     Options { pre_vote: true, ..narrow() }
 }
 
-/// The plays that carry out a promotion while the nodes in `cut` are cut off. The leader drops the
-/// first attempt, and asks the learners how far they are.
+/// Returns the script steps that carry out a promotion while the nodes in `cut` are cut off. The
+/// leader drops the first attempt, and asks the learners how far they have caught up.
 pub(super) fn promoting(client: usize, cut: &[usize]) -> Vec<Play> {
     vec![Play::AdmitWithout(client, cut.to_vec()), Play::FireWithout(0, Timer::Resend, cut.to_vec())]
 }
@@ -46,21 +48,27 @@ fn settings(options: &Options, voters: &[usize], learners: &[usize]) -> Arc<Sett
 }
 
 pub(super) fn named(voters: &[usize], learners: &[usize]) -> Vec<(Id, Role)> {
-    let of = |nodes: &[usize], role| nodes.iter().map(move |node| (Id::from(*node), role)).collect::<Vec<_>>();
-    [of(voters, Role::Voter), of(learners, Role::Learner)].concat()
+    let with_role = |nodes: &[usize], role| nodes.iter().map(move |node| (Id::from(*node), role)).collect::<Vec<_>>();
+    [with_role(voters, Role::Voter), with_role(learners, Role::Learner)].concat()
 }
 
-/// Lets these nodes rule, if the settings are still those since slot `based_on`.
-pub(super) fn name(based_on: u64, voters: &[usize], learners: &[usize]) -> Act<Tagged> {
+/// Returns the operation that changes the membership to `voters` and `learners`. It succeeds only
+/// if the settings still date from slot `based_on`.
+pub(super) fn change_members(based_on: u64, voters: &[usize], learners: &[usize]) -> Act<Tagged> {
     Act::ChangeMembers { based_on, members: named(voters, learners) }
 }
 
-/// The nodes of a scope: voters, learners, and nodes that are no members yet.
-pub(super) type Nodes<'a> = (&'a [usize], &'a [usize], &'a [usize]);
+/// The nodes of a scope, by their initial role.
+pub(super) struct Nodes<'a> {
+    pub(super) voters: &'a [usize],
+    pub(super) learners: &'a [usize],
+    /// The nodes that are not members yet.
+    pub(super) joining: &'a [usize],
+}
 
 /// Builds a scope whose search begins with node 0 leading, at feature level 1, and with a session
 /// open for the first client. The caller names it.
-pub(super) fn begun(options: Options, (voters, learners, joining): Nodes<'_>) -> Scope {
+pub(super) fn begun(options: Options, Nodes { voters, learners, joining }: Nodes<'_>) -> Scope {
     let client = voters.len() + learners.len() + joining.len();
     let raise = item(Want::RaiseLevel(settings(&options, voters, learners)), &[0]);
     Scope {
@@ -77,13 +85,15 @@ pub(super) fn begun(options: Options, (voters, learners, joining): Nodes<'_>) ->
     }
 }
 
-/// Additions to a scope of [`begun`].
+/// Builder methods for a scope that [`begun`] has created.
 pub(super) trait Additions {
-    /// The first client has also asked for `want` before the search, and `plays` carry that out.
+    /// Makes the first client request `want` during the setup script. `plays` are the steps that
+    /// carry out the request.
     fn after(self, want: Want, plays: Vec<Play>) -> Scope;
-    /// The message of [`acts`] is in flight when the search begins.
+    /// Puts a `Forward` message with these operations in flight when the search begins. See
+    /// [`acts`].
     fn sending(self, node: usize, first: u64, all: Vec<Act<Tagged>>) -> Scope;
-    fn with_client(self, only: Item) -> Scope;
+    fn with_client(self, request: Item) -> Scope;
 }
 
 impl Additions for Scope {
@@ -100,53 +110,60 @@ impl Additions for Scope {
         self
     }
 
-    fn with_client(mut self, only: Item) -> Scope {
-        self.clients.push(script([only]));
+    fn with_client(mut self, request: Item) -> Scope {
+        self.clients.push(script([request]));
         self
     }
 }
 
-/// The scopes of this file.
+/// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
     let write = |tag: u8, val: &str| Act::Apply(put(tag, "k", val, None));
     let earlier = |voters: &[usize], learners: &[usize]| Want::Members(RAISED, named(voters, learners));
     let unknown_to_node_1 = |options, then: &[Play]| Scope {
         slots: 13,
         progress: vec![Links::among(&[1, 3])],
-        ..begun(options, (&[0, 1, 2], &[], &[3]))
+        ..begun(options, Nodes { voters: &[0, 1, 2], learners: &[], joining: &[3] })
             .after(earlier(&[0, 1, 2], &[3]), vec![Play::AdmitWithout(CLIENT + 1, vec![1])])
             .after(Want::Members(RAISED + 1, named(&[0, 1, 3], &[])), [&promoting(CLIENT + 1, &[1]), then].concat())
     };
     vec![
         Scope {
             name: "members-replaced",
-            description: "Two members are replaced by a third one, while another node comes to lead.",
+            description: "Two members are replaced by a third one, while another node becomes leader.",
             elections: vec![1, 1, 0],
-            ..begun(narrow(), (&[0, 1], &[2], &[])).sending(0, 2, vec![name(RAISED, &[2], &[])])
+            ..begun(narrow(), Nodes { voters: &[0, 1], learners: &[2], joining: &[] }).sending(
+                0,
+                2,
+                vec![change_members(RAISED, &[2], &[])],
+            )
         },
         // With a window of two slots, slots 5 and 6 are open at once, with different memberships.
         Scope {
             name: "members-side-by-side",
-            description: "A slot of the old members and one of the new ones are undecided together, while another node comes to lead.",
+            description: "A slot of the old members and one of the new ones are undecided together, while another node becomes leader.",
             elections: vec![1, 1],
             slots: 8,
-            ..begun(Options { window: 2, pipeline: 2, horizon: 2, ..options() }, (&[0], &[1], &[]))
-                .sending(0, 2, vec![name(RAISED, &[1], &[])])
-                .sending(0, 3, vec![write(1, "a")])
+            ..begun(
+                Options { window: 2, pipeline: 2, horizon: 2, ..options() },
+                Nodes { voters: &[0], learners: &[1], joining: &[] },
+            )
+            .sending(0, 2, vec![change_members(RAISED, &[1], &[])])
+            .sending(0, 3, vec![write(1, "a")])
         },
         // Node 0 is cut off from nodes 1 and 2, which elect node 1. Node 0 still acts as leader,
         // and node 3 still follows it.
         Scope {
             name: "members-of-two-leaders",
-            description: "Two leaders name the same member, and both propose to it.",
+            description: "Two leaders change the membership to the same single node, and both send it proposals.",
             default: false,
             elections: vec![0, 2, 0, 0],
             losses: Losses::FirstApart,
             slots: 6,
-            ..begun(narrow(), (&[0, 1, 2], &[3], &[]))
-                .sending(0, 2, vec![name(RAISED, &[3], &[])])
+            ..begun(narrow(), Nodes { voters: &[0, 1, 2], learners: &[3], joining: &[] })
+                .sending(0, 2, vec![change_members(RAISED, &[3], &[])])
                 .sending(0, 3, vec![write(1, "a")])
-                .sending(1, 2, vec![name(RAISED, &[3], &[])])
+                .sending(1, 2, vec![change_members(RAISED, &[3], &[])])
                 .sending(1, 4, vec![write(2, "b")])
         },
         // Node 0 hears no vote for its change, and node 1 takes that over. Node 0 still acts as
@@ -158,16 +175,16 @@ pub(super) fn scopes() -> Vec<Scope> {
             timers: Timers { resend: true, ..CORE },
             losses: Losses::FirstApart,
             slots: 6,
-            ..begun(narrow(), (&[0, 1, 2], &[3], &[]))
+            ..begun(narrow(), Nodes { voters: &[0, 1, 2], learners: &[3], joining: &[] })
                 .after(earlier(&[3], &[]), vec![Play::AdmitUnheard(CLIENT + 1, vec![0]), elect_without(1, &[0, 3])])
                 .sending(0, 3, vec![write(1, "a")])
         },
         Scope {
             name: "member-unaware",
-            description: "A node that has not heard of the new members comes to lead, while the old leader goes on with them.",
+            description: "A node that has not heard of the new members becomes leader, while the old leader goes on with them.",
             elections: vec![0, 1, 0],
             slots: 8,
-            ..begun(narrow(), (&[0, 1, 2], &[], &[]))
+            ..begun(narrow(), Nodes { voters: &[0, 1, 2], learners: &[], joining: &[] })
                 .after(earlier(&[2], &[]), vec![Play::AdmitWithout(CLIENT, vec![1])])
                 .sending(0, 3, vec![write(1, "a")])
                 .sending(1, 4, vec![write(2, "b")])
@@ -190,12 +207,12 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             name: "members-added",
-            description: "One member has become two, and now becomes three, while another node comes to lead.",
+            description: "One member has become two, and now becomes three, while another node becomes leader.",
             elections: vec![1, 1, 0],
             slots: 8,
-            ..begun(narrow(), (&[0], &[1, 2], &[]))
+            ..begun(narrow(), Nodes { voters: &[0], learners: &[1, 2], joining: &[] })
                 .after(earlier(&[0, 1], &[2]), vec![Play::AdmitWithout(CLIENT, vec![])])
-                .sending(0, 3, vec![name(RAISED + 1, &[0, 1, 2], &[])])
+                .sending(0, 3, vec![change_members(RAISED + 1, &[0, 1, 2], &[])])
         },
         // Node 0 has proposed a membership change in slot 3. Node 1 has since been elected without
         // node 0 hearing of it, and has decided that slot and the next ones. Node 3 answers a
@@ -207,7 +224,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             elections: vec![1, 0, 0, 0],
             timers: Timers { resend: true, ..CORE },
             losses: Losses::FirstApart,
-            ..begun(Options { fetch_max: 2, ..narrow() }, (&[0, 1, 2], &[3], &[]))
+            ..begun(Options { fetch_max: 2, ..narrow() }, Nodes { voters: &[0, 1, 2], learners: &[3], joining: &[] })
                 .after(earlier(&[1, 2], &[0, 3]), vec![Play::AdmitUnheard(CLIENT + 1, vec![0]), elect_without(1, &[0])])
         },
         // The first of these changes is forgotten with the second.
@@ -217,21 +234,21 @@ pub(super) fn scopes() -> Vec<Scope> {
             elections: vec![0, 1, 0],
             slots: 12,
             rounds: 1,
-            ..begun(narrow(), (&[0, 1, 2], &[], &[]))
+            ..begun(narrow(), Nodes { voters: &[0, 1, 2], learners: &[], joining: &[] })
                 .after(earlier(&[0, 1], &[]), vec![Play::AdmitWithout(CLIENT, vec![])])
                 .after(Want::Members(RAISED + 1, named(&[0, 1], &[])), vec![Play::AdmitWithout(CLIENT, vec![])])
                 .with_client(read_at(2))
         },
         Scope {
             name: "members-removed",
-            description: "Three members have become two, and now become one, while another node comes to lead.",
+            description: "Three members have become two, and now become one, while another node becomes leader.",
             elections: vec![1, 1, 0],
             slots: 10,
-            ..begun(narrow(), (&[0, 1, 2], &[], &[]))
+            ..begun(narrow(), Nodes { voters: &[0, 1, 2], learners: &[], joining: &[] })
                 .after(earlier(&[0, 1], &[]), vec![Play::AdmitWithout(CLIENT, vec![])])
-                .sending(0, 3, vec![name(RAISED + 1, &[1], &[])])
-                .sending(0, 4, vec![name(RAISED + 1, &[1], &[])])
-                .sending(0, 5, vec![name(RAISED + 1, &[0, 1], &[2])])
+                .sending(0, 3, vec![change_members(RAISED + 1, &[1], &[])])
+                .sending(0, 4, vec![change_members(RAISED + 1, &[1], &[])])
+                .sending(0, 5, vec![change_members(RAISED + 1, &[0, 1], &[2])])
         },
         Scope {
             name: "member-exchanged",
@@ -239,15 +256,19 @@ pub(super) fn scopes() -> Vec<Scope> {
             elections: vec![1, 0, 0, 0],
             losses: Losses::Third,
             slots: 6,
-            ..begun(narrow(), (&[0, 1, 2], &[3], &[])).sending(0, 2, vec![name(RAISED, &[0, 1, 3], &[])])
+            ..begun(narrow(), Nodes { voters: &[0, 1, 2], learners: &[3], joining: &[] }).sending(
+                0,
+                2,
+                vec![change_members(RAISED, &[0, 1, 3], &[])],
+            )
         },
         Scope {
             name: "read-at-a-removed-leader",
             description: "A client reads at a leader that was removed, while another one writes at its successor.",
             elections: vec![1, 1],
             slots: 6,
-            ..begun(narrow(), (&[0], &[1], &[]))
-                .sending(0, 2, vec![name(RAISED, &[1], &[])])
+            ..begun(narrow(), Nodes { voters: &[0], learners: &[1], joining: &[] })
+                .sending(0, 2, vec![change_members(RAISED, &[1], &[])])
                 .with_client(command(1, "a", &[1]))
                 .with_client(read_at(0))
         },
@@ -258,9 +279,9 @@ pub(super) fn scopes() -> Vec<Scope> {
             elections: vec![1, 0, 0],
             slots: 6,
             witnesses: vec![Witness::NamedRule, Witness::Installed],
-            ..begun(Options { snapshot_every: 1, ..narrow() }, (&[0, 1], &[2], &[]))
+            ..begun(Options { snapshot_every: 1, ..narrow() }, Nodes { voters: &[0, 1], learners: &[2], joining: &[] })
                 .after(Want::Command(put(1, "k", "a", None)), vec![Play::AdmitWithout(CLIENT, vec![2])])
-                .sending(0, 3, vec![name(RAISED, &[0], &[1, 2])])
+                .sending(0, 3, vec![change_members(RAISED, &[0], &[1, 2])])
                 .with_restart(&[2])
         },
         Scope {
@@ -271,17 +292,21 @@ pub(super) fn scopes() -> Vec<Scope> {
             progress: vec![Links::among(&[0, 1])],
             witnesses: vec![Witness::Left],
             slots: 8,
-            ..begun(polling(), (&[0], &[1], &[])).sending(0, 2, vec![name(RAISED, &[1], &[])])
+            ..begun(polling(), Nodes { voters: &[0], learners: &[1], joining: &[] }).sending(
+                0,
+                2,
+                vec![change_members(RAISED, &[1], &[])],
+            )
         },
         Scope {
             name: "node-joins",
             description: "A node that knows nobody is added as a learner, catches up, and is promoted.",
             elections: vec![2, 0],
             progress: vec![Links::among(&[0, 1])],
-            ..begun(narrow(), (&[0], &[], &[1]))
-                .sending(0, 2, vec![name(RAISED, &[0], &[1])])
-                .sending(0, 3, vec![name(RAISED + 1, &[0, 1], &[])])
-                .sending(0, 4, vec![name(RAISED, &[0, 1], &[])])
+            ..begun(narrow(), Nodes { voters: &[0], learners: &[], joining: &[1] })
+                .sending(0, 2, vec![change_members(RAISED, &[0], &[1])])
+                .sending(0, 3, vec![change_members(RAISED + 1, &[0, 1], &[])])
+                .sending(0, 4, vec![change_members(RAISED, &[0, 1], &[])])
         },
     ]
 }

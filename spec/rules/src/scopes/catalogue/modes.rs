@@ -1,10 +1,11 @@
-//! Pairs each scope with its mode. That is the current one, unless a list here names the scope.
+//! Assigns each scope the mode in which its replicas run. A scope runs in the current mode unless a
+//! list in this module names it.
 
 use super::measured::any_route;
 use crate::scopes::{Scope, ScopeInMode};
 use paxos_model::replica::Mode;
 
-/// These are about rules that only the mode of 0.3.0 has, such as repeats to all members.
+/// Scopes about behaviour that only the mode of 0.3.0 has, such as resending to all members.
 const OLDER: &[&str] = &[
     "forwarding",
     "handed-on-in-part",
@@ -14,7 +15,8 @@ const OLDER: &[&str] = &[
     "snapshot-resent",
 ];
 
-/// These nodes are in the mode of 0.3.0, as in a cluster that is being upgraded.
+/// Scopes in which the listed nodes run in the mode of 0.3.0, as in a cluster that is being
+/// upgraded.
 const MIXED: &[(&str, &[usize])] = &[
     ("level-not-supported", &[2]),
     ("opened-twice", &[1]),
@@ -27,7 +29,7 @@ const MIXED: &[(&str, &[usize])] = &[
     ("snapshot-under-writes", &[0]),
 ];
 
-/// These scopes of `--full` are too large in the current mode.
+/// Scopes of `--full` that have too many states in the current mode.
 const TOO_LARGE: &[&str] = &[
     "one-slot-two-ballots-restarts",
     "snapshot-asked-longer",
@@ -42,11 +44,11 @@ const TOO_LARGE: &[&str] = &[
     "window-of-three",
 ];
 
-/// In these, a node may also send its requests to a peer that it does not follow.
+/// Scopes in which a node may also send its requests to a peer that it does not follow.
 const ANY_ROUTE: &[&str] = &["reads-side-by-side", "shortcuts-deposed", "shortcuts-deposed-followed"];
 
-/// These judge `recovery`. Between them they have holes between votes, founders' marks, snapshots
-/// that have arrived in part, registrations and changed settings.
+/// Scopes that check the property `recovery`. Together they cover holes between votes, bootstrap
+/// marks, partly received snapshots, registrations and changed settings.
 const RECOVERED: &[&str] = &[
     "founded-by-two",
     "hole",

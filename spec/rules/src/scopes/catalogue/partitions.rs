@@ -25,7 +25,7 @@ fn majorities_of_five() -> impl Iterator<Item = Links> {
     threes.chain([vec![0, 1, 2, 3, 4]]).map(|nodes| Links::among(&nodes))
 }
 
-/// The scopes of this file.
+/// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
     let as_shipped = Timers { step_down: true, ..CORE };
     let three = |name, description| Scope {

@@ -8,7 +8,7 @@ use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
 use paxos_model::kv::Query;
 
-/// The scopes of this file.
+/// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
     let local_read = || item(Want::LocalRead(Query::Get("k".into())), &[1]);
     let new_leader = |name, description| Scope { losses: Losses::HeartbeatsToThird, ..takeover(name, description) };

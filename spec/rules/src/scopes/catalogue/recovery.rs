@@ -1,12 +1,12 @@
 //! Scopes in which a new cluster is recovered from each state that a node stores.
 
-use super::members::{Additions, RAISED, begun, name, narrow};
+use super::members::{Additions, Nodes, RAISED, begun, change_members, narrow};
 use super::one_operation_each;
 use crate::scopes::blocks::quiet;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope};
 
-/// The scopes of this file.
+/// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
     vec![
         Scope {
@@ -26,7 +26,11 @@ pub(super) fn scopes() -> Vec<Scope> {
             description: "A cluster is recovered from a node that stays, leaves or is promoted, at each point of that change.",
             elections: vec![1, 0, 0],
             witnesses: vec![Witness::Left],
-            ..begun(narrow(), (&[0, 1], &[2], &[])).sending(0, 2, vec![name(RAISED, &[0, 2], &[])])
+            ..begun(narrow(), Nodes { voters: &[0, 1], learners: &[2], joining: &[] }).sending(
+                0,
+                2,
+                vec![change_members(RAISED, &[0, 2], &[])],
+            )
         },
     ]
 }

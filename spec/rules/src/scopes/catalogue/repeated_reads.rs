@@ -10,7 +10,7 @@ use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope};
 use paxos_model::kv::Query;
 
-/// The scopes of this file.
+/// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
     let local_read_at = |node| item(Want::LocalRead(Query::Get("k".into())), &[node]);
     let scripts = |scripts: Vec<Vec<Item>>| scripts.into_iter().map(Client::Script).collect();

@@ -58,16 +58,16 @@ fn commands() -> Client {
 /// `slot` identifies the client's session: it is the slot in which the session was opened.
 /// `sequence` numbers the put within that session. The client has received the answers for all
 /// sequence numbers below `acknowledged_below`.
-fn handed_on((slot, sequence): (u64, u64), acknowledged_below: u64, tag: u8) -> (Id, Msg) {
+fn handed_on(slot: u64, sequence: u64, acknowledged_below: u64, tag: u8) -> (Id, Msg) {
     let id = OperationId { session: SessionId { slot, position: 0 }, sequence };
     let act = Act::Apply(put(tag, &format!("k{tag}"), "v", None));
     let operation = Operation::InSession { id, by_node: false, acknowledged_below, act };
     (Id::from(0), Message::Forward { operations: [operation].into(), relayed: true })
 }
 
-/// The scopes of this file.
+/// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
-    let numbered = [(1, 1), (2, 1), (3, 2), (5, 3)].map(|(tag, below): (u8, _)| handed_on((1, tag.into()), below, tag));
+    let numbered = [(1, 1), (2, 1), (3, 2), (5, 3)].map(|(tag, below): (u8, _)| handed_on(1, tag.into(), below, tag));
     // The opening of another session. If only one session may be open, it evicts that of node 1.
     let other = Operation::Open { node: Id::from(0), incarnation: 1 };
     vec![
@@ -91,7 +91,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             slots: 5,
-            clients: vec![writer(1, 0), stranger(1, 2, 0), Client::Source(vec![handed_on((0, 1), 1, 3)])],
+            clients: vec![writer(1, 0), stranger(1, 2, 0), Client::Source(vec![handed_on(0, 1, 1, 3)])],
             ..solo("strangers", "Clients name a node's own session in their operations.")
         },
         Scope {
@@ -105,7 +105,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             slots: 4,
-            // Two operations are more than one message takes.
+            // Two operations do not fit into one message.
             options: Options { bytes_max: 100, ..options() },
             clients: vec![writer(1, 1), writer(2, 1)],
             progress: vec![Links::among(&[0, 1])],
@@ -113,7 +113,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             slots: 4,
-            // Two operations are more than one message takes.
+            // Two operations do not fit into one message.
             options: Options { bytes_max: 100, ..options() },
             timers: Timers { resend: true, deadline: true, ..CORE },
             prefix: vec![elect(), Play::Admit(2), elect_without(1, &[0])],
@@ -227,7 +227,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             small: true,
             ..solo(
                 "full-second-life",
-                "A node opens its session again after a restart, while as many sessions are open as may be.",
+                "A node opens its session again after a restart, while the maximum number of sessions is open.",
             )
             .with_restart(&[0])
         },

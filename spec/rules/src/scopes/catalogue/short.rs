@@ -1,12 +1,13 @@
-//! Smaller versions of scopes that take too long for the default run. Each takes the place of its
-//! original there, and refutes the same mutants. `--full` visits both.
+//! Smaller versions of scopes that take too long for the default run. Each replaces its original in
+//! the default run, and refutes the same mutants. `--full` visits both.
 
 use crate::properties::participants::Client;
 use crate::properties::progress::Links;
 use crate::scopes::Scope;
 use crate::scopes::prefix::Play;
 
-/// The name of a smaller version, which is that of its original and `-short`, and how it differs.
+/// The name of a smaller version (the original's name plus `-short`), and the function that shrinks
+/// the original.
 type Short = (&'static str, fn(&mut Scope));
 
 const SHORT: &[Short] = &[

@@ -1,7 +1,8 @@
-//! Scopes about the shortcuts of a follower.
+//! Scopes about the two shortcuts that let a follower answer in one round trip: deciding on its own
+//! vote and the leader's, and vouching for the leader in a read.
 
 use super::decisions::succession;
-use super::members::{Additions, RAISED, begun, name, named, narrow};
+use super::members::{Additions, Nodes, RAISED, begun, change_members, named, narrow};
 use super::{CORE, elect, for_leader, one_operation_each, options, put};
 use crate::properties::participants::{Client, Want};
 use crate::properties::progress::Links;
@@ -12,7 +13,7 @@ use crate::scopes::{Losses, Scope, Timers};
 use paxos_model::replica::Options;
 use paxos_model::replica::message::Act;
 
-/// The scopes of this file.
+/// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
     let rivals = |name, description| Scope { witnesses: vec![Witness::Chosen], ..succession(name, description) };
     let moved_on = |cut: &[usize], client| {
@@ -73,7 +74,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             slots: 9,
             rounds: 1,
             losses: Losses::HeartbeatsToThird,
-            ..begun(narrow(), (&[0, 1, 2], &[], &[]))
+            ..begun(narrow(), Nodes { voters: &[0, 1, 2], learners: &[], joining: &[] })
                 .after(Want::Members(RAISED, named(&[1, 2], &[0])), vec![Play::Admit(3)])
                 .sending(0, 3, vec![Act::Apply(put(2, "other", "b", None))])
                 .with_client(read_at(1))
@@ -126,14 +127,16 @@ pub(super) fn scopes() -> Vec<Scope> {
             description: "A follower reads while it is demoted.",
             elections: vec![1, 0],
             rounds: 1,
-            ..begun(narrow(), (&[0, 1], &[], &[])).sending(0, 2, vec![name(RAISED, &[0], &[1])]).with_client(read_at(1))
+            ..begun(narrow(), Nodes { voters: &[0, 1], learners: &[], joining: &[] })
+                .sending(0, 2, vec![change_members(RAISED, &[0], &[1])])
+                .with_client(read_at(1))
         },
         Scope {
             name: "shortcuts-members-missed",
-            description: "A follower reads that has not heard of its demotion.",
+            description: "A follower serves a read without knowing that it was demoted.",
             losses: Losses::Third,
             rounds: 1,
-            ..begun(narrow(), (&[0, 1, 2], &[], &[]))
+            ..begun(narrow(), Nodes { voters: &[0, 1, 2], learners: &[], joining: &[] })
                 .after(Want::Members(RAISED, named(&[0, 2], &[1])), vec![Play::AdmitWithout(3, vec![1])])
                 .with_client(read_at(1))
         },

@@ -17,12 +17,13 @@ use crate::scopes::{Losses, Scope, Timers};
 use paxos_model::kv::{Command, Put};
 use paxos_model::replica::Options;
 
-/// A node takes a snapshot after each slot, and keeps nothing of the log before it.
+/// Returns options with which a node takes a snapshot after each slot, and truncates all of the log
+/// before it.
 pub(super) fn always() -> Options {
     Options { snapshot_every: 1, ..options() }
 }
 
-/// As [`always`], and each chunk of a snapshot has one item.
+/// Returns the options of [`always`], with one item in each chunk of a snapshot.
 fn piecemeal() -> Options {
     Options { bytes_max: 1, ..always() }
 }
@@ -37,13 +38,13 @@ fn two_long_writes(tag: u8) -> Tagged {
 /// The length of a long value, in bytes.
 const LONG: usize = 1000;
 
-/// The scopes of this file.
+/// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
     let in_session = |node: usize| script([session(node), command(1, "a", &[node])]);
     // Node 2 was cut off while the others opened a session, carried out a command in it, and
     // truncated the two log slots that held these operations. When the exploration begins, their
     // heartbeats reach node 2.
-    let away = |name, description| Scope {
+    let lagging = |name, description| Scope {
         slots: 3,
         options: piecemeal(),
         prefix: vec![elect_without(0, &[2]), Play::AdmitWithout(3, vec![2]), Play::AdmitUnheard(3, vec![2])],
@@ -51,9 +52,9 @@ pub(super) fn scopes() -> Vec<Scope> {
         witnesses: vec![Witness::AllApplied, Witness::Installed],
         ..trio(name, description)
     };
-    // The same, and node 1 leads when the exploration begins.
+    // Like `lagging`, but node 1 leads when the exploration begins.
     let other_leader = |name, description| {
-        let mut scope = away(name, description);
+        let mut scope = lagging(name, description);
         scope.prefix.push(elect_without(1, &[2]));
         scope
     };
@@ -104,7 +105,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             elections: vec![0, 1, 0],
-            ..away(
+            ..lagging(
                 "snapshot-interrupted",
                 "A replica that was cut off receives a snapshot item by item, over a change of leader and a restart.",
             )
@@ -113,7 +114,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         Scope {
             progress: vec![Links::among(&[0, 2])],
             timers: Timers { resend: true, ..CORE },
-            ..away(
+            ..lagging(
                 "snapshot-resent",
                 "A replica that was cut off receives a snapshot item by item, and its sender may give up for a while.",
             )
@@ -125,14 +126,14 @@ pub(super) fn scopes() -> Vec<Scope> {
             options: Options { bytes_max: 150, ..always() },
             clients: vec![in_session(0), Client::Source(vec![for_leader(0, &[2])])],
             progress: vec![Links::among(&[0, 1, 2])],
-            ..away(
+            ..lagging(
                 "snapshot-begun-anew",
                 "A replica has begun to receive a snapshot that no other node has any longer.",
             )
         },
         Scope {
             elections: vec![0, 1, 0],
-            ..away("snapshot-other-sender", "The leader changes while a replica receives a snapshot item by item.")
+            ..lagging("snapshot-other-sender", "The leader changes while a replica receives a snapshot item by item.")
         },
         Scope {
             timers: Timers { resend: true, ..CORE },
@@ -142,7 +143,8 @@ pub(super) fn scopes() -> Vec<Scope> {
                 "The leader changes, and the receiver of a snapshot asks the old sender for the rest.",
             )
         },
-        // The same with one more try before a replica gives up: three times as many states.
+        // Like the previous scope, with one more try before a replica gives up. This triples the
+        // number of states.
         Scope {
             timers: Timers { resend: true, ..CORE },
             options: Options { patience: 3, source_patience: 3, bytes_max: 150, ..always() },
@@ -167,18 +169,21 @@ pub(super) fn scopes() -> Vec<Scope> {
             elections: vec![0, 0, 1],
             options: Options { pre_vote: true, ..piecemeal() },
             progress: majorities(),
-            ..away("snapshot-for-candidate", "A replica wants to lead, but lacks slots that the others have truncated.")
+            ..lagging(
+                "snapshot-for-candidate",
+                "A replica wants to lead, but lacks slots that the others have truncated.",
+            )
         },
         Scope {
             slots: 4,
             clients: vec![in_session(0), writer(2, 0)],
-            ..away("snapshot-under-writes", "A snapshot is sent while writes go on and further snapshots are taken.")
+            ..lagging("snapshot-under-writes", "A snapshot is sent while writes go on and further snapshots are taken.")
         },
         Scope {
             slots: 4,
             options: Options { kept_bytes: 1, ..piecemeal() },
             clients: vec![in_session(0), writer(2, 0)],
-            ..away(
+            ..lagging(
                 "snapshot-left-behind",
                 "A snapshot is sent while clients write more than is kept for its receiver, or less.",
             )
@@ -187,7 +192,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             slots: 4,
             options: Options { snapshot_every: 2, kept_bytes: 1, bytes_max: 150, ..options() },
             clients: vec![in_session(0), Client::Source(vec![for_leader(0, &[2])])],
-            ..away("snapshot-and-on", "A snapshot is sent, and then the log after it, while writes go on.")
+            ..lagging("snapshot-and-on", "A snapshot is sent, and then the log after it, while writes go on.")
         },
         Scope {
             elections: vec![0, 0, 1],
@@ -195,7 +200,10 @@ pub(super) fn scopes() -> Vec<Scope> {
             options: always(),
             prefix: vec![elect_without(0, &[2]), Play::AdmitWithout(3, vec![2]), Play::AdmitUnheard(3, vec![2, 3])],
             witnesses: vec![Witness::CommandDone, Witness::RetryAnswered, Witness::Installed],
-            ..away("session-in-snapshot", "A client tries again at a node that has received the answer in a snapshot.")
+            ..lagging(
+                "session-in-snapshot",
+                "A client tries again at a node that has received the answer in a snapshot.",
+            )
         },
         Scope {
             progress: vec![Links::among(&[0, 1]), Links::among(&[0, 1, 2])],
@@ -279,7 +287,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             witnesses: vec![Witness::CommandDone, Witness::Installed],
             ..pair(
                 "replies-cut",
-                "A snapshot is cut between two replies of one session, and one of them is to two writes.",
+                "A snapshot is split into chunks between two replies of one session, and one of them is to two writes.",
             )
         },
         Scope {

@@ -1,5 +1,6 @@
-//! Comparisons that follow each other while a client writes. One digest covers only a range of a
-//! large state, so a fault anywhere in it must be found once the ranges have had their turns.
+//! Checks successive comparisons of the replicas' states while a client writes. One digest covers
+//! only one range of a large state, so a fault anywhere in the state must be found once every range
+//! has been compared.
 //!
 //! No message is lost here. The messages of earlier comparisons arrive again after each later one.
 
@@ -40,7 +41,7 @@ enum Fault {
 impl Fault {
     fn strike(self, executor: &Executor<Audit>) -> Executor<Audit> {
         let key_of = |name: &str| SnapshotKey::Item(AuditKey::Kv(StoreKey::Key(name.into())));
-        let mut struck = Executor { applied: executor.applied, ..Executor::default() };
+        let mut corrupted = Executor { applied: executor.applied, ..Executor::default() };
         for (mut key, mut item) in executor.pieces(None) {
             match (self, &mut item) {
                 (Fault::Version(name), SnapshotItem::Item(Item::Kv(value))) if key == key_of(name) => value.ver += 1,
@@ -49,9 +50,9 @@ impl Fault {
                 (Fault::Settings, SnapshotItem::Settings(settings)) => Arc::make_mut(settings).cluster_id += 1,
                 _ => {}
             }
-            struck.put(key, item);
+            corrupted.put(key, item);
         }
-        struck
+        corrupted
     }
 }
 
@@ -86,7 +87,8 @@ impl Cluster<'_> {
         self.settle(0, Input::Timeout(timer));
     }
 
-    /// A write, a snapshot, and its comparison.
+    /// Performs a write, takes a snapshot and compares it. Then delivers the messages of earlier
+    /// comparisons again.
     fn round(&mut self) {
         let slot = self.nodes[0].state.durable.decided;
         let late = self.compared.clone();
@@ -99,7 +101,7 @@ impl Cluster<'_> {
         }
     }
 
-    /// Exactly the `faulty` replicas have stopped, and these do nothing any more.
+    /// Checks that exactly the `faulty` replicas have stopped, and that they send no more messages.
     fn expect_stopped(&mut self, faulty: &[usize]) -> Result<(), Broken> {
         for (number, node) in self.nodes.iter_mut().enumerate() {
             node.expect("whether it has stopped", node.state.differs.is_some(), faulty.contains(&number))?;
@@ -113,8 +115,8 @@ impl Cluster<'_> {
     }
 }
 
-/// Three voters, with a state of one range or of three, and perhaps learners. After `healthy`
-/// comparisons, `fault` strikes the `faulty` nodes.
+/// Runs three voters and the `learners` on a state of `ranges` ranges. After `healthy` comparisons,
+/// injects `fault` into the `faulty` nodes.
 fn run(
     tally: &Tally,
     ranges: usize,
@@ -130,11 +132,12 @@ fn run(
     let replica = current_replica(file, options);
     let length = |key| if ranges > 1 && matches!(key, "b" | "d") { LONG } else { 1 };
     let snapshot = applied(&settings, Some(write(1, KEYS.map(|key| (key, length(key))))), 2);
-    let told = format!(
+    let situation_text = format!(
         "voters 0 to 2 and learners {learners:?} have a state of {ranges} ranges; after {healthy} comparisons, \
          nodes {faulty:?} get the fault {fault:?}"
     );
-    let nodes = (0..3 + learners.len()).map(|node| Probe::start(tally, &replica, node, snapshot.clone(), &told));
+    let nodes =
+        (0..3 + learners.len()).map(|node| Probe::start(tally, &replica, node, snapshot.clone(), &situation_text));
     let mut cluster = Cluster { nodes: nodes.collect(), compared: Vec::new() };
     cluster.fire(Timer::Election);
     (0..healthy).for_each(|_| cluster.round());

@@ -1,4 +1,5 @@
-//! The rules that count members or go through them, for every cluster of up to five.
+//! Cases of the rules that count members or iterate over them, for every cluster of up to five
+//! members.
 
 use super::{Case, OWN, SINCE, Tables, registration};
 use crate::properties::audit::{Audit, Tagged};
@@ -19,8 +20,9 @@ enum Member {
     /// A voter that has never run.
     Unmet,
     Learner,
-    /// A learner that is to vote, with a disk and without one.
+    /// A learner that will be promoted, and has registered a disk.
     Returning,
+    /// A learner that will be promoted, and has no disk yet.
     Unstarted,
     Removed,
 }
@@ -35,17 +37,17 @@ pub(super) fn cases(tables: &Tables<'_>) {
 }
 
 fn cluster(tables: &Tables<'_>, all: &[Member]) {
-    let those = |kinds: &[Member]| Vec::from_iter((0..all.len()).filter(|node| kinds.contains(&all[*node])));
-    let voters = those(&[Voter, Unmet]);
-    let learners = those(&[Learner, Returning, Unstarted]);
-    let have_run = those(&[Voter, Learner, Returning]);
-    let returning = those(&[Returning]);
+    let with_kinds = |kinds: &[Member]| Vec::from_iter((0..all.len()).filter(|node| kinds.contains(&all[*node])));
+    let voters = with_kinds(&[Voter, Unmet]);
+    let learners = with_kinds(&[Learner, Returning, Unstarted]);
+    let have_run = with_kinds(&[Voter, Learner, Returning]);
+    let returning = with_kinds(&[Returning]);
     let mut case = Case::healthy();
     let members = configuration(&voters, &learners);
     let settings = case.settings();
     settings.configurations = Configurations::new(members.clone());
     (settings.level, settings.next_number) = (3, all.len());
-    for node in those(&[Voter, Learner, Returning, Unstarted]) {
+    for node in with_kinds(&[Voter, Learner, Returning, Unstarted]) {
         let known = if all[node] == Unstarted { Registration::default() } else { registration(OWN + node as u128) };
         let promotion = if all[node] == Learner { Promotion::Never } else { Promotion::Votes };
         settings.registered.push((node.into(), Registration { promotion, rpc: node.to_string().into(), ..known }));
@@ -71,22 +73,32 @@ fn cluster(tables: &Tables<'_>, all: &[Member]) {
         let at = (all, peer);
         let has_run = have_run.contains(&peer);
         let pin = has_run.then(|| Pin::new(Holder::Registered(store, SINCE)));
-        tables.expect(&at, "the peer's pin", case.record.pins.get(&id), pin.as_ref());
+        tables.expect(&at, "the peer's recorded disk", case.record.pins.get(&id), pin.as_ref());
         tables.expect(&at, "whether they are a pair", is_pair(&replica, &state, 0.into(), id), voters == [0, peer]);
         // The members come in every order, so it is enough that the first few are connected.
         for end in 1..=all.len() {
             let reached = voters.iter().filter(|node| **node < end || **node == peer).count();
             let lacks = identity.lacks_quorum(id, (1..end).map(Id::from), view);
-            tables.expect(&(at, 1..end), "whether the connected lack a quorum", lacks, 2 * reached <= voters.len());
+            tables.expect(
+                &(at, 1..end),
+                "whether the connected nodes lack a quorum",
+                lacks,
+                2 * reached <= voters.len(),
+            );
         }
         let others = members.members.keys().copied().filter(|other| *other != id).collect();
-        let vacancy = match all[peer] {
+        let join_answer = match all[peer] {
             Voter | Learner | Returning => JoinAnswer::Taken(id),
             Unmet => JoinAnswer::Unmet { place: (id, 7), witness: 0.into(), others },
             Unstarted => JoinAnswer::Open(id, 7),
             Removed => JoinAnswer::Unknown,
         };
-        tables.expect(&at, "the answer to an empty disk", identity.vacancy(&peer.to_string(), Some(id), view), vacancy);
+        tables.expect(
+            &at,
+            "the answer to an empty disk",
+            identity.vacancy(&peer.to_string(), Some(id), view),
+            join_answer,
+        );
 
         let mut old = identity.clone();
         let own = Predecessor { cluster: Some(7), survivor: id, store };
@@ -110,28 +122,34 @@ fn cluster(tables: &Tables<'_>, all: &[Member]) {
     }
 }
 
-/// The founder with the highest number asks its `peers`, each of which may answer anything.
+/// Checks what the initial member with the highest number concludes when it starts late and asks
+/// its `peers`, for every combination of their answers.
 fn late_founder(tables: &Tables<'_>, peers: usize) {
-    let founder = Id::from(peers);
-    let words = ["unmet", "unmet, twice", "silent", "unknown", "taken", "another cluster", "one more member"];
-    for said in lists(&words, peers) {
-        let answers = said.iter().enumerate().flat_map(|(peer, word)| {
+    let late_member = Id::from(peers);
+    let answer_kinds = ["unmet", "unmet, twice", "silent", "unknown", "taken", "another cluster", "one more member"];
+    for given_answers in lists(&answer_kinds, peers) {
+        let answers = given_answers.iter().enumerate().flat_map(|(peer, word)| {
             let others = (0..peers).chain((*word == "one more member").then_some(9)).map(Id::from).collect();
-            let place = (founder, if *word == "another cluster" { 8 } else { 7 });
+            let place = (late_member, if *word == "another cluster" { 8 } else { 7 });
             match (*word, JoinAnswer::Unmet { place, witness: peer.into(), others }) {
                 ("silent", _) => vec![],
                 ("unknown", _) => vec![JoinAnswer::Unknown],
-                ("taken", _) => vec![JoinAnswer::Taken(founder)],
+                ("taken", _) => vec![JoinAnswer::Taken(late_member)],
                 ("unmet, twice", unmet) => vec![unmet; 2],
                 (_, unmet) => vec![unmet],
             }
         });
-        let all_say = |(word, _): &(&str, u64)| peers > 0 && said.iter().all(|it| it.starts_with(word));
+        let all_say = |(word, _): &(&str, u64)| peers > 0 && given_answers.iter().all(|it| it.starts_with(word));
         let wanted = match [("unmet", 7), ("another cluster", 8)].into_iter().find(all_say) {
-            Some((_, cluster)) => JoinAnswer::Open(founder, cluster),
-            None if said.contains(&"taken") => JoinAnswer::Taken(founder),
+            Some((_, cluster)) => JoinAnswer::Open(late_member, cluster),
+            None if given_answers.contains(&"taken") => JoinAnswer::Taken(late_member),
             None => JoinAnswer::Unknown,
         };
-        tables.expect(&said, "what a late founder concludes", JoinAnswer::combine(&Vec::from_iter(answers)), wanted);
+        tables.expect(
+            &given_answers,
+            "what a late initial member concludes",
+            JoinAnswer::combine(&Vec::from_iter(answers)),
+            wanted,
+        );
     }
 }

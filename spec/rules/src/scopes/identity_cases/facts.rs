@@ -1,4 +1,5 @@
-//! What a node reads of its replica, what it tells of itself, and which inputs it takes.
+//! Cases of what a node derives from its replica's state, what it reports about itself in a
+//! handshake, and which timers and messages it accepts.
 
 use super::{PEER, Tables, runs};
 use crate::properties::audit::Audit;
@@ -17,7 +18,7 @@ use std::sync::Arc;
 
 pub(super) fn cases(tables: &Tables<'_>) {
     inputs(tables);
-    testimony(tables);
+    reported_evidence(tables);
     views(tables);
 }
 
@@ -29,12 +30,12 @@ fn inputs(tables: &Tables<'_>) {
         [before, identity.participation(&c.view)]
     });
     t.is("it has voted", [Full; 2]);
-    t.case("it is blank", |c| _ = c.blank(), [Listening, Full]);
-    t.case("the operator made its store", |c| c.blank().record.origin = Origin::Explicit, [Full; 2]);
+    t.case("it is empty", |c| _ = c.with_empty_store(), [Listening, Full]);
+    t.case("the operator made its store", |c| c.with_empty_store().record.origin = Origin::Explicit, [Full; 2]);
     t.case("it has a floor", |c| c.record.floor = 1, [From(1); 2]);
     t.case("it is fenced", |c| c.record.fence = Some(Fence::Removed), [Excluded; 2]);
 
-    let t = tables.ask("whether it takes election, resend and deadline timers, a prepare and a heartbeat", |c| {
+    let t = tables.ask("whether it accepts election, resend and deadline timers, a prepare and a heartbeat", |c| {
         let part = c.identity().participation(&c.view);
         let ballot = Ballot::default();
         let timers = [Timer::Election, Timer::Resend, Timer::Deadline(1)];
@@ -44,26 +45,30 @@ fn inputs(tables: &Tables<'_>) {
     });
     t.is("a healthy node", ([true; 3], [true; 2]));
     t.case("it has applied its floor", |c| c.record.floor = 30, ([true; 3], [true; 2]));
-    t.case("it has not", |c| c.record.floor = 31, ([false, true, true], [true; 2]));
-    t.case("it listens", |c| _ = c.blank(), ([false, true, true], [false, true]));
+    t.case("it has not applied its floor", |c| c.record.floor = 31, ([false, true, true], [true; 2]));
+    t.case("it listens", |c| _ = c.with_empty_store(), ([false, true, true], [false, true]));
     t.case("it is fenced", |c| c.record.fence = Some(Fence::Removed), ([false, false, true], [false; 2]));
 }
 
-fn testimony(tables: &Tables<'_>) {
-    let t = tables.ask("what the node tells the peer of its number", |c| {
-        c.identity().greet(1.into(), c.contact, &c.view).testimony.map(|told| told.of_receiver)
+fn reported_evidence(tables: &Tables<'_>) {
+    let t = tables.ask("what the node reports about the peer's number", |c| {
+        c.identity().greet(1.into(), c.contact, &c.view).testimony.map(|evidence| evidence.of_receiver)
     });
-    t.case("it has a pin", |c| c.pin().floor = 5, Some(Known::Pinned { holder: Holder::Met(PEER), floor: 5 }));
-    t.case("it has none", |c| c.record.pins.clear(), Some(Known::Nothing));
+    t.case(
+        "it has recorded the peer's disk",
+        |c| c.pin().floor = 5,
+        Some(Known::Pinned { holder: Holder::Met(PEER), floor: 5 }),
+    );
+    t.case("it has recorded no disk", |c| c.record.pins.clear(), Some(Known::Nothing));
     t.case("the peer was removed", |c| _ = c.members(&[0, 2], &[]), Some(Known::Removed));
 
     let t = tables.ask("whether the node says that it is excluded", |c| {
-        c.identity().greet(1.into(), c.contact, &c.view).testimony.map(|told| told.is_excluded)
+        c.identity().greet(1.into(), c.contact, &c.view).testimony.map(|evidence| evidence.is_excluded)
     });
     t.is("it is healthy", Some(false));
     t.case("it is fenced", |c| c.record.fence = Some(Fence::Removed), Some(true));
 
-    let t = tables.ask("whether the runs are those of a store that began otherwise", |c| {
+    let t = tables.ask("whether the runs equal those of a store with another first run", |c| {
         runs([100].into_iter().chain(1..c.view.applied)) == runs(0..c.view.applied)
     });
     t.case("the first of 16 runs is remembered", |c| c.view.applied = 16, false);
@@ -84,8 +89,12 @@ fn views(tables: &Tables<'_>) {
     });
     t.is("the replica has settings", (History::InCluster, History::Voted, false));
     t.case("it has applied a slot", |c| c.at_level_0().view.applied = 1, (History::AtLevel0, History::Voted, false));
-    t.case("it has voted", |c| c.blank().view.has_stored_vote = true, (History::Voted, History::Voted, true));
-    t.case("it has only the founder's mark", |c| _ = c.blank(), (History::Blank, History::Blank, false));
+    t.case(
+        "it has voted",
+        |c| c.with_empty_store().view.has_stored_vote = true,
+        (History::Voted, History::Voted, true),
+    );
+    t.case("it has only the bootstrap mark", |c| _ = c.with_empty_store(), (History::Blank, History::Blank, false));
     let state = started(&replica(), 0, Executor::default());
     tables.expect(
         &"nobody says so",

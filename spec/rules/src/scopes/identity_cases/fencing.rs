@@ -1,4 +1,4 @@
-//! Which evidence fences a node, and what the operator may overrule.
+//! Cases of which evidence fences a node, and which fences the operator may override.
 
 use super::{COMPLETE, Case, OTHER, OWN, PEER, SINCE, Tables, runs};
 use paxos_model::identity::Holder::{Expected, Met, Registered};
@@ -18,14 +18,15 @@ pub(super) fn cases(tables: &Tables<'_>) {
     lasting(tables);
 }
 
-/// Each case is also restarted, so these cover every fence on every kind of disk.
+/// Checks that further evidence does not lift a fence. Each case is also checked across a restart,
+/// so this covers every fence on every kind of disk.
 fn lasting(tables: &Tables<'_>) {
-    let t = tables.ask("the fence after further evidence", |c| c.met().fence);
+    let t = tables.ask("the fence after further evidence", |c| c.record_after_handshake().fence);
     let last = [Fence::Removed, Fence::Succeeded { witness: 1.into() }, Fence::Damaged { successor: OTHER }].map(Some);
     for fence in [other_store(None), other_store(Some(Met(OTHER))), second_cluster(), copy()].into_iter().chain(last) {
         for (origin, nodes) in [Implicit, Explicit, Awaiting, Existing].map(|it| [1, 2, 5].map(|n| (it, n))).concat() {
             let t = t.given(|c| (c.record.fence, c.record.origin, c.settings().next_number) = (fence, origin, nodes));
-            for t in [t.given(|c| _ = c.blank()), t.given(|c| _ = c.at_level_0()), t] {
+            for t in [t.given(|c| _ = c.with_empty_store()), t.given(|c| _ = c.at_level_0()), t] {
                 t.case("a peer names another store", |c| c.says(Registered(OTHER, 9)), fence);
                 t.case("a peer has met this store", |c| c.says(Met(OWN)), fence);
                 if !matches!(fence, Some(Fence::OtherStore { .. })) {
@@ -49,75 +50,84 @@ fn copy() -> Option<Fence> {
 }
 
 fn other_stores(tables: &Tables<'_>) {
-    let t = tables.ask("the fence after a peer has named another store", |c| c.met().fence);
+    let t = tables.ask("the fence after a peer has named another store", |c| c.record_after_handshake().fence);
     let t = t.given(|c| c.says(Met(OTHER)));
     let met = other_store(Some(Met(OTHER)));
-    let blank = t.given(|c| _ = c.blank());
-    blank.is("a blank store", met);
-    blank.case("it awaits admission", |c| c.record.origin = Awaiting, met);
-    blank.case("the operator made it", |c| c.record.origin = Explicit, None);
-    blank.case("the peer is blank, too", |c| c.told.history = History::Blank, None);
-    blank.case("the peer is fenced", |c| c.told.is_excluded = true, None);
+    let empty = t.given(|c| _ = c.with_empty_store());
+    empty.is("an empty store", met);
+    empty.case("it awaits admission", |c| c.record.origin = Awaiting, met);
+    empty.case("the operator made it", |c| c.record.origin = Explicit, None);
+    empty.case("the peer is empty, too", |c| c.evidence.history = History::Blank, None);
+    empty.case("the peer is fenced", |c| c.evidence.is_excluded = true, None);
 
     t.is("a member of the same cluster has only met that store", None);
     let member = t.given(|c| c.says(Registered(OTHER, 9)));
     let later = other_store(Some(Registered(OTHER, 9)));
-    member.is("its log has that store", later);
-    let copied = member.given(|c| (c.pin().runs, c.told.runs) = (runs([1, 2]), runs([1, 3])));
+    member.is("the peer's log has registered that store", later);
+    let copied = member.given(|c| (c.pin().runs, c.evidence.runs) = (runs([1, 2]), runs([1, 3])));
     copied.is("it is a copy, and the node has met the original", None);
-    copied.case("but the node's store is blank", |c| _ = c.blank(), later);
-    member.case("after the node's", |c| (c.record.registered, c.record.is_replacement) = (8, true), later);
-    member.case("not after the node's", |c| c.record.registered = 9, None);
+    copied.case("but the node's store is empty", |c| _ = c.with_empty_store(), later);
+    member.case(
+        "that store was registered after the node's",
+        |c| (c.record.registered, c.record.is_replacement) = (8, true),
+        later,
+    );
+    member.case("that store was not registered after the node's", |c| c.record.registered = 9, None);
     member.case("the node's store replaces it", |c| c.record.is_replacement = true, None);
-    member.case("a release has admitted the node's store", |c| c.record.is_admitted_by_release = true, None);
+    member.case("a legacy node has admitted the node's store", |c| c.record.is_admitted_by_release = true, None);
 
-    let foreign = t.given(|c| (c.peer.cluster, c.told.is_at_its_address) = (Some(8), true));
+    let foreign = t.given(|c| (c.peer.cluster, c.evidence.is_at_its_address) = (Some(8), true));
     foreign.is("another cluster has that store at the node's address", None);
     let alone = foreign.given(|c| c.settings().next_number = 1);
     alone.is("the node never had another member", second_cluster());
     alone.case("but the operator made its store", |c| c.record.origin = Explicit, None);
-    alone.case("but it is at another address", |c| c.told.is_at_its_address = false, None);
-    foreign.case("the node has only voted to bootstrap", |c| c.blank().view.history = History::Voted, None);
+    alone.case("but it is at another address", |c| c.evidence.is_at_its_address = false, None);
+    foreign.case("the node has only voted to bootstrap", |c| c.with_empty_store().view.history = History::Voted, None);
     foreign.case("the node's cluster has raised its level", |c| c.record.begins_at_level_1 = false, None);
     let foreign = foreign.given(|c| _ = c.at_level_0());
     foreign.is("the node is at level 0", second_cluster());
-    foreign.case("at another address", |c| c.told.is_at_its_address = false, None);
+    foreign.case("at another address", |c| c.evidence.is_at_its_address = false, None);
     foreign.case("the operator made the node's store", |c| c.record.origin = Explicit, None);
-    let mutual = foreign.given(|c| (c.pin().holder, c.contact.is_at_its_address, c.told.created) = (Met(9), true, 60));
+    let mutual =
+        foreign.given(|c| (c.pin().holder, c.contact.is_at_its_address, c.evidence.created) = (Met(9), true, 60));
     mutual.is("the node has the same evidence against a younger peer", None);
-    mutual.case("against an older one", |c| c.told.created = 40, second_cluster());
-    mutual.case("against a copy of its store", |c| (c.told.created, c.peer.store) = (50, OWN), second_cluster());
+    mutual.case("the node has the same evidence against an older peer", |c| c.evidence.created = 40, second_cluster());
+    mutual.case(
+        "the node has the same evidence against a copy of its store",
+        |c| (c.evidence.created, c.peer.store) = (50, OWN),
+        second_cluster(),
+    );
     mutual.case("the peer is at another address", |c| c.contact.is_at_its_address = false, second_cluster());
-    mutual.case("the peer has the pinned store", |c| c.pin().holder = Met(PEER), second_cluster());
-    mutual.case("the peer has no pin", |c| c.record.pins.clear(), second_cluster());
+    mutual.case("the peer has the recorded store", |c| c.pin().holder = Met(PEER), second_cluster());
+    mutual.case("the peer's disk is not recorded", |c| c.record.pins.clear(), second_cluster());
 
-    let old = t.given(|c| c.at_level_0().peer_at_level_0().told.is_at_its_address = true);
-    old.case("at level 0, that store is older", |c| c.told.pinned_created = 49, met);
-    old.case("it is not older", |c| c.told.pinned_created = 50, None);
-    old.case("a release has admitted the node's store", |c| c.record.is_admitted_by_release = true, None);
-    old.is("a release has made that store", met);
+    let old = t.given(|c| c.at_level_0().peer_at_level_0().evidence.is_at_its_address = true);
+    old.case("at level 0, that store is older", |c| c.evidence.pinned_created = 49, met);
+    old.case("it is not older", |c| c.evidence.pinned_created = 50, None);
+    old.case("a legacy node has admitted the node's store", |c| c.record.is_admitted_by_release = true, None);
+    old.is("a legacy node has made that store", met);
     let awaits = old.given(|c| c.says(Expected));
     awaits.is("the peer awaits a successor, and has met no store", None);
-    awaits.case("it has met an older one", |c| c.told.pinned_created = 49, other_store(Some(Expected)));
-    let younger = old.given(|c| c.told.pinned_created = 60);
-    younger.case("its log has that store", |c| c.says(Registered(OTHER, 9)), later);
+    awaits.case("it has met an older one", |c| c.evidence.pinned_created = 49, other_store(Some(Expected)));
+    let younger = old.given(|c| c.evidence.pinned_created = 60);
+    younger.case("the peer's log has registered that store", |c| c.says(Registered(OTHER, 9)), later);
     for holder in [Holder::Admitted(OTHER), Holder::Forced(OTHER, None)] {
         younger.case("the operator has admitted that store", move |c| c.says(holder), other_store(Some(holder)));
     }
 }
 
 fn unproven_callers(tables: &Tables<'_>) {
-    let t = tables.ask("the fence after a caller that cannot prove its number; whether all else stays", |c| {
+    let t = tables.ask("the fence after an unauthenticated caller, and whether the rest is unchanged", |c| {
         let mut identity = c.identity();
         identity.overhear(&c.greeting(), &c.view);
         let mut record = identity.record().clone();
         (std::mem::replace(&mut record.fence, c.record.fence), record == c.record)
     });
-    t.case("a store with data is said to be removed", |c| c.told.of_receiver = Known::Removed, (None, true));
-    let blank = t.given(|c| c.blank().says(Met(OTHER)));
-    blank.is("a blank store", (other_store(Some(Met(OTHER))), true));
-    blank.case("it awaits admission", |c| c.record.origin = Awaiting, (None, true));
-    let admitted = blank.given(|c| c.says(Holder::Admitted(OWN)));
+    t.case("a store with data is said to be removed", |c| c.evidence.of_receiver = Known::Removed, (None, true));
+    let empty = t.given(|c| c.with_empty_store().says(Met(OTHER)));
+    empty.is("an empty store", (other_store(Some(Met(OTHER))), true));
+    empty.case("it awaits admission", |c| c.record.origin = Awaiting, (None, true));
+    let admitted = empty.given(|c| c.says(Holder::Admitted(OWN)));
     admitted.is("it is said to be admitted", (None, true));
     admitted.case("it is fenced", |c| c.record.fence = other_store(None), (other_store(None), true));
 }
@@ -130,7 +140,7 @@ fn stray_calls(tables: &Tables<'_>) {
             identity.record().fence
         })
     });
-    let t = t.given(|c| (c.told.is_at_its_address, _) = (true, c.says(Met(OTHER))));
+    let t = t.given(|c| (c.evidence.is_at_its_address, _) = (true, c.says(Met(OTHER))));
     t.is("a member of the same cluster", [None; 2]);
     let foreign = t.given(|c| c.peer.cluster = Some(8));
     foreign.is("another cluster", [None; 2]);
@@ -141,18 +151,18 @@ fn stray_calls(tables: &Tables<'_>) {
     t.case("its own cluster has a later store there", |c| c.says(Registered(OTHER, 9)), [None; 2]);
     let foreign = foreign.given(|c| _ = c.at_level_0());
     foreign.is("an older cluster calls a node at level 0", [None, second_cluster()]);
-    foreign.case("it is not older", |c| c.told.created = c.record.created, [None; 2]);
+    foreign.case("it is not older", |c| c.evidence.created = c.record.created, [None; 2]);
     foreign.case("the node is fenced", |c| c.record.fence = other_store(None), [other_store(None); 2]);
-    let blank = t.given(|c| _ = c.blank());
-    blank.is("a blank store", [other_store(Some(Met(OTHER))); 2]);
-    for (store, t) in [("blank", blank), ("bootstrapped", foreign), ("lone", alone)] {
+    let empty = t.given(|c| _ = c.with_empty_store());
+    empty.is("an empty store", [other_store(Some(Met(OTHER))); 2]);
+    for (store, t) in [("new", empty), ("bootstrapped", foreign), ("lone", alone)] {
         t.case(&format!("a {store} store was initialized"), |c| c.record.origin = Explicit, [None; 2]);
         t.case(&format!("a {store} store has joined"), |c| c.record.origin = Existing, [None; 2]);
-        t.case("the caller is fenced", |c| c.told.is_excluded = true, [None; 2]);
-        t.case("the caller is blank", |c| c.told.history = History::Blank, [None; 2]);
-        t.case("the caller has another address for that number", |c| c.told.is_at_its_address = false, [None; 2]);
-        t.case("the caller has removed that number", |c| c.told.of_receiver = Known::Removed, [None; 2]);
-        t.case("the caller has pinned this very store", |c| c.says(Met(OWN)), [None; 2]);
+        t.case("the caller is fenced", |c| c.evidence.is_excluded = true, [None; 2]);
+        t.case("the caller is empty", |c| c.evidence.history = History::Blank, [None; 2]);
+        t.case("the caller has another address for that number", |c| c.evidence.is_at_its_address = false, [None; 2]);
+        t.case("the caller has removed that number", |c| c.evidence.of_receiver = Known::Removed, [None; 2]);
+        t.case("the caller has recorded this very store", |c| c.says(Met(OWN)), [None; 2]);
     }
 }
 
@@ -166,22 +176,22 @@ fn pauses(tables: &Tables<'_>) {
     });
     let t = t.given(|c| c.record.fence = second_cluster());
     let stays = |fence| (fence, fence, Implicit);
-    t.is("a release has fenced a cluster of three", stays(second_cluster()));
+    t.is("a legacy node has fenced a cluster of three", stays(second_cluster()));
     t.case("a cluster of three serves", |c| c.record.fence = None, stays(None));
     let alone = t.given(|c| (c.settings().next_number, c.view.file) = (1, 1));
     alone.is("a cluster of one pauses", (None, None, Explicit));
     alone.case("it serves", |c| c.record.fence = None, (None, None, Explicit));
-    alone.case("it is blank", |c| c.blank().record.fence = None, stays(None));
+    alone.case("it is empty", |c| c.with_empty_store().record.fence = None, stays(None));
     alone.case("it is at level 0", |c| _ = c.at_level_0(), stays(second_cluster()));
     let succeeded = Some(Fence::Succeeded { witness: 1.into() });
     alone.case("it has another fence", |c| c.record.fence = succeeded, stays(succeeded));
 
-    let t =
-        tables.ask("whether a refusal by the peer says nothing", |c| c.identity().distrusts(&c.greeting(), &c.view));
+    let t = tables
+        .ask("whether the node ignores a refusal by the peer", |c| c.identity().distrusts(&c.greeting(), &c.view));
     t.is("a member", false);
-    let copied = t.given(|c| (c.pin().runs, c.told.runs) = (runs([1, 2]), runs([1, 3])));
+    let copied = t.given(|c| (c.pin().runs, c.evidence.runs) = (runs([1, 2]), runs([1, 3])));
     copied.is("a known copy", true);
-    copied.case("the node is blank", |c| _ = c.blank(), false);
+    copied.case("the node is empty", |c| _ = c.with_empty_store(), false);
     t.case("a node of no known cluster", |c| c.peer.cluster = None, true);
     t.case("the node is at level 0", |c| _ = c.at_level_0(), false);
 }
@@ -189,7 +199,7 @@ fn pauses(tables: &Tables<'_>) {
 fn vacancies(tables: &Tables<'_>) {
     let t = tables.ask("the answer to a new node at a:1", |c| c.identity().vacancy("a:1", None, &c.view));
     t.is("no member is there", JoinAnswer::Unknown);
-    t.case("the node has no settings", |c| _ = c.blank(), JoinAnswer::Unknown);
+    t.case("the node has no settings", |c| _ = c.with_empty_store(), JoinAnswer::Unknown);
     let registered = t.given(|c| _ = c.registers(2, OTHER));
     registered.is("the member has registered a store", JoinAnswer::Taken(2.into()));
     let unmet = |witness: usize, cluster, others: &[usize]| JoinAnswer::Unmet {
@@ -198,7 +208,7 @@ fn vacancies(tables: &Tables<'_>) {
         others: others.iter().map(|other| (*other).into()).collect(),
     };
     let moved = registered.given(|c| c.settings().registered[0].1.store = "".into());
-    moved.is("a founder was given that address before it ran", unmet(0, 7, &[0, 1]));
+    moved.is("an initial member was given that address before it ran", unmet(0, 7, &[0, 1]));
     let added = moved.given(|c| _ = c.members(&[0, 1], &[2]));
     added.is("the member was only added", JoinAnswer::Open(2.into(), 7));
     let replaces_node_1 = |c: &mut Case| {
@@ -210,8 +220,8 @@ fn vacancies(tables: &Tables<'_>) {
     moved.case("it was removed again", |c| _ = c.members(&[0, 1], &[]), JoinAnswer::Unknown);
     added.case("the node is fenced", |c| c.record.fence = other_store(None), JoinAnswer::Unknown);
 
-    let t = tables.ask("the answers to the founders 0, 1 and 2 at a:9", |c| {
-        [0, 1, 2].map(|founder| c.identity().vacancy("a:9", Some(founder.into()), &c.view))
+    let t = tables.ask("the answers to the initial members 0, 1 and 2 at a:9", |c| {
+        [0, 1, 2].map(|member| c.identity().vacancy("a:9", Some(member.into()), &c.view))
     });
     let with = |last| [JoinAnswer::Taken(0.into()), JoinAnswer::Taken(1.into()), last];
     t.is("node 0 has met only node 1", with(unmet(0, 7, &[0, 1])));
@@ -222,7 +232,7 @@ fn vacancies(tables: &Tables<'_>) {
     let open = |node: usize| JoinAnswer::Open(node.into(), 7);
     let taken = |node: usize| JoinAnswer::Taken(node.into());
     let first = || unmet(0, 7, &[0, 1]);
-    let t = tables.ask("what a new node makes of all answers", |c| JoinAnswer::combine(&c.vacancies));
+    let t = tables.ask("what a new node concludes from all answers", |c| JoinAnswer::combine(&c.vacancies));
     for (name, answers, result) in [
         ("no member knows it", vec![JoinAnswer::Unknown], JoinAnswer::Unknown),
         ("one member knows that it was added", vec![JoinAnswer::Unknown, open(3)], open(3)),
@@ -235,52 +245,58 @@ fn vacancies(tables: &Tables<'_>) {
 }
 
 fn removals(tables: &Tables<'_>) {
-    let t = tables.ask("the fence after a peer has said that the node was removed", |c| c.met().fence);
-    let t = t.given(|c| c.told.of_receiver = Known::Removed);
+    let t =
+        tables.ask("the fence after a peer has said that the node was removed", |c| c.record_after_handshake().fence);
+    let t = t.given(|c| c.evidence.of_receiver = Known::Removed);
     t.is("a member of the same cluster", Some(Fence::Removed));
-    t.case("the node's store is blank", |c| _ = c.blank(), Some(Fence::Removed));
+    t.case("the node's store is empty", |c| _ = c.with_empty_store(), Some(Fence::Removed));
     let foreign = t.given(|c| c.peer.cluster = Some(8));
-    foreign.case("another cluster had the node's address", |c| c.told.is_at_its_address = true, None);
-    foreign.case("and the node is alone", |c| (c.told.is_at_its_address, c.settings().next_number) = (true, 1), None);
+    foreign.case("another cluster had the node's address", |c| c.evidence.is_at_its_address = true, None);
+    foreign.case(
+        "and the node is alone",
+        |c| (c.evidence.is_at_its_address, c.settings().next_number) = (true, 1),
+        None,
+    );
     t.case("the node is fenced already", |c| c.record.fence = copy(), Some(Fence::Removed));
     let foreign = foreign.given(|c| _ = c.at_level_0());
     foreign.is("at level 0, an older cluster at other addresses", None);
     foreign.case("the node has called it", |c| c.contact.is_at_its_address = true, second_cluster());
-    let here = foreign.given(|c| c.told.is_at_its_address = true);
+    let here = foreign.given(|c| c.evidence.is_at_its_address = true);
     here.is("it had the node's address", second_cluster());
-    here.case("it is younger", |c| c.told.created = 60, None);
-    here.case("it is not older", |c| c.told.created = 50, None);
+    here.case("it is younger", |c| c.evidence.created = 60, None);
+    here.case("it is not older", |c| c.evidence.created = 50, None);
     here.case("the operator made the node's store", |c| c.record.origin = Explicit, None);
-    let unsure = here.given(|c| c.at_level_0().told.begins_at_level_1 = false);
+    let unsure = here.given(|c| c.at_level_0().evidence.begins_at_level_1 = false);
     unsure.is("it may be the node's own cluster", Some(Fence::Removed));
 }
 
 fn verdicts(tables: &Tables<'_>) {
-    let t = tables.ask("the fence after the verdict `Copy`", |c| c.answered(Err(Refusal::Copy)).fence);
+    let t = tables.ask("the fence after the verdict `Copy`", |c| c.record_after_reply(Err(Refusal::Copy)).fence);
     t.is("a member says so", copy());
     t.case("it is below the node's floor", |c| c.record.floor = 31, copy());
     t.case("the node would refuse it", |c| c.peer.store = OTHER, None);
 
-    let t = tables.ask("the fence after the verdict `OtherStore`", |c| c.answered(Err(Refusal::OtherStore)).fence);
+    let t = tables
+        .ask("the fence after the verdict `OtherStore`", |c| c.record_after_reply(Err(Refusal::OtherStore)).fence);
     t.is("it comes without evidence", None);
-    t.case("it comes with evidence", |c| c.blank().says(Met(OTHER)), other_store(Some(Met(OTHER))));
-    t.case("a release says so to a store that has voted", |c| c.is_release = true, None);
-    t.case("to a blank store", |c| c.blank().is_release = true, other_store(None));
-    t.case("another node says so to a blank store", |c| _ = c.blank(), None);
+    t.case("it comes with evidence", |c| c.with_empty_store().says(Met(OTHER)), other_store(Some(Met(OTHER))));
+    t.case("a legacy peer sends it to a store that has voted", |c| c.is_release = true, None);
+    t.case("a legacy peer sends it to an empty store", |c| c.with_empty_store().is_release = true, other_store(None));
+    t.case("a current peer sends it to an empty store", |c| _ = c.with_empty_store(), None);
 
-    let t = tables.ask("the fence, origin, admission and first level after a release has accepted the node", |c| {
-        let record = c.answered(Ok(()));
+    let t = tables.ask("the fence, origin, admission and first level after a legacy node has accepted the node", |c| {
+        let record = c.record_after_reply(Ok(()));
         (record.fence, record.origin, record.is_admitted_by_release, record.begins_at_level_1)
     });
     t.case("a store that has voted", |c| c.is_release = true, (None, Implicit, false, true));
-    let blank = t.given(|c| c.blank().is_release = true);
-    blank.is("a blank store", (None, Implicit, true, false));
-    blank.case(
-        "the release has refused it before",
+    let empty = t.given(|c| c.with_empty_store().is_release = true);
+    empty.is("an empty store", (None, Implicit, true, false));
+    empty.case(
+        "the legacy node has refused it before",
         |c| c.record.fence = other_store(None),
         (None, Existing, true, false),
     );
-    blank.case("it has another fence", |c| c.record.fence = copy(), (copy(), Implicit, false, true));
+    empty.case("it has another fence", |c| c.record.fence = copy(), (copy(), Implicit, false, true));
 }
 
 fn own_log(tables: &Tables<'_>) {
@@ -288,13 +304,13 @@ fn own_log(tables: &Tables<'_>) {
         (c.observed().fence, c.observed().registered)
     });
     t.case("it has the node's store", |c| _ = c.registers(0, OWN), (None, SINCE));
-    t.case("it had it before", |c| c.registers(0, OWN).record.registered = 5, (None, 5));
+    t.case("it had the node's store before", |c| c.registers(0, OWN).record.registered = 5, (None, 5));
     t.case("it has the store of a peer", |c| _ = c.registers(1, PEER), (None, 0));
     let fence = Some(Fence::OtherStore { witness: 0.into(), holder: Some(Registered(OTHER, SINCE)) });
     t.case("it has a later store", |c| c.registers(0, OTHER).record.registered = 5, (fence, 5));
-    t.case("it has an earlier one", |c| c.registers(0, OTHER).record.registered = 25, (None, 25));
+    t.case("it has an earlier store", |c| c.registers(0, OTHER).record.registered = 25, (None, 25));
     t.case("the node's removal is complete", |c| _ = c.members(&[1, 2], &[]), (Some(Fence::Removed), 0));
-    t.case("it is not complete", |c| c.members(&[1, 2], &[]).view.applied = COMPLETE - 1, (None, 0));
+    t.case("the node's removal is not complete", |c| c.members(&[1, 2], &[]).view.applied = COMPLETE - 1, (None, 0));
 
     let t = tables.ask("the cluster, and whether it began at level 1", |c| {
         (c.observed().cluster, c.observed().begins_at_level_1)
@@ -305,7 +321,7 @@ fn own_log(tables: &Tables<'_>) {
     let t = tables.ask("whether the node may register", |c| c.identity().may_register(&c.view));
     t.case("the log has only a peer's store", |c| _ = c.registers(1, PEER), true);
     t.case("it has the node's store", |c| _ = c.registers(0, OWN), true);
-    t.case("it has another", |c| _ = c.registers(0, OTHER), false);
+    t.case("it has another store for the node", |c| _ = c.registers(0, OTHER), false);
     t.case("it has the one that the node replaces", |c| c.registers(0, OTHER).record.is_replacement = true, true);
     t.case("the node is fenced", |c| c.record.fence = copy(), false);
 }
@@ -319,21 +335,21 @@ fn operator(tables: &Tables<'_>) {
     });
     let done = (true, None, Explicit);
     let refused = |fence| (false, fence, Implicit);
-    t.case("a store awaits it", |c| c.record.origin = Awaiting, [done; 2]);
+    t.case("the store awaits `init`", |c| c.record.origin = Awaiting, [done; 2]);
     t.case("a store has joined a cluster", |c| c.record.origin = Existing, [(true, None, Existing); 2]);
     t.case("another cluster has fenced it", |c| c.record.fence = second_cluster(), [refused(second_cluster()), done]);
-    t.case("it is a copy", |c| c.blank().record.fence = copy(), [refused(copy()); 2]);
+    t.case("it is a copy", |c| c.with_empty_store().record.fence = copy(), [refused(copy()); 2]);
     for fence in [other_store(None), Some(Fence::Removed)] {
-        t.case("a blank store is fenced", |c| c.blank().record.fence = fence, [refused(fence), done]);
+        t.case("an empty store is fenced", |c| c.with_empty_store().record.fence = fence, [refused(fence), done]);
         t.case("a store of a cluster is fenced", |c| c.record.fence = fence, [refused(fence); 2]);
     }
 
-    let t = tables.ask("the origin of a store that must not found by itself", |c| {
+    let t = tables.ask("the origin of a store that must not bootstrap without `init`", |c| {
         let mut record = c.record.clone();
         record.require_init(c.view.history);
         record.origin
     });
     t.is("it has voted", Implicit);
-    t.case("it is blank", |c| _ = c.blank(), Awaiting);
-    t.case("the operator made it", |c| c.blank().record.origin = Explicit, Explicit);
+    t.case("it is empty", |c| _ = c.with_empty_store(), Awaiting);
+    t.case("the operator made it", |c| c.with_empty_store().record.origin = Explicit, Explicit);
 }

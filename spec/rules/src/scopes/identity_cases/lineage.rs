@@ -1,4 +1,5 @@
-//! Makes names by restores and recoveries, and compares what they tell with how they were made.
+//! Derives cluster names through restores and recoveries, and checks that the relations read from
+//! the names match how they were derived.
 
 use super::Tables;
 use paxos_model::identity::lineage::{
@@ -13,7 +14,8 @@ struct Cluster<'a> {
     recoveries: u32,
 }
 
-/// The clusters that come from `token` by up to one restore, and then these numbers of recoveries.
+/// Returns the clusters that derive from `token` by at most one restore, followed by each number of
+/// recoveries in `counts`.
 fn family<'a>(token: &'a str, counts: &[u32]) -> Vec<Cluster<'a>> {
     let mut all = Vec::new();
     for snapshot in [None, Some(1), Some(u64::MAX)] {

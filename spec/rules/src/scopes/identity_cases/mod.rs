@@ -2,8 +2,13 @@
 //! each of its conditions.
 //!
 //! The scopes of [`super::identity`] show that the rules together keep the guarantees. But most
-//! rules back each other up, or matter only in rare worlds, so those scopes miss many a change of
-//! one rule. The cases say what each rule is meant to do. They do not show that the rule is right.
+//! rules back each other up, or matter only in rare situations, so those scopes miss many changes
+//! to a single rule. The cases state what each rule is meant to do. They do not show that the rule
+//! is right.
+//!
+//! The submodules consist of tables (`t`). A [`Table`] asks one question about node 0. Each of its
+//! rows changes a base [`Case`] (`c`), and gives the expected answer. A *legacy* peer runs a
+//! release that sends no evidence in its handshake.
 
 mod admission;
 mod counting;
@@ -34,16 +39,16 @@ use std::sync::Arc;
 
 pub(super) const SCOPE: Alone = Alone {
     name: "identity-cases",
-    description: "Each rule of founding, admission and fencing decides as its cases say.",
+    description: "Each rule of bootstrap, admission and fencing gives the expected result in its cases.",
     bounds: "no replicas; fixed cases of single calls, on both sides of each condition, with 1 to 5 members",
     default: true,
     property: "identity-as-specified",
     explore: || Tally::run(explore),
 };
 
-/// The store of node 0, whose identity is checked.
+/// The disk ID of node 0, whose identity rules are checked.
 const OWN: StoreNumber = 10;
-/// The store of its peer, node 1.
+/// The disk ID of its peer, node 1.
 const PEER: StoreNumber = 11;
 const OTHER: StoreNumber = 12;
 /// The first slot of the settings.
@@ -51,25 +56,27 @@ const SINCE: u64 = 20;
 /// The slot at which a change of [`Case::members`] is complete.
 const COMPLETE: u64 = 6;
 
-/// Node 0, and what node 1 tells it.
+/// The inputs of one case: the state of node 0, and the handshake that it receives from node 1.
 #[derive(Clone)]
 struct Case {
     record: Record,
     view: View,
     contact: Contact,
-    /// The greeting, without its testimony.
+    /// The peer's handshake, without its evidence.
     peer: Greeting,
-    told: Testimony,
+    evidence: Testimony,
+    /// Whether the peer runs a release that sends no evidence.
     is_release: bool,
     /// The addresses with which node 0 has started.
     files: &'static [&'static str],
-    /// What members have answered, if node 0 has asked for its number.
+    /// The members' answers to node 0's request to join.
     vacancies: Vec<JoinAnswer>,
 }
 
 impl Case {
-    /// Both are healthy members of a cluster of three that began at level 1, and have stored 30
-    /// slots. Node 0 has pinned node 1, whose store is older and says nothing of node 0.
+    /// Returns the base case. Both nodes are healthy members of a cluster of three that began at
+    /// level 1, and have stored 30 slots. Node 0 has recorded the disk ID of node 1. Node 1 has the
+    /// older disk, and knows nothing about node 0.
     fn healthy() -> Case {
         let file = Settings::of_file(&configuration(&[0, 1, 2], &[]), &Options::default());
         let mut view = View::default();
@@ -82,13 +89,13 @@ impl Case {
         });
         record.pins.insert(1.into(), Pin::new(Holder::Met(PEER)));
         let mut peer = Identity::start(1.into(), other, None).greet(0.into(), Contact::default(), &view);
-        let told = peer.testimony.take().expect("this release gives testimony");
+        let evidence = peer.testimony.take().expect("this release sends evidence");
         Case {
             record,
             view,
             contact: Contact::default(),
             peer,
-            told,
+            evidence,
             is_release: false,
             files: &[],
             vacancies: Vec::new(),
@@ -103,24 +110,24 @@ impl Case {
     }
 
     fn peer_at_level_0(&mut self) -> &mut Case {
-        (self.peer.cluster, self.told.begins_at_level_1, self.told.history) = (None, false, History::AtLevel0);
+        (self.peer.cluster, self.evidence.begins_at_level_1, self.evidence.history) = (None, false, History::AtLevel0);
         self
     }
 
-    /// Node 0 has neither voted nor decided.
-    fn blank(&mut self) -> &mut Case {
+    /// Gives node 0 an empty store: it has neither voted nor decided.
+    fn with_empty_store(&mut self) -> &mut Case {
         (self.record.cluster, self.view.settings, self.view.history) = (None, None, History::Blank);
         (self.view.applied, self.view.stored) = (0, 0);
         self
     }
 
-    /// The peer has pinned `holder` under the number 0.
+    /// Makes the peer report that it has recorded `holder` as the disk of node 0.
     fn says(&mut self, holder: Holder) {
-        self.told.of_receiver = Known::Pinned { holder, floor: 15 };
+        self.evidence.of_receiver = Known::Pinned { holder, floor: 15 };
     }
 
     fn pin(&mut self) -> &mut Pin {
-        self.record.pins.get_mut(&self.peer.node).expect("the peer has a pin")
+        self.record.pins.get_mut(&self.peer.node).expect("the peer's disk is recorded")
     }
 
     fn settings(&mut self) -> &mut Settings {
@@ -135,7 +142,7 @@ impl Case {
         self
     }
 
-    /// The log has `store` under the number `node`.
+    /// Registers `store` in the log as the disk of `node`.
     fn registers(&mut self, node: usize, store: StoreNumber) -> &mut Case {
         self.settings().registered.push((node.into(), registration(store)));
         self
@@ -147,25 +154,25 @@ impl Case {
 
     fn greeting(&self) -> Greeting {
         let mut greeting = self.peer.clone();
-        greeting.testimony = (!self.is_release).then(|| self.told.clone());
+        greeting.testimony = (!self.is_release).then(|| self.evidence.clone());
         greeting
     }
 
-    /// The record after the peer has called.
-    fn met(&self) -> Record {
+    /// Returns node 0's record after the peer has dialed it.
+    fn record_after_handshake(&self) -> Record {
         let mut identity = self.identity();
         let _ = identity.meet(&self.greeting(), self.contact, &self.view);
         identity.record().clone()
     }
 
-    /// The record after the peer has answered a call with `verdict`.
-    fn answered(&self, verdict: Result<(), Refusal>) -> Record {
+    /// Returns node 0's record after it has dialed the peer and received `verdict`.
+    fn record_after_reply(&self, verdict: Result<(), Refusal>) -> Record {
         let mut identity = self.identity();
         let _ = identity.answered((&self.greeting(), verdict), self.contact, &self.view);
         identity.record().clone()
     }
 
-    /// The record after the node has seen its log.
+    /// Returns node 0's record after it has read its own log.
     fn observed(&self) -> Record {
         let mut identity = self.identity();
         identity.observe(&self.view);
@@ -183,7 +190,7 @@ fn runs(numbers: impl IntoIterator<Item = u64>) -> Runs {
     numbers.into_iter().fold(Record::new(OWN, Origin::Explicit, true, 0), start).runs
 }
 
-/// The pin of the peer in `record`.
+/// Returns what `record` holds about the peer's disk.
 fn pin(record: &Record) -> Option<&Pin> {
     record.pins.get(&Id::from(1))
 }
@@ -194,7 +201,7 @@ struct Tables<'a> {
     broken: OnceCell<Broken>,
 }
 
-/// Cases that answer one question. Each is a change of the same base.
+/// A table of cases that answer one question. Each case is a modification of the same base case.
 struct Table<'a, T> {
     tables: &'a Tables<'a>,
     question: &'static str,
@@ -208,11 +215,11 @@ impl Tables<'_> {
     }
 
     #[track_caller]
-    fn expect<T: PartialEq + Debug>(&self, situation: &dyn Debug, question: &str, is: T, should: T) {
+    fn expect<T: PartialEq + Debug>(&self, situation: &dyn Debug, question: &str, actual: T, expected: T) {
         self.tally.situation();
         self.tally.step(1);
-        if is != should {
-            let why = format!("{question}: {is:?}, but it should be {should:?}");
+        if actual != expected {
+            let why = format!("{question}: {actual:?}, but it should be {expected:?}");
             let line = Location::caller();
             self.broken.get_or_init(|| (vec![format!("{situation:?} ({line})")], why));
         }
@@ -220,7 +227,7 @@ impl Tables<'_> {
 }
 
 impl<T: PartialEq + Debug> Table<'_, T> {
-    /// The same question, with a changed base.
+    /// Returns a table with the same question and a modified base case.
     fn given(&self, change: impl FnOnce(&mut Case)) -> Self {
         let mut base = self.base.clone();
         change(&mut base);
@@ -228,12 +235,12 @@ impl<T: PartialEq + Debug> Table<'_, T> {
     }
 
     #[track_caller]
-    fn is(&self, situation: &str, should: T) {
-        let Case { record, view, peer, told, .. } = &self.base;
+    fn is(&self, situation: &str, expected: T) {
+        let Case { record, view, peer, evidence, .. } = &self.base;
         fields::note("Record", || record);
-        fields::note("Handshake", || (peer.node, peer.store, peer.cluster, told));
-        self.tables.expect(&situation, self.question, (self.answer)(&self.base), should);
-        for saved in [record.clone(), self.base.met(), self.base.observed()] {
+        fields::note("Handshake", || (peer.node, peer.store, peer.cluster, evidence));
+        self.tables.expect(&situation, self.question, (self.answer)(&self.base), expected);
+        for saved in [record.clone(), self.base.record_after_handshake(), self.base.observed()] {
             self.tables.expect(&situation, "what a restart loses", lost_in_restart(0.into(), &saved, view), None);
             let loaded = serde_json::to_string(&saved).and_then(|json| serde_json::from_str(&json));
             self.tables.expect(&situation, "the record from its file", loaded.ok(), Some(saved));
@@ -241,8 +248,8 @@ impl<T: PartialEq + Debug> Table<'_, T> {
     }
 
     #[track_caller]
-    fn case(&self, situation: &str, change: impl FnOnce(&mut Case), should: T) {
-        self.given(change).is(situation, should);
+    fn case(&self, situation: &str, change: impl FnOnce(&mut Case), expected: T) {
+        self.given(change).is(situation, expected);
     }
 }
 

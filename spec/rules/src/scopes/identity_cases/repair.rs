@@ -1,4 +1,4 @@
-//! When a damaged store is replaced without an operator.
+//! Cases of when peers replace a damaged store without an operator.
 
 use super::{COMPLETE, Case, OTHER, OWN, PEER, SINCE, Tables, pin, registration, runs};
 use crate::properties::audit::Tagged;
@@ -24,7 +24,7 @@ fn start(case: &Case, damage: Damage) -> Result<Option<StoreNumber>, NoRepair> {
     Ok(identity.greet(1.into(), Contact::default(), &case.view).successor.filter(|_| identity.is_excluded()))
 }
 
-/// The log says that `node` is to vote, on `store`.
+/// Records in the log that `node` will vote again, with the disk `store`.
 fn returns(case: &mut Case, node: usize, store: Option<StoreNumber>) {
     let known = store.map(registration).unwrap_or_default();
     case.settings().registered.retain(|(other, _)| *other != node.into());
@@ -42,9 +42,9 @@ fn asking(tables: &Tables<'_>) {
     }
 
     let t = tables.ask("the successor for which a damaged node asks", |c| start(c, DAMAGE));
-    t.is("its cluster has no repairs", Err(NoRepair::Unsupported));
+    t.is("its cluster does not support repairs", Err(NoRepair::Unsupported));
     let t = t.given(|c| c.record.is_repairable = true);
-    t.is("its cluster has", Ok(Some(NEXT)));
+    t.is("its cluster supports repairs", Ok(Some(NEXT)));
     t.case("it is fenced", |c| c.record.fence = Some(Fence::Removed), Err(NoRepair::Fenced));
     t.case("the record is a peer's", |c| c.record.pins = [(0.into(), c.pin().clone())].into(), Err(NoRepair::Fenced));
     let t = tables.ask("why a damaged node does not ask", |c| {
@@ -59,7 +59,7 @@ fn asking(tables: &Tables<'_>) {
     let reasons = [NoRepair::TurnedOff, NoRepair::FilesAside, NoRepair::NewVersion, NoRepair::NoSpace];
     t.case("one fact is against it", |c| c.record.is_repairable = true, reasons.map(Err));
 
-    let t = tables.ask("the holder after a call", |c| pin(&c.met()).map(|pin| pin.holder));
+    let t = tables.ask("the holder after a handshake", |c| pin(&c.record_after_handshake()).map(|pin| pin.holder));
     t.case("a damaged store was declared lost", |c| (c.pin().holder, c.peer.successor) = (Any, Some(NEXT)), Some(Any));
 }
 
@@ -89,28 +89,28 @@ fn agreeing(tables: &Tables<'_>) {
     voter.case("the settings have changed since", |c| c.settings().since += 1, None);
     voter.case("the level is 2", |c| c.settings().level = 2, None);
     let learner = voter.given(|c| _ = c.members(&[0, 2], &[1]));
-    for (promotion, should) in [
+    for (promotion, expected) in [
         (Promotion::Votes, Some("register")),
         (Promotion::Replaces(3.into()), Some("register")),
         (Promotion::Never, None),
     ] {
-        let is_to =
+        let set_promotion =
             |c: &mut Case| c.settings().registered.iter_mut().for_each(|(_, known)| known.promotion = promotion);
-        learner.case(&format!("it is demoted, and its promotion is {promotion:?}"), is_to, should);
+        learner.case(&format!("it is demoted, and its promotion is {promotion:?}"), set_promotion, expected);
     }
-    learner.case("that is not complete", |c| c.view.applied = COMPLETE - 1, None);
-    let has = |store: StoreNumber| {
+    learner.case("the demotion is not complete", |c| c.view.applied = COMPLETE - 1, None);
+    let with_registered = |store: StoreNumber| {
         move |c: &mut Case| {
             returns(c, 1, Some(store));
             (c.pin().holder, c.pin().runs) = (Registered(store, SINCE), Runs::default());
         }
     };
-    learner.case("its successor is registered", has(NEXT), None);
-    learner.case("the successor of another store is", has(NEXT + (1 << 64)), None);
-    let again = learner.given(has(NEXT + 1));
-    again.is("the successor of its last process is", Some("register"));
-    again.case("that one has run", |c| c.pin().runs = runs([9]), None);
-    voter.case("that one votes", has(NEXT + 1), None);
+    learner.case("its successor is registered", with_registered(NEXT), None);
+    learner.case("the successor of another store is registered", with_registered(NEXT + (1 << 64)), None);
+    let again = learner.given(with_registered(NEXT + 1));
+    again.is("the successor of its last process is registered", Some("register"));
+    again.case("that successor has run", |c| c.pin().runs = runs([9]), None);
+    voter.case("that successor votes", with_registered(NEXT + 1), None);
 }
 
 fn setting_aside(tables: &Tables<'_>) {
@@ -124,6 +124,6 @@ fn setting_aside(tables: &Tables<'_>) {
     t.case("it asks for another one", |c| c.record.fence = Some(Fence::Damaged { successor: NEXT + 1 }), None);
     t.case("the peer has the damaged store", |c| c.says(Registered(OWN, 25)), None);
     t.case("no log has the successor", |c| c.says(Admitted(NEXT)), None);
-    t.case("the peer is fenced", |c| c.told.is_excluded = true, None);
+    t.case("the peer is fenced", |c| c.evidence.is_excluded = true, None);
     t.case("the peer is of another cluster", |c| c.peer.cluster = Some(8), None);
 }

@@ -1,4 +1,4 @@
-//! How a new store takes the number of a lost one.
+//! Cases of replacement: how a new store takes over the node number of a lost one.
 
 use super::{COMPLETE, Case, OTHER, OWN, PEER, SINCE, Tables, pin, registration, runs};
 use crate::properties::audit::Tagged;
@@ -17,7 +17,7 @@ pub(super) fn cases(tables: &Tables<'_>) {
 }
 
 fn losses(tables: &Tables<'_>) {
-    let t = tables.ask("whether the peer had a pin, its holder and the lost store; with and without a quorum", |c| {
+    let t = tables.ask("whether a disk was recorded, its holder and the lost store; with and without a quorum", |c| {
         [false, true].map(|at_once| {
             let mut record = c.record.clone();
             (record.declare_lost(1.into(), at_once), pin(&record).map(|pin| (pin.holder, pin.lost)))
@@ -31,24 +31,26 @@ fn losses(tables: &Tables<'_>) {
 
     let t = tables.ask("whether the store can stand for a cluster of two", |c| c.record.is_whole(c.view.stored));
     t.case("it has stored its floor", |c| c.record.floor = 30, true);
-    t.case("it has not", |c| c.record.floor = 31, false);
+    t.case("it has not stored its floor", |c| c.record.floor = 31, false);
     t.case("it is fenced", |c| c.record.fence = Some(Fence::Removed), false);
     t.case("it awaits admission", |c| c.record.origin = Origin::Awaiting, false);
 }
 
 fn successors(tables: &Tables<'_>) {
-    let t = tables.ask("the holder and the floor after a call", |c| pin(&c.met()).map(|pin| (pin.holder, pin.floor)));
-    t.case("the pinned store says that it is registered", |c| c.told.registered = 25, Some((Met(PEER), 0)));
-    let ahead = t.given(|c| (c.peer.store, c.told.registered) = (OTHER, 25));
+    let t = tables.ask("the holder and the floor after a handshake", |c| {
+        pin(&c.record_after_handshake()).map(|pin| (pin.holder, pin.floor))
+    });
+    t.case("the recorded store says that it is registered", |c| c.evidence.registered = 25, Some((Met(PEER), 0)));
+    let ahead = t.given(|c| (c.peer.store, c.evidence.registered) = (OTHER, 25));
     let kept = Some((Met(PEER), 0));
     let taken = Some((Registered(OTHER, 25), 25));
     ahead.is("another store is registered in a slot that the node lacks", taken);
-    ahead.case("there is no pin", |c| c.record.pins.clear(), Some((Met(OTHER), 0)));
-    ahead.case("that store is fenced", |c| c.told.is_excluded = true, kept);
-    let lagging = ahead.given(|c| c.at_level_0().told.begins_at_level_1 = false);
+    ahead.case("no disk is recorded", |c| c.record.pins.clear(), Some((Met(OTHER), 0)));
+    ahead.case("that store is fenced", |c| c.evidence.is_excluded = true, kept);
+    let lagging = ahead.given(|c| c.at_level_0().evidence.begins_at_level_1 = false);
     lagging.is("the node knows no cluster ID", kept);
-    lagging.case("and the store was admitted as a successor", |c| c.told.is_replacement = true, taken);
-    let refusing = lagging.given(|c| c.told.is_replacement = true);
+    lagging.case("and the store was admitted as a successor", |c| c.evidence.is_replacement = true, taken);
+    let refusing = lagging.given(|c| c.evidence.is_replacement = true);
     refusing.case("by a cluster that refuses the node's store", |c| c.says(Met(OTHER)), kept);
 
     let forced = t.given(|c| (c.pin().holder, c.peer.store) = (Any, OTHER));
@@ -56,35 +58,37 @@ fn successors(tables: &Tables<'_>) {
     let awaited = t.given(|c| {
         c.at_level_0().peer_at_level_0();
         (c.pin().holder, c.pin().lost) = (Expected, Some(Met(PEER)));
-        (c.peer.store, c.told.is_replacement, c.told.floor, c.told.history) = (OTHER, true, 15, History::Blank);
+        (c.peer.store, c.evidence.is_replacement, c.evidence.floor, c.evidence.history) =
+            (OTHER, true, 15, History::Blank);
     });
     let waits = Some((Expected, 0));
     awaited.is("at level 0, another node has admitted the successor", Some((Admitted(OTHER), 15)));
-    awaited.case("none has", |c| c.told.is_replacement = false, waits);
-    awaited.case("a release does not say", |c| c.is_release = true, waits);
+    awaited.case("no node has admitted the successor", |c| c.evidence.is_replacement = false, waits);
+    awaited.case("a legacy peer reports no admission", |c| c.is_release = true, waits);
     awaited.case("it is the lost store", |c| c.peer.store = PEER, waits);
     awaited.case("the log names the members", |c| c.view = Case::healthy().view, waits);
     let earlier = awaited.given(|c| c.pin().lost = Some(Registered(PEER, 25)));
-    earlier.case("it was registered before the lost store", |c| c.told.registered = 5, waits);
+    earlier.case("it was registered before the lost store", |c| c.evidence.registered = 5, waits);
 
-    let t = tables.ask("the lost store after a call", |c| pin(&c.met()).and_then(|pin| pin.lost));
+    let t =
+        tables.ask("the lost store after a handshake", |c| pin(&c.record_after_handshake()).and_then(|pin| pin.lost));
     t.case("a store that is not registered", |c| c.pin().holder = Expected, None);
 }
 
 fn admissions(tables: &Tables<'_>) {
     let t = tables.ask("the fence, the origin, whether it is a successor, the floor and the registration", |c| {
-        let Record { fence, origin, is_replacement, floor, registered, .. } = c.met();
+        let Record { fence, origin, is_replacement, floor, registered, .. } = c.record_after_handshake();
         (fence, origin, is_replacement, floor, registered)
     });
     let admitted = |floor, registered| (None, Origin::Existing, true, floor, registered);
     let stays = |fence, is_replacement| (fence, Origin::Implicit, is_replacement, 0, 0);
     t.case("a store that has voted is registered", |c| c.says(Registered(OWN, 25)), stays(None, false));
-    let blank = t.given(|c| c.blank().says(Admitted(OWN)));
-    blank.is("a blank store is admitted", admitted(15, 0));
-    blank.case("it is registered above that floor", |c| c.says(Registered(OWN, 25)), admitted(25, 25));
-    blank.case("it was only met", |c| c.says(Met(OWN)), stays(None, false));
-    blank.case("it was admitted before", |c| c.record.is_replacement = true, stays(None, true));
-    blank.case("by another cluster", |c| c.record.cluster = Some(8), stays(None, false));
+    let empty = t.given(|c| c.with_empty_store().says(Admitted(OWN)));
+    empty.is("an empty store is admitted", admitted(15, 0));
+    empty.case("it is registered above that floor", |c| c.says(Registered(OWN, 25)), admitted(25, 25));
+    empty.case("it was only met", |c| c.says(Met(OWN)), stays(None, false));
+    empty.case("it was admitted before", |c| c.record.is_replacement = true, stays(None, true));
+    empty.case("another cluster admits it", |c| c.record.cluster = Some(8), stays(None, false));
 
     let fence = Some(Fence::OtherStore { witness: 2.into(), holder: Some(Registered(OTHER, 25)) });
     let fenced = t.given(|c| c.record.fence = fence);
@@ -92,36 +96,37 @@ fn admissions(tables: &Tables<'_>) {
     fenced.case("it is registered no later", |c| c.says(Registered(OWN, 25)), stays(fence, false));
     let own = fenced.given(|c| c.says(Registered(OWN, 26))).given(|c| c.record.registered = 26);
     own.is("it had that registration before", (fence, Origin::Implicit, false, 0, 26));
-    let by_pin = Some(Fence::OtherStore { witness: 2.into(), holder: Some(Met(OTHER)) });
-    let unlogged = t.given(|c| c.record.fence = by_pin).given(|c| c.says(Registered(OWN, 26)));
-    unlogged.is("the evidence is in no log, and the store may have registered itself", stays(by_pin, false));
-    unlogged.case("it is blank, so it has not", |c| _ = c.blank(), admitted(26, 26));
+    let by_recorded_disk = Some(Fence::OtherStore { witness: 2.into(), holder: Some(Met(OTHER)) });
+    let unlogged = t.given(|c| c.record.fence = by_recorded_disk).given(|c| c.says(Registered(OWN, 26)));
+    unlogged.is("the evidence is in no log, and the store may have registered itself", stays(by_recorded_disk, false));
+    unlogged.case("it is empty, so it cannot have registered itself", |c| _ = c.with_empty_store(), admitted(26, 26));
     fenced.case("it is admitted", |c| c.says(Admitted(OWN)), admitted(15, 0));
-    let by_blank = fenced.given(|c| c.told.history = History::Blank);
-    by_blank.case("by a peer that may have lost its disk, too", |c| c.says(Admitted(OWN)), stays(fence, false));
+    let by_empty_peer = fenced.given(|c| c.evidence.history = History::Blank);
+    by_empty_peer.case("by a peer that may have lost its disk, too", |c| c.says(Admitted(OWN)), stays(fence, false));
     let apart = fenced.given(|c| c.at_level_0().peer_at_level_0().says(Admitted(OWN)));
     apart.is("its log may be another cluster's", stays(fence, false));
-    apart.case("it has no log", |c| _ = c.blank(), admitted(15, 0));
+    apart.case("it has no log", |c| _ = c.with_empty_store(), admitted(15, 0));
     let again = fenced.given(|c| c.record.is_replacement = true);
     again.case("it was admitted before it was fenced", |c| c.says(Admitted(OWN)), stays(fence, true));
     let fence = Some(Fence::Copy { witness: 2.into() });
     let copy = t.given(|c| c.record.fence = fence);
     copy.case("this run of a copy is forced in", |c| c.says(Forced(OWN, Some(1))), admitted(15, 0));
-    copy.case("another run is", |c| c.says(Forced(OWN, Some(2))), stays(fence, false));
+    copy.case("another run is forced in", |c| c.says(Forced(OWN, Some(2))), stays(fence, false));
 
-    let t =
-        tables.ask("the cluster, and whether it began at level 1", |c| (c.met().cluster, c.met().begins_at_level_1));
-    let blank = t.given(|c| c.blank().says(Met(OWN)));
-    blank.is("a witness has met a blank store", (Some(7), true));
-    let blank = blank.given(|c| c.told.begins_at_level_1 = false);
+    let t = tables.ask("the cluster, and whether it began at level 1", |c| {
+        (c.record_after_handshake().cluster, c.record_after_handshake().begins_at_level_1)
+    });
+    let empty = t.given(|c| c.with_empty_store().says(Met(OWN)));
+    empty.is("a witness has met an empty store", (Some(7), true));
+    let empty = empty.given(|c| c.evidence.begins_at_level_1 = false);
     let apart = (None, true);
-    blank.is("its cluster began at level 0", (Some(7), false));
-    blank.case("the store has voted", |c| c.view.history = History::Voted, apart);
-    blank.case("the peer is blank, too", |c| c.told.history = History::Blank, apart);
-    blank.case("the store is fenced", |c| c.record.fence = Some(Fence::Removed), apart);
-    blank.case("it awaits admission", |c| c.record.origin = Origin::Awaiting, apart);
-    let admitted = blank.given(|c| c.says(Admitted(OWN)));
-    admitted.case("a peer that lost its log admits it", |c| c.told.history = History::Blank, (Some(7), false));
+    empty.is("its cluster began at level 0", (Some(7), false));
+    empty.case("the store has voted", |c| c.view.history = History::Voted, apart);
+    empty.case("the peer is empty, too", |c| c.evidence.history = History::Blank, apart);
+    empty.case("the store is fenced", |c| c.record.fence = Some(Fence::Removed), apart);
+    empty.case("it awaits admission", |c| c.record.origin = Origin::Awaiting, apart);
+    let admitted = empty.given(|c| c.says(Admitted(OWN)));
+    admitted.case("a peer that lost its log admits it", |c| c.evidence.history = History::Blank, (Some(7), false));
 }
 
 fn steps(tables: &Tables<'_>) {
@@ -136,7 +141,11 @@ fn steps(tables: &Tables<'_>) {
         t.given(|c| (c.pin().holder, c.pin().lost, c.pin().runs, c.peer.store) = (Expected, lost, runs([1]), OTHER));
     let waits = |step| (step, Some((Expected, 0, lost, Some(1))));
     t.case("at level 0, the barrier is not applied", |c| c.at_level_0().view.applied = 29, waits(Step::Save));
-    t.case("it is", |c| _ = c.at_level_0(), (Step::Done, Some((Admitted(OTHER), 29, lost, None))));
+    t.case(
+        "at level 0, the barrier is applied",
+        |c| _ = c.at_level_0(),
+        (Step::Done, Some((Admitted(OTHER), 29, lost, None))),
+    );
     let back = (Step::Done, Some((Registered(PEER, SINCE), 0, None, Some(1))));
     t.case("the registered store was not lost", |c| c.registers(1, PEER).peer.store = PEER, back);
 
@@ -148,7 +157,7 @@ fn steps(tables: &Tables<'_>) {
     t.is("the log must first note that the node is to vote again", register(PEER));
     let t = t.given(|c| c.settings().registered[0].1.promotion = Promotion::Votes);
     t.is("then the node is demoted", waits(Step::Submit(naming(SINCE, &configuration(&[0, 2], &[1])))));
-    t.case("that must complete", |c| c.members(&[0, 2], &[1]).view.applied = COMPLETE - 1, waits(Step::Wait));
+    t.case("the demotion must complete", |c| c.members(&[0, 2], &[1]).view.applied = COMPLETE - 1, waits(Step::Wait));
     t.case("then the store is registered", |c| c.members(&[0, 2], &[1]).view.applied = COMPLETE, register(OTHER));
     t.case("the node was removed", |c| _ = c.members(&[0, 2], &[]), waits(Step::Done));
 }
@@ -160,8 +169,8 @@ fn floors(tables: &Tables<'_>) {
     t.case("it has no vote", |c| c.view.has_stored_vote = false, 30);
     t.case("its vote may be below", |c| c.view.stored = 29, 30);
 
-    let t = tables.ask("whether the node writes to be rid of its floor", |c| c.identity().owes_vote(&c.view));
-    t.is("it has none", false);
+    let t = tables.ask("whether the node writes in order to clear its floor", |c| c.identity().owes_vote(&c.view));
+    t.is("it has no floor", false);
     let t = t.given(|c| c.record.floor = 30);
     t.is("it has caught up", true);
     t.case("at level 0", |c| _ = c.at_level_0(), true);
@@ -174,7 +183,7 @@ fn floors(tables: &Tables<'_>) {
     let t = t.given(|c| c.pin().floor = 31);
     t.is("it lacks a slot", true);
     t.case("at level 0", |c| _ = c.at_level_0(), true);
-    t.case("it has them all", |c| c.view.stored = 31, false);
+    t.case("it has all slots below that floor", |c| c.view.stored = 31, false);
     t.case("it is a learner", |c| _ = c.members(&[1, 2], &[0]), false);
-    t.case("the peer has no pin", |c| c.record.pins.clear(), false);
+    t.case("the peer's disk is not recorded", |c| c.record.pins.clear(), false);
 }

@@ -1,4 +1,5 @@
-//! What a node makes of its store and of its addresses when it starts.
+//! Cases of what a node concludes at its start from its store, and from changes to the addresses in
+//! its configuration file.
 
 use super::{Case, OTHER, OWN, Tables};
 use crate::properties::audit::Audit;
@@ -16,8 +17,8 @@ pub(super) fn cases(tables: &Tables<'_>) {
 }
 
 fn records(tables: &Tables<'_>) {
-    let t = tables.ask("the origin, the time, the mark, whether a release has admitted it, and the pins", |c| {
-        let marked = if c.told.begins_at_level_1 { Durable::<Audit>::of_founder(1) } else { Durable::default() };
+    let t = tables.ask("the origin, time, mark, admission by a legacy node, and number of recorded disks", |c| {
+        let marked = if c.evidence.begins_at_level_1 { Durable::<Audit>::of_founder(1) } else { Durable::default() };
         let stored = Durable { decided: c.view.stored, ..marked };
         let mut record = c.record.clone();
         record.adopt(OWN, Opened::of(&stored, c.view.file == 0), 70);
@@ -26,14 +27,15 @@ fn records(tables: &Tables<'_>) {
     t.is("the store has a record", (Implicit, 50, true, false, 1));
     let t = t.given(|c| c.record.store = OTHER);
     t.is("it has data, and no record", (Existing, 0, false, true, 1));
-    let t = t.given(|c| _ = c.blank());
-    t.is("it has the founder's mark", (Implicit, 70, true, false, 1));
-    let t = t.given(|c| c.told.begins_at_level_1 = false);
+    let t = t.given(|c| _ = c.with_empty_store());
+    t.is("it has the bootstrap mark", (Implicit, 70, true, false, 1));
+    let t = t.given(|c| c.evidence.begins_at_level_1 = false);
     t.is("it is empty", (Implicit, 70, false, false, 1));
     t.case("its node joins", |c| c.view.file = 0, (Existing, 70, false, false, 1));
 }
 
-/// Node 0 starts with each of `files` in turn. A letter is an address, and its position the node.
+/// Starts node 0 with each of `files` in turn. In a file, each letter is the address of the node at
+/// that position. Returns the dialing state after the last start, and whether all nodes had moved.
 fn started(case: &Case, files: &[&str]) -> (Calling, bool) {
     let (mut last, mut abandoned) = Default::default();
     let start = |file: &&str| {
@@ -45,9 +47,9 @@ fn started(case: &Case, files: &[&str]) -> (Calling, bool) {
     starts.pop().unwrap_or_default()
 }
 
-/// Those of the addresses `abc` that the node calls.
-fn called(calling: &Calling) -> String {
-    (0..).zip("abc".chars()).filter(|(node, at)| calling.calls(*node, &at.to_string())).map(|(_, at)| at).collect()
+/// Returns those of the addresses `a`, `b` and `c` that the node dials.
+fn called(dialing: &Calling) -> String {
+    (0..).zip("abc".chars()).filter(|(node, at)| dialing.calls(*node, &at.to_string())).map(|(_, at)| at).collect()
 }
 
 fn register(case: &mut Case, addresses: [&str; 3]) {
@@ -56,9 +58,9 @@ fn register(case: &mut Case, addresses: [&str; 3]) {
 }
 
 fn moves(tables: &Tables<'_>) {
-    let t = tables.ask("the old addresses that are called, and whether all nodes have moved", |c| {
-        let (calling, have_all_moved) = started(c, c.files);
-        (called(&calling), have_all_moved)
+    let t = tables.ask("the old addresses that are dialed, and whether all nodes have moved", |c| {
+        let (dialing, have_all_moved) = started(c, c.files);
+        (called(&dialing), have_all_moved)
     });
     let stays = || ("abc".to_string(), false);
     let files: [&[&str]; 5] = [&["xyz"], &["abc", "abc"], &["abc", "xbc"], &["abc", "ayz"], &["abc", "xyc"]];
@@ -75,38 +77,42 @@ fn moves(tables: &Tables<'_>) {
             tables.expect(&files, "how many addresses are abandoned", abandoned, usize::from(have_all) * moved.len());
         }
     }
-    t.case("all have", |c| c.files = &["abc", "xyz"], (String::new(), true));
+    t.case("all nodes have moved", |c| c.files = &["abc", "xyz"], (String::new(), true));
     t.case("the node restarts", |c| c.files = &["abc", "xyz", "xyz"], (String::new(), false));
     t.case("a peer moves back", |c| c.files = &["abc", "xyz", "xbz"], ("b".into(), false));
     t.case("the file names no peer", |c| c.files = &["a", "a"], stays());
-    t.case("and the node has moved", |c| c.files = &["a", "x"], (String::new(), false));
-    t.case("and restarts", |c| c.files = &["a", "x", "x"], (String::new(), false));
+    t.case("the file names no peer, and the node has moved", |c| c.files = &["a", "x"], (String::new(), false));
+    t.case(
+        "the file names no peer, and the node moves and restarts",
+        |c| c.files = &["a", "x", "x"],
+        (String::new(), false),
+    );
     t.case("only a removed node stays", |c| c.members(&[0, 1], &[]).files = &["abc", "xyc"], ("c".into(), true));
     t.case("at level 0", |c| c.at_level_0().files = &["abc", "xyz"], (String::new(), true));
     let first = t.given(|c| c.files = &["xy"]);
     first.case("only the log has the old addresses", |c| register(c, ["a", "b", "c"]), (String::new(), true));
-    first.case("it has empty ones", |c| register(c, [""; 3]), stays());
+    first.case("the log has empty addresses", |c| register(c, [""; 3]), stays());
     let moved = t.given(|c| c.files = &["abc", "xyz"]);
     moved.case("the log has the new address of a peer", |c| register(c, ["a", "y", "c"]), stays());
 }
 
 fn peers(tables: &Tables<'_>) {
-    let t = tables.ask("whether a peer's addresses are news, twice; whether a wait ends; what is then called", |c| {
-        let mut calling = started(c, c.files).0;
-        let told = started(c, &["ab", "xy"]).0.told();
-        ([calling.follow(&told), calling.follow(&told)], calling.listened(), called(&calling))
+    let t = tables.ask("whether a peer's addresses are news, twice; whether a wait ends; what is then dialed", |c| {
+        let mut dialing = started(c, c.files).0;
+        let advertised = started(c, &["ab", "xy"]).0.told();
+        ([dialing.follow(&advertised), dialing.follow(&advertised)], dialing.listened(), called(&dialing))
     });
     t.case("the node has not moved", |c| c.files = &["a"], ([false; 2], false, "abc".into()));
-    t.case("it is new", |c| c.blank().files = &["x"], ([true, false], false, "c".into()));
+    t.case("it is new", |c| c.with_empty_store().files = &["x"], ([true, false], false, "c".into()));
     t.case("it has moved, and knows no peer", |c| c.files = &["a", "x"], ([true, false], true, "c".into()));
 
     let t = tables.ask("whether a call ends the wait", |c| started(c, c.files).0.was_called());
     t.case("the node has moved, and registers its address itself", |c| c.files = &["a", "x"], false);
 
     let t = tables.ask("under etcd's flags: whether time ends the wait, it lasts, a call ends it, it lasts", |c| {
-        let mut calling = started(c, c.files).0;
-        calling.require_dial_after_move(0.into(), c.clone().settings());
-        [calling.listened(), calling.awaits_call(), calling.was_called(), calling.awaits_call()]
+        let mut dialing = started(c, c.files).0;
+        dialing.require_dial_after_move(0.into(), c.clone().settings());
+        [dialing.listened(), dialing.awaits_call(), dialing.was_called(), dialing.awaits_call()]
     });
     let t = t.given(|c| c.files = &["a", "x"]);
     let by_time = [true, false, false, false];
@@ -122,28 +128,28 @@ fn peers(tables: &Tables<'_>) {
     t.case("the node has not moved", |c| c.files = &["a", "a"], [false; 4]);
     let t = tables.ask("under etcd's flags: whether time ends the wait at node 0, 1 and 2", |c| {
         [0, 1, 2].map(|own: usize| {
-            let mut calling = started(c, &["a", "x"]).0;
-            calling.require_dial_after_move(own.into(), c.clone().settings());
-            calling.listened()
+            let mut dialing = started(c, &["a", "x"]).0;
+            dialing.require_dial_after_move(own.into(), c.clone().settings());
+            dialing.listened()
         })
     });
     for node in 0..3 {
         t.case(&format!("only node {node} has run"), |c| has_store(c, node, "s"), [0, 1, 2].map(|own| own == node));
     }
 
-    let t = tables.ask("whether node 1 is met at an abandoned address; what is then called, and saved", |c| {
-        let mut calling = started(c, &["abc", "xyz"]).0;
-        (calling.met_at(1, c.files[0]), called(&calling), calling.abandoned().len())
+    let t = tables.ask("whether node 1 is met at an abandoned address; what is then dialed, and saved", |c| {
+        let mut dialing = started(c, &["abc", "xyz"]).0;
+        (dialing.met_at(1, c.files[0]), called(&dialing), dialing.abandoned().len())
     });
     t.case("it has moved back", |c| c.files = &["b"], (true, "b".into(), 2));
     t.case("it is where another node was", |c| c.files = &["c"], (false, String::new(), 3));
 
-    let t = tables.ask("whether a new node takes two more addresses, and how many it tells", |c| {
+    let t = tables.ask("whether a new node accepts two more addresses, and how many it advertises", |c| {
         let addresses = |node, count| (0..count).map(|digest| (node, digest)).collect::<Abandoned>();
-        let mut calling = started(c.clone().blank(), &["a"]).0;
-        calling.follow(&addresses(1, c.view.applied as u32));
-        (calling.follow(&addresses(2, 2)), calling.told().len())
+        let mut dialing = started(c.clone().with_empty_store(), &["a"]).0;
+        dialing.follow(&addresses(1, c.view.applied as u32));
+        (dialing.follow(&addresses(2, 2)), dialing.told().len())
     });
-    t.case("it has room for one", |c| c.view.applied = ABANDONED_MAX as u64 - 1, (true, ABANDONED_MAX));
-    t.case("it has none", |c| c.view.applied = ABANDONED_MAX as u64, (false, ABANDONED_MAX));
+    t.case("it has capacity for one", |c| c.view.applied = ABANDONED_MAX as u64 - 1, (true, ABANDONED_MAX));
+    t.case("it has no capacity left", |c| c.view.applied = ABANDONED_MAX as u64, (false, ABANDONED_MAX));
 }

@@ -1,4 +1,5 @@
-//! When the successor of a cluster fences a node of it.
+//! Cases of when a cluster that was recovered from an old one (its successor) fences the old
+//! cluster's nodes.
 
 use super::{Case, OTHER, PEER, Tables};
 use paxos_model::identity::succession::{Predecessor, Predecessors, may_accept_lost_writes, retires_survivor};
@@ -77,11 +78,12 @@ pub(super) fn cases(tables: &Tables<'_>) {
 fn lone_founders(tables: &Tables<'_>) {
     let restored =
         |c: &mut Case| (c.view.history, c.view.is_restored, c.record.origin) = (History::Blank, true, Origin::Implicit);
-    // Each answer has a node and its number of founders. Only node 3 has voted.
-    let t = tables.ask("whether a founder waits after each answer", |c| {
+    // Each answer consists of a node and the number of initial members that it reports. Only node 3
+    // has voted.
+    let t = tables.ask("whether an initial member waits after each answer", |c| {
         let mut identity = c.identity();
-        [(1, 3), (1, 0), (1, 1), (2, 3), (1, 3), (1, 1), (3, 0), (3, 3)].map(|(node, founders): (usize, u64)| {
-            identity.compare_initial_members((node.into(), node == 3), [3, founders], &c.view);
+        [(1, 3), (1, 0), (1, 1), (2, 3), (1, 3), (1, 1), (3, 0), (3, 3)].map(|(node, initial_members): (usize, u64)| {
+            identity.compare_initial_members((node.into(), node == 3), [3, initial_members], &c.view);
             identity.is_excluded() && identity.record().lone_founder == Some(1.into())
         })
     });

@@ -26,7 +26,7 @@ pub(super) const PROMOTIONS: Alone = Alone {
 
 pub(super) const UPGRADES: Alone = Alone {
     name: "upgrades",
-    description: "A leader raises the level exactly if all members support it, and no replica heeds a level it lacks.",
+    description: "A leader raises the level exactly if all members support it, and replicas ignore levels that they don't support.",
     bounds: "3 voters and 1 learner, each of level 0 or 1; fixed cases with reports lost, renewed or outdated",
     default: true,
     property: "level-is-supported",
@@ -35,17 +35,25 @@ pub(super) const UPGRADES: Alone = Alone {
 
 const HORIZON: Slot = 3;
 
-/// What happens between a leader's question and its next try.
+/// What happens between a leader's request for reports and its next attempt at the operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Course {
     /// The reports arrive.
     Reported,
-    /// They arrive after reports of other states, which they replace.
+    /// The reports arrive after reports of earlier states, and replace them.
     Renewed,
-    /// They arrive, and then the leader's election timer fires.
+    /// The reports arrive, and then the leader's election timer fires.
     Expired,
-    /// They arrive when the leader has begun another ballot.
+    /// The reports arrive after the leader has begun another ballot.
     Late,
+}
+
+/// A member that answers the leader's request for a report.
+struct Reporter<'a> {
+    number: usize,
+    /// The member in an earlier state. It reports only in the case `Renewed`.
+    earlier: Probe<'a>,
+    present: Probe<'a>,
 }
 
 impl Course {
@@ -55,15 +63,14 @@ impl Course {
         matches!(self, Course::Reported | Course::Renewed)
     }
 
-    /// `members` answer the `questions` of `leader`. Each has its number, an earlier state and its
-    /// present one.
-    fn play(self, leader: &mut Probe<'_>, questions: &Sends, members: Vec<(usize, Probe<'_>, Probe<'_>)>) {
+    /// Makes `members` answer the `questions` of `leader` with this timing.
+    fn play(self, leader: &mut Probe<'_>, questions: &Sends, members: Vec<Reporter<'_>>) {
         if self == Course::Late {
             let promised = leader.ballot().next(1.into());
             leader.deliver(1, Message::PreVote { ballot: promised.next(1.into()), promised });
             leader.promise(&[1, 2].into());
         }
-        for (number, earlier, present) in members {
+        for Reporter { number, earlier, present } in members {
             for mut member in (self == Course::Renewed).then_some(earlier).into_iter().chain([present]) {
                 for (_, question) in questions.iter().filter(|(dst, _)| *dst == number) {
                     for (_, answer) in member.deliver(0, question.clone()) {
@@ -98,9 +105,10 @@ fn promotions(tally: &Tally) -> Result<(), Broken> {
     let learner = |node, decided| Probe::start(tally, &joining, node, snapshots[decided as usize].clone(), "");
     let slots = || (DECIDED - HORIZON - 1..=DECIDED).chain([0]);
     for (first, second) in slots().flat_map(|first| slots().map(move |second| (first, second))) {
-        let told = format!("the voter, node 0, has decided {DECIDED} slots, learner 1 {first}, and learner 2 {second}");
+        let situation_text =
+            format!("the voter, node 0, has decided {DECIDED} slots, learner 1 {first}, and learner 2 {second}");
         let decided = [DECIDED, first, second];
-        let mut leader = elected(Probe::start(tally, &replica, 0, applied(&settings, None, DECIDED), &told));
+        let mut leader = elected(Probe::start(tally, &replica, 0, applied(&settings, None, DECIDED), &situation_text));
         for next in [DECIDED, DECIDED + 1] {
             if next > DECIDED {
                 leader.forward(&operation(DECIDED, Act::OpenSession));
@@ -112,15 +120,19 @@ fn promotions(tally: &Tally) -> Result<(), Broken> {
                 let mut leader = leader.clone();
                 let questions = leader.forward(&change);
                 leader.expect("whether it proposes the change", proposes(&questions, &change), promoted.is_empty())?;
-                for (answering, course) in courses(&[1, 2]).filter(|_| !promoted.is_empty()) {
+                for (answering, timing) in courses(&[1, 2]).filter(|_| !promoted.is_empty()) {
                     tally.situation();
                     let mut leader = leader.clone();
-                    let members = answering.iter().map(|n| (*n, learner(*n, 0), learner(*n, decided[*n])));
-                    course.play(&mut leader, &questions, members.collect());
+                    let members = answering.iter().map(|n| Reporter {
+                        number: *n,
+                        earlier: learner(*n, 0),
+                        present: learner(*n, decided[*n]),
+                    });
+                    timing.play(&mut leader, &questions, members.collect());
                     let is_near = |node: &usize| answering.contains(node) && next - decided[*node] <= HORIZON;
                     let sends = leader.forward(&change);
-                    let should = course.are_recent() && promoted.iter().all(is_near);
-                    leader.expect("whether it proposes the change", proposes(&sends, &change), should)?;
+                    let expected = timing.are_recent() && promoted.iter().all(is_near);
+                    leader.expect("whether it proposes the change", proposes(&sends, &change), expected)?;
                 }
             }
         }
@@ -128,9 +140,9 @@ fn promotions(tally: &Tally) -> Result<(), Broken> {
     Ok(())
 }
 
-/// Each set of `members` that answer, with each course.
+/// Returns every subset of `members` that may answer, combined with every timing.
 fn courses(members: &[usize]) -> impl Iterator<Item = (Nodes, Course)> {
-    subsets(members).flat_map(|answering| Course::ALL.map(|course| (answering.clone(), course)))
+    subsets(members).flat_map(|answering| Course::ALL.map(|timing| (answering.clone(), timing)))
 }
 
 fn upgrades(tally: &Tally) -> Result<(), Broken> {
@@ -142,22 +154,27 @@ fn upgrades(tally: &Tally) -> Result<(), Broken> {
         replica
     });
     for upgraded in subsets(&[0, 1, 2, 3]) {
-        let told = format!("at feature level 0, nodes {upgraded:?} support level 1; node 3 is a learner");
-        let start =
-            |node, is_new| Probe::start(tally, &replicas[usize::from(is_new)], node, Executor::default(), &told);
+        let situation_text = format!("at feature level 0, nodes {upgraded:?} support level 1; node 3 is a learner");
+        let start = |node, is_new| {
+            Probe::start(tally, &replicas[usize::from(is_new)], node, Executor::default(), &situation_text)
+        };
         for level in [1, 2] {
             let raise = operation(0, Act::RaiseLevel(Settings { level, ..settings.clone() }.into()));
             let mut leader = elected(start(0, upgraded.contains(&0)));
             let questions = leader.forward(&raise);
             leader.expect("whether it proposes to raise the level", proposes(&questions, &raise), false)?;
-            for (answering, course) in courses(&[1, 2, 3]) {
+            for (answering, timing) in courses(&[1, 2, 3]) {
                 tally.situation();
                 let mut leader = leader.clone();
-                let member = |n: &usize| (*n, start(*n, !upgraded.contains(n)), start(*n, upgraded.contains(n)));
-                course.play(&mut leader, &questions, answering.iter().map(member).collect());
-                let should = level == 1 && upgraded.len() == 4 && answering.len() == 3 && course.are_recent();
+                let member = |n: &usize| Reporter {
+                    number: *n,
+                    earlier: start(*n, !upgraded.contains(n)),
+                    present: start(*n, upgraded.contains(n)),
+                };
+                timing.play(&mut leader, &questions, answering.iter().map(member).collect());
+                let expected = level == 1 && upgraded.len() == 4 && answering.len() == 3 && timing.are_recent();
                 let sends = leader.forward(&raise);
-                leader.expect("whether it proposes to raise the level", proposes(&sends, &raise), should)?;
+                leader.expect("whether it proposes to raise the level", proposes(&sends, &raise), expected)?;
             }
         }
     }
@@ -165,7 +182,7 @@ fn upgrades(tally: &Tally) -> Result<(), Broken> {
     replicas.iter().try_for_each(|replica| heeds_known_levels(tally, replica, &settings))
 }
 
-/// A leader proposes the acts of level 1 at that level, and not before.
+/// Checks that a leader proposes the operations of level 1 at that level, and not before.
 fn acts_wait_for_their_level(tally: &Tally, replica: &Replica<Audit>, settings: &Settings) -> Result<(), Broken> {
     let acts: [Act<Tagged>; 4] = [
         Act::RaiseLevel(settings.clone().into()),
@@ -175,20 +192,20 @@ fn acts_wait_for_their_level(tally: &Tally, replica: &Replica<Audit>, settings: 
     ];
     for (level, act) in [0, 1].into_iter().flat_map(|level| acts.clone().map(|act| (level, act))) {
         tally.situation();
-        let told = format!("the cluster is at feature level {level}");
+        let situation_text = format!("the cluster is at feature level {level}");
         let act = operation(1, act);
-        let mut leader = elected(Probe::start(tally, replica, 0, applied(settings, None, level), &told));
+        let mut leader = elected(Probe::start(tally, replica, 0, applied(settings, None, level), &situation_text));
         let sends = leader.forward(&act);
         leader.expect("whether it proposes the operation", proposes(&sends, &act), level == 1)?;
     }
     Ok(())
 }
 
-/// A candidate heeds a message that brings level 1, wherever in the message, only if it supports
-/// that level.
+/// Checks that a candidate handles a message that contains level 1, in any position, only if it
+/// supports that level.
 fn heeds_known_levels(tally: &Tally, replica: &Replica<Audit>, settings: &Settings) -> Result<(), Broken> {
-    let told = format!("node 0 supports feature level {}", replica.level);
-    let mut candidate = Probe::start(tally, replica, 0, Executor::default(), &told);
+    let situation_text = format!("node 0 supports feature level {}", replica.level);
+    let mut candidate = Probe::start(tally, replica, 0, Executor::default(), &situation_text);
     candidate.fire(Timer::Election);
     let raise = operation(0, Act::RaiseLevel(settings.clone().into()));
     let entry = Entry::Batch(openings(1).chain([raise]).collect());
@@ -206,7 +223,7 @@ fn heeds_known_levels(tally: &Tally, replica: &Replica<Audit>, settings: &Settin
         let mut node = candidate.clone();
         let sends = node.deliver(1, message);
         node.expect(
-            "whether it heeds the message",
+            "whether it handles the message",
             !sends.is_empty() || node.state != candidate.state,
             replica.level > 0,
         )?;

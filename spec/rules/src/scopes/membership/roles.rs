@@ -1,8 +1,9 @@
-//! Checks whom a replica asks, counts and tells in each phase of each small membership change.
+//! Checks which nodes a replica contacts, and whose answers it counts, in each phase of each small
+//! membership change.
 //!
 //! Node 0 has applied a change from old to new members, and then some no-ops. The scope lets it
-//! campaign, lead, hand over and follow, and compares what it does with the two plain lists of
-//! members.
+//! campaign, lead, hand over and follow, and compares its behaviour with what the two lists of
+//! members require.
 
 use crate::display;
 use crate::properties::audit::Audit;
@@ -77,8 +78,8 @@ impl Situation<'_> {
         [self.at(self.decided), self.new]
     }
 
-    fn others(&self, of: fn(&Members) -> &Nodes) -> Nodes {
-        self.open().into_iter().flat_map(of).copied().filter(|node| *node != 0).collect()
+    fn others(&self, select: fn(&Members) -> &Nodes) -> Nodes {
+        self.open().into_iter().flat_map(select).copied().filter(|node| *node != 0).collect()
     }
 
     fn may_lead(&self) -> bool {
@@ -104,7 +105,8 @@ impl Situation<'_> {
         if node.leads() { self.leads(node) } else { Ok(()) }
     }
 
-    /// A leader completes the change, tells all members, and steps down without a quorum.
+    /// Checks that a leader completes the change, sends heartbeats to all members, and steps down
+    /// without a quorum.
     fn leads(&self, mut node: Probe<'_>) -> Result<(), Broken> {
         let next = COMPLETE.clamp(self.decided, self.decided + WINDOW);
         let asked = (self.decided..next).flat_map(|slot| self.at(slot).voters.iter().map(move |voter| (slot, *voter)));
@@ -114,8 +116,12 @@ impl Situation<'_> {
         self.counts_space(&node, next)?;
         self.decides(node.clone())?;
         let sends = node.clone().fire(Timer::Resend);
-        let told = receivers(&sends, |message| matches!(message, Message::Heartbeat { .. }));
-        node.expect("the nodes that a resend tick sends heartbeats", told, self.others(|members| &members.all))?;
+        let heartbeat_receivers = receivers(&sends, |message| matches!(message, Message::Heartbeat { .. }));
+        node.expect(
+            "the nodes that a resend tick sends heartbeats",
+            heartbeat_receivers,
+            self.others(|members| &members.all),
+        )?;
         let successor = self.new.voters.first().filter(|_| !self.new.voters.contains(&0));
         node.expect(
             "to whom a resend tick hands over",
@@ -167,8 +173,8 @@ impl Situation<'_> {
         Ok(())
     }
 
-    /// Whatever becomes of a leader itself, only voters count for a read, with or without a round.
-    /// The read waits for all slots below `next`.
+    /// Checks that only voters count towards confirming a read, with or without a read round,
+    /// whatever the leader's own future role. The read waits for all slots below `next`.
     fn confirms_reads(&self, node: &Probe<'_>, next: Slot) -> Result<(), Broken> {
         for (origin, vouches) in OTHERS.into_iter().map(|origin| (origin, true)).chain([(1, false)]) {
             let ballot = node.ballot();
@@ -176,9 +182,9 @@ impl Situation<'_> {
             let read = ReadId { origin: origin.into(), incarnation: 1, number: 1 };
             let answer =
                 |is_due: bool| Sends::from_iter(is_due.then_some((origin, Message::ReadSlot { read, slot: next })));
-            let is_short = vouches && self.decided >= COMPLETE && self.new.is_quorum_with(&[origin].into());
+            let takes_read_shortcut = vouches && self.decided >= COMPLETE && self.new.is_quorum_with(&[origin].into());
             let sends = node.deliver(origin, Message::ReadIndex { read, relayed: vouches });
-            node.expect("its answer without a round", sends, answer(is_short))?;
+            node.expect("its answer without a round", sends, answer(takes_read_shortcut))?;
             for heard in subsets(&OTHERS).filter(|_| !vouches) {
                 let mut node = node.clone();
                 let mut sends = node.flush();
@@ -192,17 +198,18 @@ impl Situation<'_> {
         Ok(())
     }
 
-    /// The space that counts is that of the voters of the slot in which the leader proposes `next`.
+    /// Checks that the leader counts the free space of the voters of slot `next`, in which it
+    /// proposes next.
     fn counts_space(&self, node: &Probe<'_>, next: Slot) -> Result<(), Broken> {
-        for roomy in subsets(&OTHERS) {
+        for with_space in subsets(&OTHERS) {
             let mut reports = Reports::default();
             for member in 0..4 {
-                let has_room = member == 0 || roomy.contains(&member);
-                reports.note(member.into(), if has_room { Report::UNLIMITED } else { Report::default() });
+                let has_space = member == 0 || with_space.contains(&member);
+                reports.note(member.into(), if has_space { Report::UNLIMITED } else { Report::default() });
             }
             let has =
                 [reports.credit(node.replica, &node.state) > Some(0), reports.free(node.replica, &node.state) > 0];
-            node.expect("whether it has credit and space", has, [self.at(next).is_quorum_with(&roomy); 2])?;
+            node.expect("whether it has credit and space", has, [self.at(next).is_quorum_with(&with_space); 2])?;
         }
         Ok(())
     }
@@ -227,7 +234,7 @@ impl Situation<'_> {
         ] {
             let mut node = node.clone();
             node.deliver(1, news);
-            node.expect("whether it leads on", node.leads(), false)?;
+            node.expect("whether it still leads", node.leads(), false)?;
         }
         Ok(())
     }
@@ -271,10 +278,12 @@ impl Situation<'_> {
         Ok(())
     }
 
-    /// Without a leader, a non-voter asks the voters until it has left. A removed node gets no
-    /// pre-vote, and is told how far the log is decided.
+    /// Checks a node without a leader. A non-voter keeps contacting the voters until it has left
+    /// the cluster. A removed node gets no pre-vote, and is sent the end of the decided log
+    /// instead.
     fn hears_no_leader(&self, mut node: Probe<'_>) -> Result<(), Broken> {
-        let tells = |message: &Msg| *message == Message::Decided { from: self.decided, entries: Vec::new() };
+        let is_decided_report =
+            |message: &Msg| *message == Message::Decided { from: self.decided, entries: Vec::new() };
         for src in 1..5 {
             let mut node = node.clone();
             let ballot = Ballot { round: 1, node: src.into() };
@@ -282,7 +291,11 @@ impl Situation<'_> {
             let is_granted = receivers(&sends, |message| *message == Message::PreVoted { ballot }).contains(&src);
             node.expect("whether it grants the pre-vote", is_granted, !self.is_removed(src))?;
             if !is_granted {
-                node.expect("the nodes that it tells its decided slots", receivers(&sends, tells), [src].into())?;
+                node.expect(
+                    "the nodes to which it reports its decided slots",
+                    receivers(&sends, is_decided_report),
+                    [src].into(),
+                )?;
             }
         }
         if self.may_lead() {
@@ -291,7 +304,11 @@ impl Situation<'_> {
         let has_left = self.is_removed(0) && self.decided >= COMPLETE;
         let voters = if has_left { Nodes::new() } else { self.new.voters.clone() };
         let sends = node.fire(Timer::Resend);
-        node.expect("the nodes that it tells its decided slots", receivers(&sends, tells), voters.clone())?;
+        node.expect(
+            "the nodes to which it reports its decided slots",
+            receivers(&sends, is_decided_report),
+            voters.clone(),
+        )?;
         let asked = receivers(&sends, |message| matches!(message, Message::Fetch { .. }));
         node.expect("the nodes that it fetches from", asked, voters)
     }
@@ -355,14 +372,14 @@ fn explore(tally: &Tally) -> Result<(), Broken> {
         for new in &changes {
             let change = naming(NAMED, &new.configuration());
             for decided in [NAMED, NAMED + 1, IN_EFFECT - 1, IN_EFFECT, COMPLETE - 1, COMPLETE] {
-                let told = format!(
+                let situation_text = format!(
                     "at level {level}, of nodes 0 to 3, {:?} vote; slot {NAMED} is to {}; node 0 has decided {decided} slots",
                     old.voters,
                     display::act::<Audit>(&change)
                 );
                 let mut snapshot = applied(&settings, Some(change.clone()), decided);
                 snapshot.settings.iter_mut().for_each(|settings| Arc::make_mut(settings).level = level);
-                let node = Probe::start(tally, &replica, 0, snapshot, &told);
+                let node = Probe::start(tally, &replica, 0, snapshot, &situation_text);
                 let situation = Situation { old, new, decided };
                 if decided > NAMED {
                     tally.situation();

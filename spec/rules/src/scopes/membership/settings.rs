@@ -85,6 +85,7 @@ fn changes() -> Vec<Act<Tagged>> {
     single.map(|change| vec![change]).chain(several).map(Act::ChangeSettings).collect()
 }
 
+/// Returns a registration of `node` whose three texts have the given lengths.
 fn register(based_on: Slot, node: usize, [rpc, http, store]: [usize; 3]) -> Act<Tagged> {
     let promotion = match rpc {
         1 => Promotion::Replaces((node + 1).into()),
@@ -96,7 +97,7 @@ fn register(based_on: Slot, node: usize, [rpc, http, store]: [usize; 3]) -> Act<
     Act::Register { based_on, node: node.into(), registration: registration.into() }
 }
 
-/// The operations that name the settings on which they are based. The right ones begin at `since`.
+/// Returns the operations that carry a `based_on` slot. The valid value for that slot is `since`.
 fn based(since: Slot) -> Vec<Act<Tagged>> {
     let mut all = Vec::new();
     for members in subsets(&[0, 1, 2]).map(Vec::from_iter) {
@@ -123,7 +124,7 @@ fn based(since: Slot) -> Vec<Act<Tagged>> {
     all
 }
 
-/// The operations that lead to further situations, if they are accepted.
+/// Returns the operations after which the search continues, if they are accepted.
 fn followed(since: Slot) -> [Act<Tagged>; 7] {
     [
         naming(since, &configuration(&[0, 1], &[])),
@@ -159,8 +160,12 @@ impl Pair {
 }
 
 enum Step {
-    /// If the act is accepted, so many further changes follow it.
-    Act(Act<Tagged>, Option<u8>),
+    /// Applies an operation. If it is accepted and `depth` is set, up to `depth` further changes
+    /// follow.
+    Act {
+        act: Act<Tagged>,
+        depth: Option<u8>,
+    },
     NoopsUntil(Slot),
 }
 
@@ -177,18 +182,20 @@ impl Space for Operations {
     fn actions(&self, pair: &Pair) -> Vec<Step> {
         let slot = pair.executor.applied;
         let logged = pair.reference.settings.as_ref();
-        let (since, ruling, complete) = logged.map_or((0, 0, 0), |it| (it.since(), it.latest().0, it.complete_at()));
+        let (since, in_effect, complete) = logged.map_or((0, 0, 0), |it| (it.since(), it.latest().0, it.complete_at()));
         // The slot matters to the unconditional ones only by whether a change is pending.
         let is_edge = slot == pair.first || slot == complete;
         let tried = based(since).into_iter().chain(self.unconditional.iter().filter(|_| is_edge).cloned());
-        let mut steps = Vec::from_iter(tried.map(|act| Step::Act(act, None)));
+        let mut steps = Vec::from_iter(tried.map(|act| Step::Act { act, depth: None }));
         if logged.is_none() {
             let raises = [(Settings { window: 32, horizon: 64, ..valid() }, 1), (valid(), 3)];
-            steps.extend(raises.map(|(settings, depth)| Step::Act(Act::RaiseLevel(settings.into()), Some(depth))));
+            steps.extend(
+                raises.map(|(settings, depth)| Step::Act { act: Act::RaiseLevel(settings.into()), depth: Some(depth) }),
+            );
         } else if is_edge && pair.depth > 0 {
-            steps.extend(followed(since).map(|act| Step::Act(act, Some(pair.depth - 1))));
+            steps.extend(followed(since).map(|act| Step::Act { act, depth: Some(pair.depth - 1) }));
         }
-        let later = [ruling, complete].into_iter().flat_map(|slot| [slot.saturating_sub(1), slot]);
+        let later = [in_effect, complete].into_iter().flat_map(|slot| [slot.saturating_sub(1), slot]);
         steps.extend(later.filter(|later| *later > slot).min().map(Step::NoopsUntil));
         steps
     }
@@ -197,7 +204,7 @@ impl Space for Operations {
         let slot = before.executor.applied;
         let mut pair = before.clone();
         let (act, depth) = match step {
-            Step::Act(act, depth) => (act, depth),
+            Step::Act { act, depth } => (act, depth),
             Step::NoopsUntil(end) => {
                 (slot..*end).for_each(|_| drop(pair.apply(&Entry::Noop)));
                 return Ok(Next::To(pair));
@@ -223,14 +230,14 @@ impl Space for Operations {
         why.map_or(Ok(()), |why| Err(pair.broken(&why)))
     }
 
-    /// Each step has compared the reference with the executor.
+    /// Leaves out the reference model, because each step has checked that it matches the executor.
     fn fingerprint(&self, pair: &Pair, salt: u64) -> u64 {
         salted(salt, &(&pair.executor, pair.first, pair.depth))
     }
 
     fn tell(&self, step: &Step) -> String {
         match step {
-            Step::Act(act, _) => format!("{} ({act:?})", display::act::<Audit>(act)),
+            Step::Act { act, .. } => format!("{} ({act:?})", display::act::<Audit>(act)),
             Step::NoopsUntil(end) => format!("no-ops up to slot {end}"),
         }
     }

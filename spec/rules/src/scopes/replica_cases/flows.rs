@@ -1,8 +1,9 @@
-//! Cases of what a flow and a window let a replica send, and of the backoff of its election timer.
+//! Cases of flow control: what a replica sends under a given [`Flow`] and [`Window`]. Also covers
+//! the backoff of the election timer.
 
 use super::requests::{CLIENT, follower, forwarded, named_write};
 use super::transfers::{chunk, decide, fetch, options, sender};
-use super::{Case, Cluster, ballot, elected, heartbeat, read, to};
+use super::{Case, Cluster, ballot, elected, heartbeat, read, receivers_and_kinds};
 use crate::properties::audit::Audit;
 use crate::scopes::probe::{Broken, Probe, Sends, naming, openings, proposes};
 use crate::scopes::sequences::lists;
@@ -12,7 +13,8 @@ use paxos_model::replica::message::{Act, Message, OperationId, Request, SessionI
 use paxos_model::replica::{Options, Timer};
 use std::time::Duration;
 
-pub(super) const CASES: &[Case] = &[routes, repeats, proposals, windows, patience, backoff, backoff_in_turns, traced];
+pub(super) const CASES: &[Case] =
+    &[routes, repeats, proposals, windows, transfer_timeouts, backoff, backoff_in_turns, traced];
 
 fn fire(node: &mut Probe<'_>, timer: Timer, flow: Flow) -> Sends {
     node.measured.flow = Some(flow);
@@ -20,7 +22,7 @@ fn fire(node: &mut Probe<'_>, timer: Timer, flow: Flow) -> Sends {
 }
 
 fn routes(cluster: &Cluster<'_>) -> Result<(), Broken> {
-    for (timer, route, should) in [
+    for (timer, route, expected) in [
         (Timer::Flush, None, vec![]),
         (Timer::Flush, Some(1), vec![(1, "Forward")]),
         (Timer::Flush, Some(2), vec![(2, "Forward")]),
@@ -31,13 +33,13 @@ fn routes(cluster: &Cluster<'_>) -> Result<(), Broken> {
         let mut node = follower(cluster, &cluster.listed);
         node.deliver(CLIENT, named_write(1));
         let sends = fire(&mut node, timer, Flow { route: route.map(usize::into), ..Flow::default() });
-        node.expect(&format!("what it sends with the route {route:?}"), to(&sends), should)?;
+        node.expect(&format!("what it sends with the route {route:?}"), receivers_and_kinds(&sends), expected)?;
     }
     let mut node = cluster.empty(&cluster.listed, 0, "node 0 follows nobody");
     node.deliver(CLIENT, named_write(1));
     let sends = fire(&mut node, Timer::Flush, Flow { route: Some(2.into()), ..Flow::default() });
-    node.expect("what it sends to a relay before the resend tick", to(&sends), vec![])?;
-    for (batch_bytes, should) in [(None, 1), (Some(1), 2)] {
+    node.expect("what it sends to a relay before the resend tick", receivers_and_kinds(&sends), vec![])?;
+    for (batch_bytes, expected) in [(None, 1), (Some(1), 2)] {
         let mut node = follower(cluster, &cluster.listed);
         node.deliver(CLIENT, named_write(1));
         node.deliver(CLIENT, named_write(2));
@@ -45,7 +47,7 @@ fn routes(cluster: &Cluster<'_>) -> Result<(), Broken> {
         node.expect(
             &format!("the forwards for two writes, with batches of {batch_bytes:?} bytes"),
             sends.len(),
-            should,
+            expected,
         )?;
     }
     Ok(())
@@ -64,10 +66,10 @@ fn repeats(cluster: &Cluster<'_>) -> Result<(), Broken> {
     node.flush();
     let first = node.state.gateway.writes.keys().next().copied().unwrap_or_default();
     // The read is in round 1.
-    for (due, should) in (0..).zip([vec![8, 9], vec![5, 8, 9], vec![5, 8, 9, 1], vec![5, 7, 8, 9, 1]]) {
+    for (due, expected) in (0..).zip([vec![8, 9], vec![5, 8, 9], vec![5, 8, 9, 1], vec![5, 7, 8, 9, 1]]) {
         let flow = Flow { route: Some(1.into()), requests_below: first + due, ..Flow::default() };
         let sends = fire(&mut node, Timer::Resend, flow);
-        node.expect(&format!("what it repeats if {due} requests are due"), forwarded(&sends), should)?;
+        node.expect(&format!("what it repeats if {due} requests are due"), forwarded(&sends), expected)?;
     }
     Ok(())
 }
@@ -77,20 +79,24 @@ fn proposals(cluster: &Cluster<'_>) -> Result<(), Broken> {
     for (operation, lacking) in openings(5).zip([1, 0, 0, 0, 1]) {
         let batch_bytes = Some(operation_bytes::<Audit>(&operation) + lacking);
         let is_first = node.measured.flow.replace(Flow { batch_bytes, ..Flow::default() }).is_none();
-        let is = proposes(&node.forward(&operation), &operation);
-        node.expect(&format!("whether it proposes a batch that lacks {lacking} bytes"), is, is_first || lacking == 0)?;
+        let actual = proposes(&node.forward(&operation), &operation);
+        node.expect(
+            &format!("whether it proposes a batch that lacks {lacking} bytes"),
+            actual,
+            is_first || lacking == 0,
+        )?;
     }
     for (voter, slot) in [(0, 0), (0, 1), (1, 2), (0, 3)] {
         node.deliver(voter, Message::Accepted { ballot: node.ballot(), slot });
     }
-    for (voter, should) in
+    for (voter, expected) in
         [(None, vec![(0, 2)]), (Some(1), vec![(1, 1), (0, 2)]), (Some(2), vec![(2, 1), (0, 2), (2, 2)])]
     {
         let proposals = voter.map(|voter: usize| Proposals { voter: voter.into(), from: 1, below: 3 });
         let sends = fire(&mut node, Timer::Resend, Flow { proposals, ..Flow::default() });
         let accept = |(dst, sent)| if let Message::Accept { slot, .. } = sent { Some((dst, slot)) } else { None };
-        let is = Vec::from_iter(sends.into_iter().filter_map(accept));
-        node.expect(&format!("the voters and slots of its repeats for {proposals:?}"), is, should)?;
+        let actual = Vec::from_iter(sends.into_iter().filter_map(accept));
+        node.expect(&format!("the voters and slots of its repeats for {proposals:?}"), actual, expected)?;
     }
     Ok(())
 }
@@ -101,21 +107,25 @@ fn windows(cluster: &Cluster<'_>) -> Result<(), Broken> {
     decide(&mut node, 5);
     let window = |chunks| Window { chunks, chunk_bytes: 128, ..Window::default() };
     node.measured.window = Some(window(0));
-    let is = (node.deliver(1, fetch(0, None)).len(), node.state.serving.len());
-    node.expect("its chunks and transfers with a closed window", is, (0, 0))?;
-    for (chunks, next, should) in
+    let actual = (node.deliver(1, fetch(0, None)).len(), node.state.serving.len());
+    node.expect("its chunks and transfers with a closed window", actual, (0, 0))?;
+    for (chunks, next, expected) in
         [(1, 0, vec![(3, 2)]), (2, 0, vec![(3, 2), (5, 2)]), (3, 5, vec![(5, 2), (7, 1)]), (1, 9, vec![])]
     {
         node.measured.window = Some(Window { next, ..window(chunks) });
         let extent =
             |(_, sent)| if let Message::Decided { from, entries } = sent { Some((from, entries.len())) } else { None };
         for asking in [fetch(3, None), heartbeat(1, 3)] {
-            let is = Vec::from_iter(node.deliver(1, asking).into_iter().filter_map(extent));
-            node.expect(&format!("the slots and lengths of up to {chunks} chunks from slot {next} on"), &is, &should)?;
+            let actual = Vec::from_iter(node.deliver(1, asking).into_iter().filter_map(extent));
+            node.expect(
+                &format!("the slots and lengths of up to {chunks} chunks from slot {next} on"),
+                &actual,
+                &expected,
+            )?;
         }
     }
     let both = [false, true].map(|last| (1, chunk(cluster, 3, last)));
-    for (chunks, has_half, snapshot, items, should) in [
+    for (chunks, has_half, snapshot, items, expected) in [
         (1, None, 3, 0, 0..1),
         (3, None, 3, 0, 0..2),
         (3, None, 2, 2, 0..2),
@@ -126,20 +136,20 @@ fn windows(cluster: &Cluster<'_>) -> Result<(), Broken> {
     ] {
         let window = *node.measured.window.insert(Window { snapshot, items, ..window(chunks) });
         let sends = node.deliver(1, fetch(0, has_half));
-        node.expect(&format!("its answer with {window:?}"), &sends[..], &both[should])?;
+        node.expect(&format!("its answer with {window:?}"), &sends[..], &both[expected])?;
     }
     Ok(())
 }
 
-fn patience(cluster: &Cluster<'_>) -> Result<(), Broken> {
+fn transfer_timeouts(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let replica = cluster.with(options(cluster));
     let mut node = sender(cluster, &replica);
     node.deliver(1, fetch(0, None));
     node.deliver(2, chunk(cluster, 6, false));
     for (awaits_chunk, ticks) in [(true, 0), (false, 1)] {
         fire(&mut node, Timer::Resend, Flow { awaits_chunk, ..Flow::default() });
-        let is = (node.state.stalled, node.state.serving.values().next().map(|transfer| transfer.silent));
-        node.expect("the ticks that it has counted as a receiver and as a sender", is, (ticks, Some(ticks)))?;
+        let actual = (node.state.stalled, node.state.serving.values().next().map(|transfer| transfer.silent));
+        node.expect("the ticks that it has counted as a receiver and as a sender", actual, (ticks, Some(ticks)))?;
     }
     Ok(())
 }
@@ -153,7 +163,7 @@ fn backoff(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let second = ballot(1).next(0.into()).next(0.into());
     let promise = Message::Promise { ballot: second, first: 0, votes: Vec::new() };
     let ack = Message::HeartbeatAck { ballot: second, round: 0 };
-    for (role, messages, should) in [
+    for (role, messages, expected) in [
         ("a new node", vec![], 3),
         ("a follower", vec![heartbeat(1, 0)], 6),
         ("an acceptor", vec![Message::Prepare { ballot: ballot(1) }], 12),
@@ -165,12 +175,12 @@ fn backoff(cluster: &Cluster<'_>) -> Result<(), Broken> {
         messages.into_iter().for_each(|message| drop(node.deliver(1, message)));
         backoff.on_timeout(&replica, 0.into(), &node.state);
         node.fire(Timer::Election);
-        node.expect(&format!("its next timeout as {role}"), seconds(backoff, 99), should)?;
+        node.expect(&format!("its next timeout as {role}"), seconds(backoff, 99), expected)?;
     }
     node.expect("its timeouts with caps of 40 s and 2 s", [40, 2].map(|cap| seconds(backoff, cap)), [40, 3])?;
-    [12, 6, 3, 3].into_iter().try_for_each(|should| {
+    [12, 6, 3, 3].into_iter().try_for_each(|expected| {
         backoff.on_stable();
-        node.expect("its timeout after a stable period", seconds(backoff, 99), should)
+        node.expect("its timeout after a stable period", seconds(backoff, 99), expected)
     })
 }
 
@@ -180,7 +190,7 @@ fn backoff_in_turns(cluster: &Cluster<'_>) -> Result<(), Broken> {
     for turns in lists(&[None, Some((0, false)), Some((1, false)), Some((1, true)), Some((2, false))], 4) {
         let mut node = cluster.empty(&replica, 0, "node 0 has decided nothing, and its first election timeout is 1 s");
         let mut backoff = Backoff::default();
-        let mut should = 1;
+        let mut expected = 1;
         node.fire(Timer::Election);
         for turn in turns {
             if let Some((owner, leads)) = turn {
@@ -190,17 +200,22 @@ fn backoff_in_turns(cluster: &Cluster<'_>) -> Result<(), Broken> {
                     (_, false) => node.deliver(owner, Message::Prepare { ballot }),
                     (_, true) => node.deliver(owner, Message::Heartbeat { ballot, decided: 0, round: 0 }),
                 };
-                should *= 2;
+                expected *= 2;
             }
             backoff.on_timeout(&replica, 0.into(), &node.state);
             node.fire(Timer::Election);
-            node.expect("its next timeout", backoff.timeout(Duration::from_secs(1), Duration::MAX).as_secs(), should)?;
+            node.expect(
+                "its next timeout",
+                backoff.timeout(Duration::from_secs(1), Duration::MAX).as_secs(),
+                expected,
+            )?;
         }
     }
     Ok(())
 }
 
-/// A replay needs the successor that the node has picked. Released traces have no such field.
+/// Checks that traces record the successor that the node has picked, which a replay needs. Traces
+/// of earlier releases have no such field.
 fn traced(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let node = cluster.empty(&cluster.listed, 0, "a flow is written to a trace");
     let is_written = [Successor::Unmeasured, Successor::Nobody].map(|successor| {

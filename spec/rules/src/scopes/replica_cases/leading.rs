@@ -1,6 +1,6 @@
 //! Cases of what a leader proposes and confirms, and of how the others learn the decisions.
 
-use super::{Case, Cluster, ballot, elected, heartbeat, read, to};
+use super::{Case, Cluster, ballot, elected, heartbeat, read, receivers_and_kinds};
 use crate::properties::participants::Msg;
 use crate::scopes::probe::{Broken, Sends, applied, configuration, naming, openings, operation};
 use paxos_model::replica::ballot::Ballot;
@@ -19,7 +19,7 @@ fn forward(count: usize) -> Msg {
 
 fn batches(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let base = || cluster.options();
-    for (options, count, should) in [
+    for (options, count, expected) in [
         (base(), 4, vec![2, 2]),
         (base(), 5, vec![2, 2]),
         (Options { pipeline: 2, ..base() }, 5, vec![2, 2]),
@@ -38,7 +38,7 @@ fn batches(cluster: &Cluster<'_>) -> Result<(), Broken> {
             _ => None,
         };
         let sizes: Vec<usize> = leader.flush().into_iter().filter_map(size).collect();
-        leader.expect("the sizes of its batches", sizes, should)?;
+        leader.expect("the sizes of its batches", sizes, expected)?;
     }
     Ok(())
 }
@@ -49,15 +49,19 @@ fn votes(cluster: &Cluster<'_>) -> Result<(), Broken> {
         let vote = Message::Accepted { ballot: leader.ballot(), slot: 0 };
         leader.deliver(1, forward(count));
         let sends = leader.flush();
-        leader.expect("what it sends", to(&sends), vec![(0, "Accept"), (1, "Accept"), (2, "Accept")])?;
-        leader.expect_kinds("what it sends", (1, vote.clone()), vec![])?;
+        leader.expect(
+            "what it sends",
+            receivers_and_kinds(&sends),
+            vec![(0, "Accept"), (1, "Accept"), (2, "Accept")],
+        )?;
+        leader.expect_kinds("what it sends", 1, vote.clone(), vec![])?;
         let sends = leader.fire(Timer::Resend);
         leader.expect(
             "what it sends again",
-            to(&sends),
+            receivers_and_kinds(&sends),
             [&HEARTBEATS[..], &[(0, "Accept"), (2, "Accept")]].concat(),
         )?;
-        leader.expect_kinds("what it sends", (2, vote), HEARTBEATS.into())?;
+        leader.expect_kinds("what it sends", 2, vote, HEARTBEATS.into())?;
         leader.expect("whether it has more to propose", leader.will_flush, waits)?;
         leader.flush();
         leader.deliver(1, forward(2));
@@ -81,19 +85,19 @@ fn reads(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let ack = |round| Message::HeartbeatAck { ballot, round };
     let before = leader.state.clone();
     leader.deliver(1, ack(0));
-    leader.expect("whether that is news", leader.state != before, false)?;
-    for (message, should) in [(asks(1), HEARTBEATS.into()), (asks(1), vec![]), (read(1), vec![])] {
+    leader.expect("whether that changes its state", leader.state != before, false)?;
+    for (message, expected) in [(asks(1), HEARTBEATS.into()), (asks(1), vec![]), (read(1), vec![])] {
         leader.deliver(1, message);
         let sends = leader.flush();
-        leader.expect("what it sends", to(&sends), should)?;
+        leader.expect("what it sends", receivers_and_kinds(&sends), expected)?;
     }
-    leader.expect_kinds("what it sends", (2, ack(1)), vec![(1, "ReadSlot")])?;
+    leader.expect_kinds("what it sends", 2, ack(1), vec![(1, "ReadSlot")])?;
     let sends = leader.flush();
-    leader.expect("what it sends", to(&sends), HEARTBEATS.into())?;
+    leader.expect("what it sends", receivers_and_kinds(&sends), HEARTBEATS.into())?;
     let sends = leader.deliver(2, ack(2));
     leader.expect(
         "what it sends, and whether a read waits",
-        (to(&sends), leader.will_flush),
+        (receivers_and_kinds(&sends), leader.will_flush),
         (vec![(1, "Reply")], false),
     )?;
     leader.fire(Timer::Election);
@@ -103,21 +107,25 @@ fn reads(cluster: &Cluster<'_>) -> Result<(), Broken> {
 }
 
 fn heartbeats(cluster: &Cluster<'_>) -> Result<(), Broken> {
-    for (src, decided, should) in [(3, 2, vec![(3, "Fetch")]), (3, 1, vec![]), (1, 2, vec![])] {
+    for (src, decided, expected) in [(3, 2, vec![(3, "Fetch")]), (3, 1, vec![]), (1, 2, vec![])] {
         let mut node = cluster.start(0, cluster.raised(1), "slot 0 is decided; node 3 is a learner");
         node.deliver(2, Message::Prepare { ballot: Ballot { round: 9, node: 2.into() } });
-        node.expect_kinds("its answer to a lower ballot", (src, heartbeat(src, decided)), should)?;
+        node.expect_kinds("its answer to a lower ballot", src, heartbeat(src, decided), expected)?;
     }
     let mut node = cluster.empty(&cluster.listed, 0, "a read waits for a leader");
     node.deliver(9, read(1));
     let acknowledged = (1, "HeartbeatAck");
-    for (decided, should, timers) in [
+    for (decided, expected, timers) in [
         (0, vec![acknowledged], vec![Timer::Flush, Timer::Election]),
         (1, vec![acknowledged, (1, "Fetch")], vec![Timer::Election]),
         (1, vec![acknowledged], vec![Timer::Election]),
     ] {
         let sends = node.deliver(1, heartbeat(1, decided));
-        node.expect("what it sends, and the timers that it sets", (to(&sends), &node.timers), (should, &timers))?;
+        node.expect(
+            "what it sends, and the timers that it sets",
+            (receivers_and_kinds(&sends), &node.timers),
+            (expected, &timers),
+        )?;
     }
     node.deliver(1, Message::Decided { from: 0, entries: vec![Entry::Noop] });
     let mut voter = node.clone();
@@ -126,10 +134,10 @@ fn heartbeats(cluster: &Cluster<'_>) -> Result<(), Broken> {
         voter.deliver(1, heartbeat(1, decided));
         voter.expect("the slots that it has decided, without a fetch", voter.state.durable.decided, decided)?;
     }
-    for (decided, should) in
+    for (decided, expected) in
         [(0, vec![acknowledged, (1, "Decided")]), (1, vec![acknowledged]), (2, vec![acknowledged, (1, "Fetch")])]
     {
-        node.expect_kinds("what it sends", (1, heartbeat(1, decided)), should)?;
+        node.expect_kinds("what it sends", 1, heartbeat(1, decided), expected)?;
     }
     Ok(())
 }
@@ -141,8 +149,8 @@ fn decisions(cluster: &Cluster<'_>) -> Result<(), Broken> {
         let sends = node.deliver(1, decided(from, count));
         node.expect("whether it asks for more", !sends.is_empty(), fetches)?;
     }
-    for (src, from, should) in [(1, 0, vec![(1, decided(0, 2))]), (1, 2, Sends::new()), (0, 0, Sends::new())] {
-        node.expect_sends("its answer", (src, Message::Fetch { from, arriving: None }), should)?;
+    for (src, from, expected) in [(1, 0, vec![(1, decided(0, 2))]), (1, 2, Sends::new()), (0, 0, Sends::new())] {
+        node.expect_sends("its answer", src, Message::Fetch { from, arriving: None }, expected)?;
     }
     let [other, proposed] = [1, 2].map(|count| Entry::Batch(openings(count).collect()));
     for (entry, next_is_chosen, leads) in
@@ -155,7 +163,7 @@ fn decisions(cluster: &Cluster<'_>) -> Result<(), Broken> {
             leader.deliver(src, Message::Accepted { ballot: leader.ballot(), slot: 1 });
         }
         let sends = leader.deliver(1, Message::Decided { from: 0, entries: vec![entry.clone()] });
-        let announces = to(&sends).ends_with(&HEARTBEATS);
+        let announces = receivers_and_kinds(&sends).ends_with(&HEARTBEATS);
         leader.expect(
             "whether it leads, and announces slot 1",
             (leader.leads(), announces),
@@ -167,5 +175,9 @@ fn decisions(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let mut alone = elected(cluster.start(0, applied(&settings, None, 1), "node 0 is the only member"));
     alone.forward(&operation(1, naming(1, &configuration(&[0], &[1]))));
     let sends = alone.deliver(0, Message::Accepted { ballot: alone.ballot(), slot: 1 });
-    alone.expect("what it sends, now that it leads in a new ballot", to(&sends), vec![(1, "Heartbeat")])
+    alone.expect(
+        "what it sends, now that it leads in a new ballot",
+        receivers_and_kinds(&sends),
+        vec![(1, "Heartbeat")],
+    )
 }

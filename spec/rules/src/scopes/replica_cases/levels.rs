@@ -1,4 +1,4 @@
-//! Cases of the feature level at which a cluster is founded, and of raising it.
+//! Cases of the feature level at which a cluster is bootstrapped, and of raising that level.
 
 use super::{Case, Cluster, elected};
 use crate::properties::audit::Tagged;
@@ -15,7 +15,8 @@ use std::sync::Arc;
 
 pub(super) const CASES: &[Case] = &[founders, members_asked, machine_told];
 
-/// A cluster is founded at the lowest level that a founder wants. A vote is no such wish.
+/// Checks that a cluster is bootstrapped at the lowest level that an initial member requests. An
+/// ordinary vote does not count as such a request.
 fn founders(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let mut replica = cluster.listed.clone();
     replica.level = 3;
@@ -38,17 +39,18 @@ fn founders(cluster: &Cluster<'_>) -> Result<(), Broken> {
                 };
                 Some(to.level)
             });
-            node.expect("the level at which it founds the cluster", level, Some(own.min(others)))?;
+            node.expect("the level at which it bootstraps the cluster", level, Some(own.min(others)))?;
         }
     }
-    let mut node = Probe::start(cluster.tally, &replica, 0, Executor::default(), "only another node is a founder");
+    let mut node =
+        Probe::start(cluster.tally, &replica, 0, Executor::default(), "only another node is an initial member");
     node.fire(Timer::Election);
     let sends = node.deliver(1, Message::Promise { ballot: node.ballot(), first: 0, votes: vec![mark(3)] });
     let proposes = sends.iter().any(|(_, sent)| matches!(sent, Message::Accept { slot: 0, .. }));
     node.expect("whether it leads without waiting for the third voter", proposes, true)
 }
 
-/// The mark of a founder that wants `level`.
+/// Returns the bootstrap mark of an initial member that requests `level`.
 fn mark(level: u32) -> Vote<Tagged> {
     let opens = (2..level).map(|_| Operation::Open { node: 0.into(), incarnation: 0 });
     Vote {
@@ -58,7 +60,8 @@ fn mark(level: u32) -> Vote<Tagged> {
     }
 }
 
-/// At level 0 the leader's file has the members, whatever the file of the asking node says.
+/// Checks that at level 0 the leader takes the members from its own configuration file, and not
+/// from the request to raise the level.
 fn members_asked(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let plain = cluster.with_sessions(1);
     let mut leader =
@@ -69,7 +72,8 @@ fn members_asked(cluster: &Cluster<'_>) -> Result<(), Broken> {
     leader.expect("the nodes that it asks for their levels", asked, [1, 2, 3].into())
 }
 
-/// The store ignores level 1, but a user's machine may not.
+/// Checks that the state machine is notified of each raise. The store ignores level 1, but a user's
+/// machine may not.
 fn machine_told(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let node = cluster.start(0, Executor::default(), "raises to the levels 1, 1, 3 and 2 are applied");
     let raise = |(sequence, level): (u64, u32)| {
@@ -81,12 +85,12 @@ fn machine_told(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let entry = Entry::Batch([open].into_iter().chain((1..).zip([1, 1, 3, 2]).map(raise)).collect());
     let mut executor = Executor::<LevelsTold>::default();
     executor.apply(0, &entry, cluster.settings.latest());
-    node.expect("whether a machine that does not say needs credit", LevelsTold::adds_data(&String::new()), false)?;
-    node.expect("the levels of which its machine is told", executor.machine.levels, vec![1, 2])?;
+    node.expect("whether a command needs credit by default", LevelsTold::adds_data(&String::new()), false)?;
+    node.expect("the levels of which its machine is notified", executor.machine.levels, vec![1, 2])?;
     node.expect("the cluster IDs with which it is seeded", executor.machine.seeds, vec![7])
 }
 
-/// A machine that only notes each raise.
+/// A state machine that only records each raise and each seed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct LevelsTold {
     levels: Vec<u32>,

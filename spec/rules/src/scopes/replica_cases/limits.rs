@@ -35,7 +35,7 @@ fn chunk(sends: &Sends) -> Option<usize> {
 
 fn highest_numbers(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let node = cluster.start(0, cluster.raised(1), "slot 0 has raised the level");
-    for (number, should) in [((1 << 62) - 1, true), (1 << 62, false)] {
+    for (number, expected) in [((1 << 62) - 1, true), (1 << 62, false)] {
         let high = Ballot { round: number, node: 1.into() };
         for message in [
             Message::Prepare { ballot: high },
@@ -44,7 +44,7 @@ fn highest_numbers(cluster: &Cluster<'_>) -> Result<(), Broken> {
         ] {
             let mut after = node.clone();
             let sends = after.deliver(1, message);
-            after.expect("whether it heeds the message", !sends.is_empty() || after.state != node.state, should)?;
+            after.expect("whether it handles the message", !sends.is_empty() || after.state != node.state, expected)?;
         }
     }
     let mut node = node;

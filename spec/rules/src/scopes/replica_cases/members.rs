@@ -1,4 +1,4 @@
-//! Cases of members that change, and of nodes that join.
+//! Cases of membership changes, and of nodes that join.
 
 use super::{COMPLETE, Case, Cluster, ballot, elected, fetches, has};
 use crate::scopes::probe::{Broken, Probe, configuration, naming, openings, operation, proposes};
@@ -10,7 +10,7 @@ use std::sync::Arc;
 pub(super) const CASES: &[Case] = &[non_voters, candidates, leaders, strangers, joiners];
 
 fn non_voters(cluster: &Cluster<'_>) -> Result<(), Broken> {
-    for (node, snapshot, has_promised, tells) in [
+    for (node, snapshot, has_promised, reports_promise) in [
         (0, cluster.changed(&[1, 2], &[0], COMPLETE), true, true),
         (0, cluster.changed(&[1, 2], &[0], COMPLETE), false, false),
         (0, cluster.changed(&[1, 2], &[], COMPLETE), true, false),
@@ -21,7 +21,7 @@ fn non_voters(cluster: &Cluster<'_>) -> Result<(), Broken> {
             Arc::make_mut(&mut node.state.durable).promised = ballot(1);
         }
         let sends = node.fire(Timer::Election);
-        node.expect("whether it tells its promise", !sends.is_empty(), tells)?;
+        node.expect("whether it reports its promise", !sends.is_empty(), reports_promise)?;
     }
     for (number, slots, follows) in [(3, 1, false), (3, 1, true), (3, 0, false), (0, 1, false)] {
         let mut node = cluster.start(number, cluster.raised(slots), "node 3 is a learner; slot 0 raises the level");
@@ -46,13 +46,13 @@ fn candidates(cluster: &Cluster<'_>) -> Result<(), Broken> {
         node.deliver(1, Message::Part { slot, after: None, pieces, last: true });
         node
     };
-    for (node, should) in [
+    for (node, expected) in [
         (learns(cluster.raised(COMPLETE)), (true, false)),
         (learns(cluster.changed(&[0, 1], &[], COMPLETE)), (true, true)),
         (learns(cluster.changed(&[1, 2], &[0], COMPLETE)), (false, false)),
     ] {
-        let is = (matches!(node.state.role, Role::Preparing(_)), node.ballot() > candidate.ballot());
-        node.expect("whether it is a candidate, and has a new ballot", is, should)?;
+        let actual = (matches!(node.state.role, Role::Preparing(_)), node.ballot() > candidate.ballot());
+        node.expect("whether it is a candidate, and has a new ballot", actual, expected)?;
     }
     // A leader that learns of the change has begun its new ballot already.
     let mut leader = elected(cluster.start(0, cluster.raised(1), "slot 0 has raised the level"));
@@ -79,11 +79,11 @@ fn leaders(cluster: &Cluster<'_>) -> Result<(), Broken> {
 
     let mut leader = elected(cluster.start(0, cluster.changed(&[1, 2], &[0, 3], 2), "slot 1 has demoted node 0"));
     leader.deliver(3, Message::KnownLevel { ballot: leader.ballot(), level: 1, decided: None });
-    for (voters, should) in [([1, 2, 0], true), ([1, 2, 3], false)] {
+    for (voters, expected) in [([1, 2, 0], true), ([1, 2, 3], false)] {
         let mut leader = leader.clone();
         let change = operation(2, naming(2, &configuration(&voters, &[])));
         let sends = leader.forward(&change);
-        leader.expect("whether it promotes a node that has reported no slot", proposes(&sends, &change), should)?;
+        leader.expect("whether it promotes a node that has reported no slot", proposes(&sends, &change), expected)?;
     }
     // A learner of a lower level cannot apply the log, however near it is.
     for level in [0, 1] {
@@ -103,7 +103,7 @@ fn strangers(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let node = cluster.start(0, plain.clone(), "the cluster is at level 0, and its file does not list node 4");
     let raise = Entry::Batch([operation(1, Act::RaiseLevel(cluster.settings.clone().into()))].into());
     let part = |pieces| Message::Part { slot: 5, after: None, pieces, last: true };
-    for (message, should) in [
+    for (message, expected) in [
         (Message::Decided { from: 1, entries: vec![Entry::Noop, raise] }, true),
         (Message::Decided { from: 1, entries: vec![Entry::Noop] }, false),
         (part(cluster.raised(5).pieces(None).collect()), true),
@@ -113,7 +113,7 @@ fn strangers(cluster: &Cluster<'_>) -> Result<(), Broken> {
     ] {
         let mut after = node.clone();
         let sends = after.deliver(STRANGER, message);
-        after.expect("whether it heeds the message", !sends.is_empty() || after.state != node.state, should)?;
+        after.expect("whether it handles the message", !sends.is_empty() || after.state != node.state, expected)?;
     }
     for (src, follows) in [(STRANGER, false), (STRANGER, true), (2, false)] {
         let mut node = node.clone();

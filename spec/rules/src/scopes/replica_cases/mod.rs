@@ -1,7 +1,7 @@
-//! Checks single steps of the replica whose rules no other scope tells from a mutant, with one case
-//! on each side of each condition. `spec/mutation/run` finds such rules.
+//! Checks single steps of the replica, with one case on each side of each condition. The cases
+//! cover the rules whose mutants no other scope refutes. `spec/mutation/run` finds such rules.
 //!
-//! Many of them only save time or messages, so that no guarantee depends on them. The cases say
+//! Many of these rules only save time or messages, so no guarantee depends on them. The cases state
 //! what each rule is meant to do. They do not show that the rule is right.
 
 mod elections;
@@ -33,7 +33,7 @@ use paxos_model::replica::{Mode, Options, Replica, Timer};
 
 pub(super) const SCOPE: Alone = Alone {
     name: "replica-cases",
-    description: "Rules of the replica that no other scope tells from a mutant act as their cases say.",
+    description: "Rules of the replica whose mutants no other scope refutes give the expected results.",
     bounds: "1 replica; fixed cases of single steps, on both sides of each condition",
     default: true,
     property: "steps-as-specified",
@@ -49,8 +49,9 @@ type Case = fn(&Cluster<'_>) -> Result<(), Broken>;
 /// The replicas of a cluster whose file has the voters 0 to 2 and the learner 3.
 struct Cluster<'a> {
     tally: &'a Tally,
+    /// A replica that the configuration file lists.
     listed: Replica<Audit>,
-    /// A replica without a file.
+    /// A replica that joins the cluster, and so has no configuration file.
     joining: Replica<Audit>,
     settings: Settings,
 }
@@ -88,23 +89,23 @@ impl Cluster<'_> {
         applied(&self.settings, None, slots)
     }
 
-    /// The same, if slot 1 changes the members.
+    /// Like [`Self::raised`], but slot 1 changes the membership to `voters` and `learners`.
     fn changed(&self, voters: &[usize], learners: &[usize], slots: Slot) -> Executor<Audit> {
         applied(&self.settings, Some(naming(1, &configuration(voters, learners))), slots)
     }
 }
 
 impl Probe<'_> {
-    /// Delivers a message, and fails unless the replica sends just these.
-    fn expect_sends(&mut self, what: &str, (src, msg): (usize, Msg), should: Sends) -> Result<(), Broken> {
+    /// Delivers a message, and fails unless the replica sends exactly the `expected` messages.
+    fn expect_sends(&mut self, what: &str, src: usize, msg: Msg, expected: Sends) -> Result<(), Broken> {
         let sends = self.deliver(src, msg);
-        self.expect(what, sends, should)
+        self.expect(what, sends, expected)
     }
 
-    /// The same for the receivers and kinds of the messages.
-    fn expect_kinds(&mut self, what: &str, (src, msg): (usize, Msg), should: Vec<(usize, &str)>) -> Result<(), Broken> {
+    /// Like [`Self::expect_sends`], but compares only the receivers and kinds of the messages.
+    fn expect_kinds(&mut self, what: &str, src: usize, msg: Msg, expected: Vec<(usize, &str)>) -> Result<(), Broken> {
         let sends = self.deliver(src, msg);
-        self.expect(what, to(&sends), should)
+        self.expect(what, receivers_and_kinds(&sends), expected)
     }
 }
 
@@ -123,7 +124,7 @@ fn has(sends: &Sends, is_kind: impl Fn(&Msg) -> bool) -> bool {
 }
 
 /// The receiver and the kind of each message.
-fn to(sends: &Sends) -> Vec<(usize, &'static str)> {
+fn receivers_and_kinds(sends: &Sends) -> Vec<(usize, &'static str)> {
     sends.iter().map(|(dst, message)| (*dst, message.properties().name)).collect()
 }
 

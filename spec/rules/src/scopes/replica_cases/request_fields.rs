@@ -1,4 +1,5 @@
-//! Cases of requests that differ in a field which has one value in each search.
+//! Cases of requests that differ in a single field. The exhaustive searches give each of these
+//! fields only one value.
 
 use super::{Case, Cluster, elected};
 use crate::properties::audit::Tagged;
@@ -57,7 +58,7 @@ fn reads(cluster: &Cluster<'_>) -> Result<(), Broken> {
     node.expect("its answers", sends, [(2, Refusal::Busy), (1, Refusal::Deadline)].map(refused).into())
 }
 
-/// The names of the two sessions differ only in their position.
+/// The IDs of the two sessions differ only in their position.
 fn sessions(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let mut node = cluster.start(0, cluster.raised(1), "clients open two sessions in slot 1");
     let decided = |from, all: Vec<_>| Message::Decided { from, entries: vec![Entry::Batch(all.into())] };

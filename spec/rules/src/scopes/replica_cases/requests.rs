@@ -1,6 +1,6 @@
-//! Cases of the requests of a node's clients, and of their way to the leader.
+//! Cases of how a node handles its clients' requests and forwards them to the leader.
 
-use super::{Case, Cluster, elected, heartbeat, read, to};
+use super::{Case, Cluster, elected, heartbeat, read, receivers_and_kinds};
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::participants::Msg;
 use crate::scopes::cluster::current_replica;
@@ -35,18 +35,19 @@ fn opening(incarnation: u64) -> Entry<Tagged> {
     Entry::Batch([Operation::Open { node: 0.into(), incarnation }].into())
 }
 
-/// What node 1 is asked for: each operation by its number, and 0 for the opening of a session.
+/// Returns the numbers of the operations and reads that are forwarded to node 1. The opening of a
+/// session is listed as 0.
 pub(super) fn forwarded(sends: &Sends) -> Vec<u64> {
     let number = |operation: &Operation<Tagged>| match operation {
         Operation::InSession { id, .. } => id.sequence,
         Operation::Open { .. } => 0,
     };
-    let of = |(dst, sent): &(usize, Msg)| match sent {
+    let numbers_in = |(dst, sent): &(usize, Msg)| match sent {
         Message::Forward { operations, relayed: false } if *dst == 1 => operations.iter().map(number).collect(),
         Message::ReadIndex { read, .. } if *dst == 1 => vec![read.number],
         _ => Vec::new(),
     };
-    sends.iter().flat_map(of).collect()
+    sends.iter().flat_map(numbers_in).collect()
 }
 
 /// The numbers of the requests that are answered.
@@ -92,10 +93,10 @@ fn writes(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let sends = given_up.fire(Timer::Resend);
     given_up.expect("what it forwards again", forwarded(&sends), vec![0, 8])?;
 
-    for (from, incarnation, should) in [(0, 0, vec![]), (1, 1, vec![1])] {
+    for (from, incarnation, expected) in [(0, 0, vec![]), (1, 1, vec![1])] {
         node.deliver(1, Message::Decided { from, entries: vec![opening(incarnation)] });
         let sends = node.flush();
-        node.expect("what it forwards", forwarded(&sends), should)?;
+        node.expect("what it forwards", forwarded(&sends), expected)?;
     }
     node.expect("whether a request waits", has_waiting(&node), false)?;
     node.deliver(1, Message::Decided { from: 2, entries: vec![opening(1)] });
@@ -107,9 +108,9 @@ fn writes(cluster: &Cluster<'_>) -> Result<(), Broken> {
 
     let replica = cluster.with(Options { requests_max: 2, ..cluster.options() });
     let mut node = follower(cluster, &replica);
-    for (request, should) in [(read(1), vec![]), (write(2), vec![]), (read(3), vec![3]), (write(4), vec![4])] {
+    for (request, expected) in [(read(1), vec![]), (write(2), vec![]), (read(3), vec![3]), (write(4), vec![4])] {
         let sends = node.deliver(CLIENT, request);
-        node.expect("the requests that it refuses, if 2 may wait", answered(&sends), should)?;
+        node.expect("the requests that it refuses, if 2 may wait", answered(&sends), expected)?;
     }
 
     let mut leader = elected(cluster.start(0, cluster.raised(1), "slot 0 has opened a session, and used it"));
@@ -137,7 +138,7 @@ fn reads(cluster: &Cluster<'_>) -> Result<(), Broken> {
     node.deliver(CLIENT, read(3));
     let index =
         |incarnation, number, slot| Message::ReadSlot { read: ReadId { origin: 0.into(), incarnation, number }, slot };
-    for (message, should) in [
+    for (message, expected) in [
         (index(0, 1, 0), vec![]),
         (index(1, 1, 2), vec![]),
         (index(1, 1, 1), vec![]),
@@ -150,7 +151,7 @@ fn reads(cluster: &Cluster<'_>) -> Result<(), Broken> {
         ),
     ] {
         let sends = node.deliver(1, message);
-        node.expect("the reads that it answers", answered(&sends), should)?;
+        node.expect("the reads that it answers", answered(&sends), expected)?;
     }
     Ok(())
 }
@@ -160,18 +161,22 @@ fn resends(cluster: &Cluster<'_>) -> Result<(), Broken> {
     node.deliver(4, heartbeat(4, 1));
     let before = node.state.clone();
     let sends = node.fire(Timer::Resend);
-    node.expect("what it sends, and whether it changes", (to(&sends), node.state != before), (vec![], false))?;
+    node.expect(
+        "what it sends, and whether it changes",
+        (receivers_and_kinds(&sends), node.state != before),
+        (vec![], false),
+    )?;
     node.deliver(CLIENT, read(1));
     node.deliver(CLIENT, read(2));
     node.flush();
     let sends = node.fire(Timer::Resend);
     let asked = (1..=4).flat_map(|peer| [(peer, "ReadIndex"), (peer, "Fetch")]);
-    node.expect("what it sends", to(&sends), asked.collect())?;
+    node.expect("what it sends", receivers_and_kinds(&sends), asked.collect())?;
 
     let options = Options { bytes_max: 64, ..cluster.options() };
     let small = cluster.with(options.clone());
     let alone = current_replica(configuration(&[0], &[]), options);
-    for (replica, leads, should) in
+    for (replica, leads, expected) in
         [(&small, false, 1), (&small, true, 2), (&alone, true, 2), (&cluster.joining, false, 0)]
     {
         let node = cluster.empty(replica, 0, "a message takes one operation; the node has two, no or unknown peers");
@@ -182,9 +187,9 @@ fn resends(cluster: &Cluster<'_>) -> Result<(), Broken> {
         let refuses = |(_, sent): &(usize, Msg)| {
             matches!(sent, Message::Reply { outcome: Outcome::Refused(Refusal::Deadline), .. })
         };
-        let handed_on =
+        let forwarded_count =
             [1, 2].into_iter().filter(|number| !node.fire(Timer::Deadline(*number)).iter().any(refuses)).count();
-        node.expect("the writes that it has handed on", handed_on, should)?;
+        node.expect("the writes that it has forwarded", forwarded_count, expected)?;
     }
     Ok(())
 }
@@ -196,8 +201,8 @@ fn relays(cluster: &Cluster<'_>) -> Result<(), Broken> {
     ];
     let mut node = follower(cluster, &cluster.listed);
     for message in kinds {
-        for (src, relayed, should) in [(2, false, vec![(1, message(true))]), (2, true, vec![]), (1, false, vec![])] {
-            node.expect_sends("what it relays", (src, message(relayed)), should)?;
+        for (src, relayed, expected) in [(2, false, vec![(1, message(true))]), (2, true, vec![]), (1, false, vec![])] {
+            node.expect_sends("what it relays", src, message(relayed), expected)?;
         }
     }
     Ok(())
@@ -205,13 +210,13 @@ fn relays(cluster: &Cluster<'_>) -> Result<(), Broken> {
 
 /// A new store skips all numbers that the store before it may have used.
 fn incarnations(cluster: &Cluster<'_>) -> Result<(), Broken> {
-    for (stored, should) in [(7, 8), (6, 8 + (1 << 32))] {
+    for (stored, expected) in [(7, 8), (6, 8 + (1 << 32))] {
         let mut snapshot = Executor::default();
         snapshot.apply(0, &opening(7), cluster.settings.latest());
         let mut node = cluster.start(0, snapshot, "incarnation 7 has a session, and the store has counted to 7 or 6");
         Arc::make_mut(&mut node.state.durable).incarnation = stored;
         node.deliver(CLIENT, write(1));
-        node.expect("its incarnation", node.state.durable.incarnation, should)?;
+        node.expect("its incarnation", node.state.durable.incarnation, expected)?;
     }
     Ok(())
 }
@@ -240,8 +245,8 @@ fn own_sessions(cluster: &Cluster<'_>) -> Result<(), Broken> {
     beside.deliver(CLIENT, write(4));
     let sends = beside.flush();
     let operations = [own(3, 2)].into();
-    let should = vec![(1, Message::Forward { operations, relayed: false })];
-    beside.expect("what it forwards, while a client names its session", sends, should)?;
+    let expected = vec![(1, Message::Forward { operations, relayed: false })];
+    beside.expect("what it forwards, while a client names its session", sends, expected)?;
 
     for request in [read(3), write(3)] {
         let mut node = node.clone();
@@ -259,7 +264,8 @@ fn own_sessions(cluster: &Cluster<'_>) -> Result<(), Broken> {
     Ok(())
 }
 
-/// A snapshot ends only the writes that were handed on in a session of the node that it lacks.
+/// Checks which writes get an unknown outcome when a snapshot is installed: only those that were
+/// forwarded in a session of the node that the snapshot lacks.
 fn passed_over(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let installs = |node: &mut Probe<'_>, first: Entry<Tagged>| {
         let mut snapshot = Executor::<Audit>::default();
@@ -280,10 +286,10 @@ fn passed_over(cluster: &Cluster<'_>) -> Result<(), Broken> {
     // This write gets its number, but only the oldest one fits into the message.
     node.deliver(CLIENT, write(3));
     node.fire(Timer::Resend);
-    for (first, should) in [(opening(1), vec![]), (Entry::Noop, vec![1])] {
+    for (first, expected) in [(opening(1), vec![]), (Entry::Noop, vec![1])] {
         let mut node = node.clone();
         let sends = installs(&mut node, first);
-        node.expect("the writes whose outcome it cannot know", answered(&sends), should)?;
+        node.expect("the writes whose outcome it cannot know", answered(&sends), expected)?;
     }
     Ok(())
 }

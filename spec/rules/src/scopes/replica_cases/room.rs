@@ -1,4 +1,5 @@
-//! Credits, reports and what a leader proposes on them, on both sides of each bound.
+//! Cases of the accounting of free disk space and memory: the credit that voters report, and what a
+//! leader proposes within that credit. Each limit is checked from both sides.
 
 mod generated;
 
@@ -27,12 +28,17 @@ use std::borrow::Cow;
 use std::fmt::Debug;
 use std::sync::Arc;
 
+/// Counts the cases, and compares their results with the expected ones.
 struct Cases<'a>(&'a Tally);
 
 impl Cases<'_> {
-    fn expect<T: PartialEq + Debug>(&self, what: &str, is: T, should: T) -> Result<(), Broken> {
+    fn expect<T: PartialEq + Debug>(&self, what: &str, actual: T, expected: T) -> Result<(), Broken> {
         self.0.situation();
-        if is == should { Ok(()) } else { Err((vec![what.into()], format!("{what}: {is:?}, and not {should:?}"))) }
+        if actual == expected {
+            Ok(())
+        } else {
+            Err((vec![what.into()], format!("{what}: {actual:?}, and not {expected:?}")))
+        }
     }
 }
 
@@ -51,7 +57,7 @@ fn value() -> Entry<Command> {
     Entry::Batch([write(1, "v")].into())
 }
 
-/// The size of a value.
+/// Returns the size in bytes of the entry that [`value`] returns.
 fn one() -> u64 {
     entry_bytes::<Kv>(&value()) as u64
 }
@@ -68,6 +74,23 @@ fn report(from: Slot, bytes: u64) -> Report {
     Report { credit: Credit { from, bytes }, free: bytes, free_at_quorum: bytes + 1 }
 }
 
+/// What a step does, besides changing the state in memory.
+#[derive(Debug, PartialEq)]
+struct Reaction {
+    saves: bool,
+    sends: bool,
+}
+
+/// The operations that a leader holds after a flush.
+#[derive(Debug, Default, PartialEq)]
+struct Backlog {
+    /// The number of operations in each proposal.
+    batches: Vec<usize>,
+    queued: usize,
+    /// The leader's own count of proposed and queued operations.
+    known: usize,
+}
+
 /// Node 0 of three.
 struct Node {
     replica: Replica<Kv>,
@@ -75,7 +98,7 @@ struct Node {
 }
 
 impl Node {
-    fn of(stored: Durable<Kv>) -> Node {
+    fn start(stored: Durable<Kv>) -> Node {
         let bytes_max = 3 * one() as usize;
         let options = Options {
             pre_vote: false,
@@ -91,7 +114,7 @@ impl Node {
     }
 
     fn leading(stored: Durable<Kv>) -> Node {
-        let mut node = Node::of(stored);
+        let mut node = Node::start(stored);
         node.fire(Timer::Election, Measurements::default());
         let ballot = node.state.durable.promised;
         let first = node.state.durable.decided;
@@ -106,11 +129,11 @@ impl Node {
     }
 
     /// Delivers a message, and returns whether the step saves, and whether it sends.
-    fn reacts(&mut self, src: usize, message: MessageOf<Kv>) -> (bool, bool) {
+    fn reacts(&mut self, src: usize, message: MessageOf<Kv>) -> Reaction {
         let input = Input::Deliver { src: src.into(), msg: message };
         let stepped = cluster::step(&self.replica, 0.into(), Cow::Owned(self.state.clone()), input);
         self.state = stepped.state.into_owned();
-        (stepped.saved.is_some(), !stepped.sends.is_empty())
+        Reaction { saves: stepped.saved.is_some(), sends: !stepped.sends.is_empty() }
     }
 
     /// Returns whether the step saves.
@@ -121,19 +144,18 @@ impl Node {
         stepped.saved.is_some()
     }
 
-    /// Queues a write for each of `vals`, and flushes with `credit`. Returns the number of
-    /// operations in each proposal, in the queue, and in both together as the leader knows them.
-    fn flush(&mut self, vals: &[&str], credit: u64) -> (Vec<usize>, usize, usize) {
-        let Role::Leading(leader) = &self.state.role else { return Default::default() };
+    /// Queues a write for each of `vals`, and flushes with `credit`.
+    fn flush(&mut self, vals: &[&str], credit: u64) -> Backlog {
+        let Role::Leading(leader) = &self.state.role else { return Backlog::default() };
         let operations = (10 + leader.known.len() as u64..).zip(vals).map(|(number, val)| write(number, val)).collect();
         self.deliver(1, Message::Forward { operations, relayed: false });
         self.fire(Timer::Flush, Measurements { credit: Some(credit), ..Measurements::default() });
-        let Role::Leading(leader) = &self.state.role else { return Default::default() };
-        (
-            leader.proposals.values().map(|it| it.entry.operations().len()).collect(),
-            leader.queue.len(),
-            leader.known.len(),
-        )
+        let Role::Leading(leader) = &self.state.role else { return Backlog::default() };
+        Backlog {
+            batches: leader.proposals.values().map(|it| it.entry.operations().len()).collect(),
+            queued: leader.queue.len(),
+            known: leader.known.len(),
+        }
     }
 }
 
@@ -157,8 +179,8 @@ fn grants(c: &Cases<'_>) -> Result<(), Broken> {
         [covers(one(), 2), covers(9 * one(), 1)],
         [true, false],
     )?;
-    let room = |held| Room { held, held_max: 5 * one(), free: held + 7, ..Room::default() };
-    let started = Grant::at_start(&stored(0, 2), room(one()));
+    let space = |held| Room { held, held_max: 5 * one(), free: held + 7, ..Room::default() };
+    let started = Grant::at_start(&stored(0, 2), space(one()));
     let granted = Report { credit: Credit { from: 2, bytes: one() }, free: one() + 7, free_at_quorum: 0 };
     c.expect("the grant at a start", (started.report, started.owed), (granted, Credit { from: 2, bytes: 5 * one() }))?;
     let earlier = Ballot { round: 1, ..Ballot::default() };
@@ -167,7 +189,7 @@ fn grants(c: &Cases<'_>) -> Result<(), Broken> {
     let before = Durable { decided: 2, accepted, ..stored(0, 5) };
     let owed = |stored: Durable<Kv>, held| {
         let mut grant = started;
-        grant.renew(&before, &Durable { promised, ..stored }, room(held));
+        grant.renew(&before, &Durable { promised, ..stored }, space(held));
         (grant.owed.bytes, grant.owed.from, grant.report.credit)
     };
     for (what, stored, held, left) in [
@@ -197,14 +219,14 @@ fn grants(c: &Cases<'_>) -> Result<(), Broken> {
 }
 
 fn reports(c: &Cases<'_>) -> Result<(), Broken> {
-    let of = |all: &[Report]| {
+    let collect = |all: &[Report]| {
         let mut reports = Reports::default();
         (0..).zip(all).for_each(|(node, report)| reports.note(Id::from(node), *report));
         reports
     };
     let mut leader = Node::leading(stored(0, 9));
     let horizon = leader.state.executor.horizon(&leader.replica.options);
-    let credit = |node: &Node, all: &[Report]| of(all).credit(&node.replica, &node.state);
+    let credit = |node: &Node, all: &[Report]| collect(all).credit(&node.replica, &node.state);
     let ample = report(9, 99 * one());
     let most = 50 * one();
     c.expect("the credit of a majority", credit(&leader, &[report(9, 1), ample, report(9, 5)]), Some(5))?;
@@ -217,10 +239,10 @@ fn reports(c: &Cases<'_>) -> Result<(), Broken> {
         credit(&Node::leading(stored(8, 9)), &[ample, report(7, most)]),
         Some(0),
     )?;
-    c.expect("the credit at a follower", credit(&Node::of(stored(0, 9)), &[ample, ample]), None)?;
+    c.expect("the credit at a follower", credit(&Node::start(stored(0, 9)), &[ample, ample]), None)?;
     leader.flush(&["v"], one());
     c.expect("a credit less a proposal", credit(&leader, &[ample, report(8, most)]), Some(most - 2 * one()))?;
-    let mut reports = of(&[ample, report(9, most)]);
+    let mut reports = collect(&[ample, report(9, most)]);
     reports.credit(&leader.replica, &leader.state);
     reports.note_proposals(&leader.state);
     let mut later = Node::leading(stored(10, 10));
@@ -235,7 +257,7 @@ fn reports(c: &Cases<'_>) -> Result<(), Broken> {
         truncated,
         [Some(most - one()), Some(0)],
     )?;
-    let mut reports = of(&[report(9, 8), report(9, 0), report(9, 5)]);
+    let mut reports = collect(&[report(9, 8), report(9, 0), report(9, 5)]);
     let free = [[0, 1].as_slice(), &[0], &[]].map(|heard| {
         reports.age();
         let free = reports.free(&leader.replica, &leader.state);
@@ -243,17 +265,18 @@ fn reports(c: &Cases<'_>) -> Result<(), Broken> {
         free
     });
     c.expect("the space of a quorum, as nodes fall silent", free, [5, 0, u64::MAX])?;
-    let mut follower = Node::of(stored(0, 9));
-    let alone = of(&[ample, report(9, 4)]).free(&follower.replica, &follower.state);
+    let mut follower = Node::start(stored(0, 9));
+    let alone = collect(&[ample, report(9, 4)]).free(&follower.replica, &follower.state);
     follower.deliver(1, Message::Heartbeat { ballot: Ballot { round: 1, node: 1.into() }, decided: 9, round: 0 });
-    let led = of(&[ample, report(9, 4)]).free(&follower.replica, &follower.state);
+    let led = collect(&[ample, report(9, 4)]).free(&follower.replica, &follower.state);
     c.expect("the space that a follower knows of", [alone, led], [u64::MAX, 5])
 }
 
-/// A node learns of a write, crashes, and starts again alone. The empty key holds the users.
+/// Checks what a node keeps that learns of a write, crashes, and restarts alone. The empty key
+/// holds the users.
 fn restarts(c: &Cases<'_>) -> Result<(), Broken> {
     let kept = [("", Mode::CURRENT), ("k", Mode::CURRENT), ("", Mode::V0_3)].map(|(key, mode)| {
-        let Node { replica, state } = Node::of(Durable::default());
+        let Node { replica, state } = Node::start(Durable::default());
         let replica = replica.in_mode(mode);
         let mut put = write_to(key, 1, "v");
         if let Operation::InSession { by_node, .. } = &mut put {
@@ -269,23 +292,56 @@ fn restarts(c: &Cases<'_>) -> Result<(), Broken> {
 
 fn proposals(c: &Cases<'_>) -> Result<(), Broken> {
     let flush = |vals: &[&str], credit| Node::leading(stored(0, 2)).flush(vals, credit);
-    c.expect("values within the credit", flush(&["v"; 3], 3 * one()), (vec![3], 0, 3))?;
-    c.expect("values beyond the credit", flush(&["v"; 3], 3 * one() - 1), (vec![2], 1, 3))?;
-    c.expect("a second batch uses the rest", flush(&["v"; 6], 4 * one()), (vec![3, 1], 2, 6))?;
-    c.expect("one value above the size of a batch", flush(&[&"v".repeat(999)], 3 * one()), (vec![0], 1, 1))?;
-    c.expect("a delete needs no credit", flush(&["", "v"], 0), (vec![1], 1, 2))?;
-    c.expect("a delete behind a value counts", flush(&["v", ""], one()), (vec![1, 1], 0, 2))?;
-    c.expect("a value without credit asks for some", flush(&["v", ""], one() - 1), (vec![0], 2, 2))?;
+    c.expect(
+        "values within the credit",
+        flush(&["v"; 3], 3 * one()),
+        Backlog { batches: vec![3], queued: 0, known: 3 },
+    )?;
+    c.expect(
+        "values beyond the credit",
+        flush(&["v"; 3], 3 * one() - 1),
+        Backlog { batches: vec![2], queued: 1, known: 3 },
+    )?;
+    c.expect(
+        "a second batch uses the rest",
+        flush(&["v"; 6], 4 * one()),
+        Backlog { batches: vec![3, 1], queued: 2, known: 6 },
+    )?;
+    c.expect(
+        "one value above the size of a batch",
+        flush(&[&"v".repeat(999)], 3 * one()),
+        Backlog { batches: vec![0], queued: 1, known: 1 },
+    )?;
+    c.expect("a delete needs no credit", flush(&["", "v"], 0), Backlog { batches: vec![1], queued: 1, known: 2 })?;
+    c.expect(
+        "a delete behind a value counts",
+        flush(&["v", ""], one()),
+        Backlog { batches: vec![1, 1], queued: 0, known: 2 },
+    )?;
+    c.expect(
+        "a value without credit asks for some",
+        flush(&["v", ""], one() - 1),
+        Backlog { batches: vec![0], queued: 2, known: 2 },
+    )?;
     let asked = Durable { log: stored(0, 2).log.update(1, Entry::Noop), ..stored(0, 2) };
-    c.expect("then it is dropped", Node::leading(asked).flush(&["v", "", "v"], 0), (vec![0], 1, 1))?;
-    c.expect("also if the log ends in a snapshot", Node::leading(stored(2, 2)).flush(&["v", ""], 0), (vec![0], 1, 1))?;
-    let mut replica = Node::of(stored(0, 2)).replica;
+    c.expect(
+        "a value that still lacks credit after a no-op is dropped",
+        Node::leading(asked).flush(&["v", "", "v"], 0),
+        Backlog { batches: vec![0], queued: 1, known: 1 },
+    )?;
+    c.expect(
+        "it is also dropped if the log ends in a snapshot",
+        Node::leading(stored(2, 2)).flush(&["v", ""], 0),
+        Backlog { batches: vec![0], queued: 1, known: 1 },
+    )?;
+    let mut replica = Node::start(stored(0, 2)).replica;
     replica.measure(Measurements { credit: Some(1), ..Measurements::default() });
-    c.expect("the credit that a judge sees", replica.measured().credit, Some(1))?;
+    c.expect("the credit that the checker sees", replica.measured().credit, Some(1))?;
     let saves = [(false, false), (true, false), (true, true)].map(|(saves_decisions, is_full)| {
-        Node::of(stored(0, 2)).fire(Timer::Resend, Measurements { saves_decisions, is_full, ..Measurements::default() })
+        Node::start(stored(0, 2))
+            .fire(Timer::Resend, Measurements { saves_decisions, is_full, ..Measurements::default() })
     });
-    c.expect("a voter saves on a tick only if it is told to, and is not full", saves, [false, true, false])?;
+    c.expect("a voter saves on a tick only if its measurements say so, and is not full", saves, [false, true, false])?;
     let arriving = |applied: Slot| {
         let executor = Executor { applied, ..Executor::default() };
         Durable { arriving: Some(Arriving { executor, after: None }), ..stored(0, 2) }
@@ -296,13 +352,13 @@ fn proposals(c: &Cases<'_>) -> Result<(), Broken> {
     c.expect("the stored part of a snapshot, and one of another", skips, [false, true])
 }
 
-/// What bounds the memory of a promise, and frees that of the log.
+/// Checks the limits on the size of a promise, and the rules that free the memory of the log.
 fn memory(c: &Cases<'_>) -> Result<(), Broken> {
     let of_size = |bytes: usize| Entry::Batch([write(1, &"v".repeat(bytes + 1 - one() as usize))].into());
     let half = of_size(12 << 20);
     let batch = 3 * one() as usize;
     let votes = |entries: Vec<(Slot, Entry<Command>)>| {
-        let mut node = Node::of(stored(0, 2));
+        let mut node = Node::start(stored(0, 2));
         let ballot = Ballot { round: 1, node: 1.into() };
         entries.into_iter().for_each(|(slot, entry)| node.deliver(1, Message::Accept { ballot, slot, entry }));
         Vec::from_iter(node.state.durable.accepted.keys().copied())
@@ -311,14 +367,19 @@ fn memory(c: &Cases<'_>) -> Result<(), Broken> {
     c.expect("large votes up to the limit, and a full batch", after_24_mib(5, of_size(batch)), vec![3, 4, 5])?;
     c.expect("a larger entry beyond it", after_24_mib(5, of_size(batch + 1)), vec![3, 4])?;
     c.expect("the same in the first undecided slot", after_24_mib(2, half.clone()), vec![2, 3, 4])?;
-    let mut node = Node::of(stored(0, 2));
+    let mut node = Node::start(stored(0, 2));
     let reactions = [(1, 3), (1, 4), (1, 4), (2, 4)].map(|(round, slot)| {
         node.reacts(1, Message::Accept { ballot: Ballot { round, node: 1.into() }, slot, entry: half.clone() })
     });
     c.expect(
         "whether it saves and answers two large proposals, a repeated one, and one of a higher ballot",
         reactions,
-        [(true, true), (true, true), (false, true), (false, false)],
+        [
+            Reaction { saves: true, sends: true },
+            Reaction { saves: true, sends: true },
+            Reaction { saves: false, sends: true },
+            Reaction { saves: false, sends: false },
+        ],
     )?;
     let exhausted = Measurements { lacks_memory: true, ..Measurements::default() };
     let mut leader = Node::leading(stored(0, 2));
@@ -330,7 +391,7 @@ fn memory(c: &Cases<'_>) -> Result<(), Broken> {
     };
     c.expect("a leader without memory proposes a delete alone", sent, vec![Entry::Batch([write(1, "")].into())])?;
     let kept = [Measurements::default(), exhausted].map(|measured| {
-        let mut sender = Node::of(stored(2, 2));
+        let mut sender = Node::start(stored(2, 2));
         sender.deliver(1, Message::Fetch { from: 0, arriving: None });
         let is_kept = |_: &u32| {
             sender.fire(Timer::Resend, measured);
@@ -341,7 +402,7 @@ fn memory(c: &Cases<'_>) -> Result<(), Broken> {
     c.expect("the ticks for which a snapshot is kept for a silent member, with and without memory", kept, [40, 20])?;
     let snapshots = [(false, false, 0), (true, true, 0), (true, false, 2), (true, false, 0)].map(
         |(takes_snapshot, is_full, first)| {
-            let mut node = Node::of(stored(first, 2));
+            let mut node = Node::start(stored(first, 2));
             let saves = node.fire(Timer::Resend, Measurements { takes_snapshot, is_full, ..Measurements::default() });
             (saves, node.state.durable.snapshot.applied)
         },
@@ -353,24 +414,24 @@ fn memory(c: &Cases<'_>) -> Result<(), Broken> {
     )
 }
 
-/// The empty key holds the users.
+/// Checks when a change of permissions is saved. The empty key holds the users.
 fn permissions(c: &Cases<'_>) -> Result<(), Broken> {
     let saves = [("", false), ("", true), ("k", false)].map(|(key, is_full)| {
-        let mut node = Node::of(stored(0, 0));
+        let mut node = Node::start(stored(0, 0));
         node.replica.measure(Measurements { is_full, ..Measurements::default() });
         let put = Put { key: key.into(), val: "v".into(), ver: None };
         let act = Act::Apply(Command::Write { puts: vec![put], atomic: false });
         let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence: 1 };
         let write = Operation::InSession { id, by_node: true, acknowledged_below: 0, act };
         let entry = Entry::Batch([Operation::Open { node: 9.into(), incarnation: 1 }, write].into());
-        node.reacts(1, Message::Decided { from: 0, entries: vec![entry] }).0
+        node.reacts(1, Message::Decided { from: 0, entries: vec![entry] }).saves
     });
     c.expect("a change of permissions is saved at once, unless the store is full", saves, [true, false, false])
 }
 
 fn retained(c: &Cases<'_>) -> Result<(), Broken> {
     let state = |decided, current| {
-        let mut state = Node::of(stored(0, decided)).state;
+        let mut state = Node::start(stored(0, decided)).state;
         state.gateway.current = current;
         state
     };
@@ -396,7 +457,7 @@ fn retained(c: &Cases<'_>) -> Result<(), Broken> {
 }
 
 fn recoveries(c: &Cases<'_>) -> Result<(), Broken> {
-    let node = Node::of(Durable::default());
+    let node = Node::start(Durable::default());
     let mut voted = stored(0, 2);
     let decided = node.replica.state_after_votes(0.into(), voted.clone().into()).applied;
     voted.log.insert(3, Entry::Batch([Operation::Open { node: 1.into(), incarnation: 1 }].into()));
@@ -407,10 +468,10 @@ fn recoveries(c: &Cases<'_>) -> Result<(), Broken> {
     settings.begin_again(7, &[["a", "b"].map(Arc::from), ["c", "d"].map(Arc::from)]);
     let members = Vec::from_iter(settings.latest().members.values().copied());
     let added = settings.registration(2.into()).map(|known| (&*known.rpc, &*known.http, known.promotion));
-    let should = (7, 3, vec![Member::Voter, Member::Learner, Member::Learner], Some(("c", "d", Promotion::Votes)));
+    let expected = (7, 3, vec![Member::Voter, Member::Learner, Member::Learner], Some(("c", "d", Promotion::Votes)));
     c.expect(
         "a recovered cluster with new members",
         (settings.cluster_id, settings.next_number, members, added),
-        should,
+        expected,
     )
 }

@@ -1,4 +1,4 @@
-//! Cases of functions that the runtime calls, and no step of a scope does: feature levels, sizes in
+//! Cases of functions that the runtime calls but no step of a scope does: feature levels, sizes in
 //! bytes, and the validation of options.
 
 use super::levels::LevelsTold;
@@ -31,10 +31,15 @@ fn levels(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let sent = [forward(openings(1).collect()), forward([change].into()), Message::AskLevel { ballot: ballot(1) }];
     let levels = sent.map(|message| (message.level(), message.is_of_first_release()));
     node.expect("the levels of three messages", levels, [(0, true), (1, false), (1, false)])?;
-    let told = (LevelsTold::highest_level(), LevelsTold::command_level(&String::new()), LevelsTold::default().level());
+    let default_levels =
+        (LevelsTold::highest_level(), LevelsTold::command_level(&String::new()), LevelsTold::default().level());
     node.expect("the permissions of a machine without users", LevelsTold::default().permissions_version(), 0)?;
     node.expect("the draft of a machine that names none", LevelsTold::draft(), 0)?;
-    node.expect("the highest level, and those of a command and a state, if a machine names none", told, (1, 0, 0))
+    node.expect(
+        "the highest level, and those of a command and a state, if a machine names none",
+        default_levels,
+        (1, 0, 0),
+    )
 }
 
 /// Limits in bytes hold only if no estimate is below what is sent.
@@ -86,10 +91,10 @@ fn covers(estimate: usize, value: &impl serde::Serialize) -> bool {
 fn numbers(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let node = cluster.empty(&cluster.listed, 0, "numbers are derived");
     let before = [ballot(2), ballot(0), Ballot::default()].map(Ballot::before);
-    let should = [ballot(1), Ballot { round: 4, node: usize::MAX.into() }, Ballot::default()];
-    node.expect("the ballots before 5.2, 5.0 and 0.0", before, should)?;
+    let expected = [ballot(1), Ballot { round: 4, node: usize::MAX.into() }, Ballot::default()];
+    node.expect("the ballots before 5.2, 5.0 and 0.0", before, expected)?;
     let first = Durable::<Audit>::of_new_store(u64::MAX).incarnation;
-    node.expect("the highest first incarnation, which leaves room above it", first, u64::MAX / 4)
+    node.expect("the highest first incarnation, which leaves numbers above it", first, u64::MAX / 4)
 }
 
 fn options(cluster: &Cluster<'_>) -> Result<(), Broken> {

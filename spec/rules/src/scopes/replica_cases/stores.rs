@@ -1,4 +1,4 @@
-//! Cases of stores that are founded, compared and recovered, and of settings that arrive as bytes.
+//! Cases of bootstrap, of comparing states, of recovery, and of decoding settings from bytes.
 
 use super::{COMPLETE, Case, Cluster, ballot, elected, has};
 use crate::properties::audit::{Audit, Tagged};
@@ -22,23 +22,31 @@ use std::sync::Arc;
 pub(super) const CASES: &[Case] = &[founders, learners, comparisons, verdicts, ranges, recovery, settings];
 
 fn founders(cluster: &Cluster<'_>) -> Result<(), Broken> {
-    let mut founder = cluster.start(0, Executor::default(), "node 0 has a store for a new cluster");
-    founder.state.durable = Arc::new(Durable::of_founder(77));
-    let mut voter = founder.clone();
-    let id = founder.state.durable.incarnation;
-    founder.fire(Timer::Election);
+    let mut initial_member = cluster.start(0, Executor::default(), "node 0 has a store for a new cluster");
+    initial_member.state.durable = Arc::new(Durable::of_founder(77));
+    let mut voter = initial_member.clone();
+    let id = initial_member.state.durable.incarnation;
+    initial_member.fire(Timer::Election);
     let votes = vec![Vote { slot: 0, ballot: Ballot::default(), entry: Entry::Noop }];
-    let marked = Message::Promise { ballot: founder.ballot(), first: 0, votes };
-    let mut beside_older = founder.clone();
+    let marked = Message::Promise { ballot: initial_member.ballot(), first: 0, votes };
+    let mut beside_older = initial_member.clone();
     beside_older.promise(&[1].into());
     beside_older.expect("whether it leads at once beside an older store", beside_older.leads(), true)?;
-    founder.deliver(1, marked.clone());
-    founder.expect("whether it founds before the last voter has had time to answer", founder.leads(), false)?;
+    initial_member.deliver(1, marked.clone());
+    initial_member.expect(
+        "whether it bootstraps before the last voter has had time to answer",
+        initial_member.leads(),
+        false,
+    )?;
     let raises = |operation: &Operation<Tagged>| matches!(operation, Operation::InSession { act: Act::RaiseLevel(to), .. } if to.cluster_id == id);
-    let sends = founder.deliver(2, marked);
-    let founds =
+    let sends = initial_member.deliver(2, marked);
+    let bootstraps =
         has(&sends, |sent| matches!(sent, Message::Accept { entry, .. } if entry.operations().iter().any(raises)));
-    founder.expect("whether it founds a cluster, with the number of its store as the ID", founds, true)?;
+    initial_member.expect(
+        "whether it bootstraps a cluster, with the number of its store as the ID",
+        bootstraps,
+        true,
+    )?;
 
     let entry = Entry::Batch(openings(1).collect());
     voter.deliver(2, Message::Accept { ballot: ballot(2), slot: 0, entry: entry.clone() });
@@ -66,9 +74,9 @@ fn comparisons(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let mut leader = elected(follower.clone());
     let sends = follower.fire(Timer::Resend);
     follower.expect("the nodes that it asks for digests", asked(sends), Nodes::new())?;
-    for should in [[1, 2, 3].into(), Nodes::new()] {
+    for expected in [[1, 2, 3].into(), Nodes::new()] {
         let sends = leader.fire(Timer::Resend);
-        leader.expect("the nodes that it asks for digests", asked(sends), should)?;
+        leader.expect("the nodes that it asks for digests", asked(sends), expected)?;
     }
     let own = leader.state.comparison.as_ref().and_then(|comparison| comparison.digests.values().next().copied());
     follower.deliver(1, Message::Compare { slot: 1, after: None, agreed: own });
@@ -97,11 +105,11 @@ fn verdicts(cluster: &Cluster<'_>) -> Result<(), Broken> {
         (&[7, 8, 8], Some(true)),
         (&[7, 8, 9], Some(false)),
     ];
-    for (given, should) in all {
+    for (given, expected) in all {
         let mut comparison = Comparison::<Audit> { slot: 1, after: None, up_to: None, digests: Default::default() };
         comparison.digests.extend((0..).map(Id::from).zip(given.iter().copied()));
         let is_agreed = comparison.is_agreed(&configuration(&[0, 1, 2], &[]));
-        node.expect(&format!("whether a quorum agrees, with the digests {given:?}"), is_agreed, should)?;
+        node.expect(&format!("whether a quorum agrees, with the digests {given:?}"), is_agreed, expected)?;
     }
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! Cases with three votes, entries or sessions. The searches have two at most, so none of theirs is
-//! in the middle.
+//! Cases with three votes, entries or sessions. The exhaustive searches have at most two, so they
+//! never exercise an element in the middle of a list.
 
 use super::{Case, Cluster, ballot};
 use crate::scopes::probe::{Broken, openings, operation};
@@ -35,7 +35,7 @@ fn entries(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let mut learner = node;
     let decided = Message::Decided { from: 1, entries };
     learner.deliver(1, decided.clone());
-    learner.expect_sends("its answer", (2, Message::Fetch { from: 1, arriving: None }), vec![(2, decided)])
+    learner.expect_sends("its answer", 2, Message::Fetch { from: 1, arriving: None }, vec![(2, decided)])
 }
 
 fn sessions(cluster: &Cluster<'_>) -> Result<(), Broken> {
@@ -49,7 +49,7 @@ fn sessions(cluster: &Cluster<'_>) -> Result<(), Broken> {
     ];
     node.deliver(1, Message::Decided { from: 1, entries });
     let [first, second, third] = [(2, 0), (2, 1), (3, 0)].map(|(slot, position)| SessionId { slot, position });
-    for (act, should) in [
+    for (act, expected) in [
         (Act::ExpireSession(first), vec![second, third]),
         (Act::ExpireSession(second), vec![first, third]),
         (Act::ExpireSession(third), vec![first, second]),
@@ -60,7 +60,7 @@ fn sessions(cluster: &Cluster<'_>) -> Result<(), Broken> {
         let mut node = node.clone();
         node.deliver(1, Message::Decided { from: 4, entries: vec![entry(&[5], act)] });
         let open = node.state.executor.sessions.iter().filter(|(_, session)| session.owner.is_none());
-        node.expect("the sessions of clients that are left", Vec::from_iter(open.map(|(id, _)| *id)), should)?;
+        node.expect("the sessions of clients that are left", Vec::from_iter(open.map(|(id, _)| *id)), expected)?;
     }
     Ok(())
 }

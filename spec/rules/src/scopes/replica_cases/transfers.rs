@@ -1,4 +1,4 @@
-//! Cases of snapshots that are sent and received.
+//! Cases of snapshot transfers, at the sender and at the receiver.
 
 use super::{Case, Cluster, ballot, elected, fetches, has, heartbeat};
 use crate::properties::audit::{Audit, LARGE, Tagged, UNSTORABLE};
@@ -12,7 +12,7 @@ use paxos_model::replica::settings::Settings;
 use paxos_model::replica::snapshot_items::{SnapshotKey, SnapshotKeyOf};
 use paxos_model::replica::{Options, Replica, Timer};
 
-pub(super) const CASES: &[Case] = &[progress, kept, later_snapshots, chunks, installs, left_out];
+pub(super) const CASES: &[Case] = &[progress, kept, later_snapshots, chunks, installs, skipped_snapshots];
 pub(super) const WITHOUT_FLOW: &[Case] = &[pauses];
 
 /// A snapshot of four sessions, each an item of 64 bytes.
@@ -39,7 +39,8 @@ pub(super) fn sender<'a>(cluster: &'a Cluster<'_>, replica: &'a Replica<Audit>) 
     Probe::start(cluster.tally, replica, 0, snapshot(cluster, 3), "node 0 has a snapshot of slot 3, in two chunks")
 }
 
-/// Asks for the log, with the first chunk of the snapshot of `has_half`.
+/// Returns a `Fetch`. `has_half` is the slot of a snapshot whose first chunk the sender of the
+/// `Fetch` already has.
 pub(super) fn fetch(from: Slot, has_half: Option<Slot>) -> Msg {
     Message::Fetch { from, arriving: has_half.map(|slot| Arrived { slot, after: HALF }) }
 }
@@ -53,7 +54,7 @@ pub(super) fn decide(node: &mut Probe<'_>, count: usize) {
 fn pauses(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let replica = cluster.with(options(cluster));
     let mut node = sender(cluster, &replica);
-    node.expect_sends("its answer", (1, fetch(0, None)), vec![(1, chunk(cluster, 3, false))])?;
+    node.expect_sends("its answer", 1, fetch(0, None), vec![(1, chunk(cluster, 3, false))])?;
     let answers = |_: &u32| {
         node.fire(Timer::Resend);
         !node.deliver(1, fetch(0, None)).is_empty()
@@ -66,26 +67,26 @@ fn progress(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let replica = cluster.with(options(cluster));
     let mut node = sender(cluster, &replica);
     decide(&mut node, 2);
-    for (from, should) in [(0, Some(0)), (3, Some(0)), (3, Some(1)), (4, Some(0)), (3, Some(1)), (5, None)] {
+    for (from, expected) in [(0, Some(0)), (3, Some(0)), (3, Some(1)), (4, Some(0)), (3, Some(1)), (5, None)] {
         node.fire(Timer::Resend);
         node.deliver(1, fetch(from, None));
         let silent = node.state.serving.values().next().map(|transfer| transfer.silent);
-        node.expect("the resend ticks that it has waited for node 1", silent, should)?;
+        node.expect("the resend ticks that it has waited for node 1", silent, expected)?;
     }
     Ok(())
 }
 
-/// Which part of the log outlasts the next snapshot.
+/// Checks which part of the log a node keeps after its next snapshot.
 fn kept(cluster: &Cluster<'_>) -> Result<(), Broken> {
     // Node 1 has 128 bytes of the snapshot, and node 2 has none. Both need 192 bytes of the log.
-    for (kept_bytes, should) in [(192, vec![1, 2]), (191, vec![1]), (64, vec![1]), (63, vec![])] {
+    for (kept_bytes, expected) in [(192, vec![1, 2]), (191, vec![1]), (64, vec![1]), (63, vec![])] {
         let replica = cluster.with(Options { kept_bytes, ..options(cluster) });
         let mut node = sender(cluster, &replica);
         node.deliver(1, fetch(0, Some(3)));
         node.deliver(2, fetch(0, None));
         decide(&mut node, 3);
         let served: Vec<usize> = node.state.serving.keys().map(|node| (*node).into()).collect();
-        node.expect(&format!("the nodes for which it keeps the log, within {kept_bytes} bytes"), served, should)?;
+        node.expect(&format!("the nodes for which it keeps the log, within {kept_bytes} bytes"), served, expected)?;
     }
     let replica = cluster.with(options(cluster));
     let mut node = sender(cluster, &replica);
@@ -116,11 +117,11 @@ fn later_snapshots(cluster: &Cluster<'_>) -> Result<(), Broken> {
     node.deliver(1, fetch(0, None));
     decide(&mut node, 3);
     node.fire(Timer::Resend);
-    for (has_half, should) in [(3, (3, HALF)), (6, (6, HALF)), (9, (3, None))] {
+    for (has_half, expected) in [(3, (3, HALF)), (6, (6, HALF)), (9, (3, None))] {
         let mut node = node.clone();
         let begins = |(_, sent)| if let Message::Part { slot, after, .. } = sent { Some((slot, after)) } else { None };
         let sent = node.deliver(1, fetch(0, Some(has_half))).into_iter().find_map(begins);
-        node.expect("where its next chunk begins", sent, Some(should))?;
+        node.expect("where its next chunk begins", sent, Some(expected))?;
     }
     Ok(())
 }
@@ -145,23 +146,23 @@ fn chunks(cluster: &Cluster<'_>) -> Result<(), Broken> {
         node.state.source = node.state.source.filter(|_| knows_sender);
         (0..ticks).for_each(|_| drop(node.fire(Timer::Resend)));
         let sends = node.deliver(src, chunk(cluster, slot, last));
-        let should = Sends::from_iter(is_taken.then(|| (src, fetch(0, Some(slot)))));
-        node.expect("its answer", sends, should)?;
+        let expected = Sends::from_iter(is_taken.then(|| (src, fetch(0, Some(slot)))));
+        node.expect("its answer", sends, expected)?;
         node.expect("the resend ticks that it has waited", node.state.stalled, if is_taken { 0 } else { ticks })?;
     }
     let mut node = receiver.clone();
-    for should in [None, Some(1), Some(2), Some(2), Some(2)] {
+    for expected in [None, Some(1), Some(2), Some(2), Some(2)] {
         let sends = node.deliver(2, heartbeat(2, 6));
-        node.expect("whom it asks for the rest", receivers(&sends, fetches).pop_first(), should)?;
+        node.expect("whom it asks for the rest", receivers(&sends, fetches).pop_first(), expected)?;
         node.fire(Timer::Resend);
     }
     for (slots, is_arriving) in [(5, true), (1, false)] {
         decide(&mut receiver, slots);
-        let is = (receiver.state.durable.arriving.is_some(), receiver.state.source.is_some());
-        receiver.expect("whether it keeps the chunk, and its sender", is, (is_arriving, is_arriving))?;
+        let actual = (receiver.state.durable.arriving.is_some(), receiver.state.source.is_some());
+        receiver.expect("whether it keeps the chunk, and its sender", actual, (is_arriving, is_arriving))?;
     }
     let mut leader = elected(empty);
-    leader.expect_kinds("its answer to a chunk that is not the first", (1, chunk(cluster, 6, true)), vec![])?;
+    leader.expect_kinds("its answer to a chunk that is not the first", 1, chunk(cluster, 6, true), vec![])?;
     for (ticks, src, slot, asks) in [(0, 1, 6, true), (0, 1, 6, false), (1, 2, 3, false), (0, 1, 6, true)] {
         (0..ticks).for_each(|_| drop(leader.fire(Timer::Resend)));
         let sends = leader.deliver(src, chunk(cluster, slot, false));
@@ -187,7 +188,7 @@ fn installs(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let durable = &node.state.durable;
     let slots: Vec<Slot> = durable.accepted.keys().chain(durable.log.keys()).copied().collect();
     node.expect("the slots of its votes and of its log", slots, vec![3, 3])?;
-    node.expect_kinds("its answer", (1, chunk(cluster, 3, false)), vec![])?;
+    node.expect_kinds("its answer", 1, chunk(cluster, 3, false), vec![])?;
     let sends = node.deliver(1, heartbeat(1, 9));
     node.expect("whether it asks for more", has(&sends, fetches), true)?;
 
@@ -200,8 +201,9 @@ fn installs(cluster: &Cluster<'_>) -> Result<(), Broken> {
     Ok(())
 }
 
-/// A user's machine may be too large for most snapshots, or in a state that cannot be stored.
-fn left_out(cluster: &Cluster<'_>) -> Result<(), Broken> {
+/// Checks that snapshots are skipped if a user's machine is too large to take them often, or is in
+/// a state that cannot be stored.
+fn skipped_snapshots(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let replica = cluster.with(Options { snapshot_every: 2, ..options(cluster) });
     let start = |what| Probe::start(cluster.tally, &replica, 0, cluster.with_sessions(1), what);
     // Returns the slot of the snapshot.

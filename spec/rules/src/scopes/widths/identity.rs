@@ -1,4 +1,4 @@
-//! Seeded records, views and handshakes, with every rule of identity that reads a number.
+//! Runs the identity rules that read numbers on seeded random records, views and handshakes.
 
 use super::{Draw, compare};
 use crate::properties::audit::Tagged;
@@ -29,8 +29,8 @@ pub(super) fn handshakes(tally: &Tally) -> Result<(), Broken> {
 }
 
 impl Draw {
-    /// Node 0 gets an answer of node 1, reads its log, and takes a step towards a replacement.
-    /// Returns its record before, and all that it decides.
+    /// Makes node 0 receive a handshake reply from node 1, read its log, and take one step of a
+    /// replacement. Returns node 0's initial record and all its decisions.
     fn handshake(&mut self) -> impl Hash + Debug + use<> {
         let [(mut own, view), (peer, view_of_peer)] = [0, 1].map(|node| (self.identity(node), self.view()));
         let contact = Contact::new(self.one_in(2), false);
@@ -38,8 +38,8 @@ impl Draw {
         let Greeting { node, store, cluster, testimony, .. } = peer.greet(0.into(), contact, &view_of_peer);
         fields::note("Record", || &before);
         fields::note("Handshake", || (node, store, cluster, &testimony));
-        let greeting = Greeting::new(node, store, cluster, testimony.filter(|_| !self.one_in(8)));
-        let verdict = own.answered((&greeting, self.pick(&[Ok(()), Ok(()), Err(Refusal::Copy)])), contact, &view);
+        let peer_handshake = Greeting::new(node, store, cluster, testimony.filter(|_| !self.one_in(8)));
+        let verdict = own.answered((&peer_handshake, self.pick(&[Ok(()), Ok(()), Err(Refusal::Copy)])), contact, &view);
         let answered = own.record().clone();
         own.observe(&view);
         let step = own.replace::<Tagged>(node, store, self.near(), &view);
@@ -47,14 +47,14 @@ impl Draw {
         let may_lead = own.participation(&view).takes_timer(&Timer::Election, view.applied);
         let duties = [own.owes_vote(&view), own.owes_save(node, &view), own.may_register(&view)];
         let is_whole = own.record().is_whole(view.stored);
-        (before, greeting, verdict, answered, std::mem::discriminant(&step), act, may_lead, duties, is_whole, own)
+        (before, peer_handshake, verdict, answered, std::mem::discriminant(&step), act, may_lead, duties, is_whole, own)
     }
 
     fn near(&mut self) -> u64 {
         self.middle - 2 + self.below(4)
     }
 
-    /// A number for which 0 means none.
+    /// Returns 0, which stands for "none", or a number near the middle.
     fn near_or_none(&mut self) -> u64 {
         if self.one_in(2) { 0 } else { self.near() }
     }
@@ -75,7 +75,8 @@ impl Draw {
         ])
     }
 
-    /// The counts lie close together, or about as far apart as a disk remembers.
+    /// Returns random runs. Their counts are either close together, or about as far apart as the
+    /// number of runs that a disk remembers.
     fn runs(&mut self) -> Runs {
         let count = self.near() - self.pick(&[0, 16]);
         let runs = json!({"count": count, "recent": [self.pick(&[1, 1, 1, 2])]});
@@ -91,10 +92,10 @@ impl Draw {
         record.is_replacement = self.one_in(3);
         let fence = Fence::OtherStore { witness: peer.into(), holder: Some(self.holder(node)) };
         record.fence = self.one_in(6).then_some(fence);
-        let mut pin = Pin::new(self.holder(peer));
-        (pin.floor, pin.created, pin.runs) = (self.near_or_none(), self.near(), self.runs());
-        pin.lost = self.one_in(3).then(|| self.holder(peer));
-        record.pins.insert(peer.into(), pin);
+        let mut peer_disk = Pin::new(self.holder(peer));
+        (peer_disk.floor, peer_disk.created, peer_disk.runs) = (self.near_or_none(), self.near(), self.runs());
+        peer_disk.lost = self.one_in(3).then(|| self.holder(peer));
+        record.pins.insert(peer.into(), peer_disk);
         Identity::start(node.into(), record, self.one_in(2).then_some(1))
     }
 

@@ -1,12 +1,13 @@
 //! Checks that no rule depends on how many bits a number has.
 //!
-//! The other scopes count from 0, since their judges read the log from its first slot. Nodes have
-//! random incarnations, and reach any slot in time. So this scope does everything twice: with
-//! slots, ballots, incarnations and all other counters near [`NARROW`], and with the same numbers
-//! near [`WIDE`]. Both must give the same results, but for that offset. The numbers lie on both
-//! sides of `WIDE`, where every shorter integer wraps around.
+//! The other scopes count from 0, because their checkers read the log from its first slot. Real
+//! nodes have random incarnations, and eventually reach large slots. This scope therefore runs
+//! everything twice: with slots, ballots, incarnations and all other counters near [`NARROW`], and
+//! with the same counters near [`WIDE`]. Both runs must give the same results, apart from that
+//! offset. The numbers lie on both sides of `WIDE`, where every shorter integer type wraps around.
 //!
-//! That shows no result to be right, only that what holds of small numbers holds of large ones.
+//! This does not show that a result is right, only that what holds for small numbers also holds for
+//! large ones.
 
 mod identity;
 mod replicas;
@@ -30,7 +31,8 @@ pub(super) const SCOPE: Alone = Alone {
 const NARROW: u64 = 1 << 10;
 const WIDE: u64 = 1 << 61;
 
-/// Draws the inputs of one side. Both sides draw the same, around their own `middle`.
+/// Generates the random inputs of the narrow or the wide run. Both generate the same inputs,
+/// relative to their own `middle`.
 struct Draw {
     random: Random,
     middle: u64,
@@ -54,7 +56,7 @@ impl Draw {
     }
 }
 
-/// What a value gives to a hasher: its numbers of 64 bits, and all else as bytes.
+/// A hasher that records its input: the 64-bit numbers, and everything else as bytes.
 #[derive(Default)]
 struct Parts {
     numbers: Vec<u64>,
@@ -82,7 +84,8 @@ fn compare<T: Hash + Debug>(results: &[T; 2]) -> Result<(), String> {
         result.hash(&mut parts);
         parts
     });
-    // The only large numbers of the narrow side are digests, which cover the small ones.
+    // The only large numbers of the narrow run are digests. They are computed from the small
+    // numbers, so they may differ.
     let is_same = |(narrow, wide): (&u64, &u64)| {
         narrow == wide || *narrow > u32::MAX.into() || *narrow + (WIDE - NARROW) == *wide
     };

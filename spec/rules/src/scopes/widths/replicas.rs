@@ -1,4 +1,4 @@
-//! Seeded runs of three voters and a learner, with every kind of request and message.
+//! Runs three voters and a learner on seeded random inputs, with every kind of request and message.
 
 use super::{Draw, WIDE, compare};
 use crate::properties::audit::{Audit, Tagged};
@@ -49,14 +49,21 @@ struct Node {
     timers: BTreeSet<Timer>,
 }
 
+#[derive(Clone)]
+struct InFlight {
+    src: Id,
+    dst: usize,
+    msg: Msg,
+}
+
 struct Cluster {
     draw: Draw,
     replica: Replica<Audit>,
     /// The settings of level 1.
     settings: Settings,
     nodes: Vec<Node>,
-    network: Vec<(Id, usize, Msg)>,
-    /// The node whose messages are lost; none if it is [`NODES`].
+    network: Vec<InFlight>,
+    /// The node that is cut off, or [`NODES`] if none is.
     cut: usize,
 }
 
@@ -96,7 +103,7 @@ impl Cluster {
             if self.draw.below(in_flight + 2) < in_flight {
                 let index = self.draw.below(in_flight.min(4)) as usize;
                 let is_repeated = self.draw.one_in(20);
-                let (src, dst, msg) =
+                let InFlight { src, dst, msg } =
                     if is_repeated { self.network[index].clone() } else { self.network.remove(index) };
                 if ![src.into(), dst].contains(&self.cut) && !self.draw.one_in(20) {
                     return (dst, Input::Deliver { src, msg });
@@ -160,7 +167,7 @@ impl Cluster {
         skip_ahead(&mut node.state, self.draw.middle - 2);
         let Node { state, stored, timers } = node;
         let sends = cluster::advance(&self.replica, index, state, stored, timers, &input, |_| {}).sends;
-        // The saved states are many, and much alike.
+        // Records only some of the saved states, because there are many and they are much alike.
         if self.draw.middle == WIDE && (node.state.durable.arriving.is_some() || matches!(input, Input::Start)) {
             fields::note("Durable", || &node.stored);
         }
@@ -169,12 +176,17 @@ impl Cluster {
             sends.iter().map(|(_, sent)| sent).chain(delivered).for_each(|it| fields::note("Message", || it));
         }
         let to_nodes = sends.iter().filter(|(dst, _)| usize::from(*dst) < NODES);
-        self.network.extend(to_nodes.map(|(dst, message)| (index.into(), (*dst).into(), message.clone())));
+        self.network.extend(to_nodes.map(|(dst, message)| InFlight {
+            src: index.into(),
+            dst: (*dst).into(),
+            msg: message.clone(),
+        }));
         (node, sends)
     }
 }
 
-/// Moves the counters that begin anew in memory to `far`, as if the node had run for a long time.
+/// Advances the in-memory counters, which every start resets, to `far`, as if the node had run for
+/// a long time.
 fn skip_ahead(state: &mut State<Audit>, far: u64) {
     let requests = &mut state.gateway;
     (requests.requests, requests.read_rounds) = (requests.requests.max(far), requests.read_rounds.max(far));

@@ -1,7 +1,9 @@
-//! Three nodes time two leases while they pause and restart, and exchange the ages of renewals.
+//! Checks the lease timers of three nodes that pause, restart, and report to each other how long
+//! ago each lease was renewed.
 //!
-//! The checker has a clock of its own. No timer may have less left than the TTL since the renewal.
-//! And a node that tells a client how much is left must be close to the timer that ends the lease.
+//! The checker keeps its own clock. No timer may run out earlier than one TTL after the last
+//! renewal. The remaining time that a node reports to a client must also be close to that of the
+//! timer that ends the lease.
 
 use super::requests::call;
 use super::{Check, Commands, Found, Step, raised};
@@ -11,9 +13,10 @@ use paxos_model::replica::executor::Executor;
 use paxos_rules_core::{ensure, same};
 
 const TICK_MS: u64 = 100;
-/// A node may tell this much more than the first timer to run out has left.
+/// The maximum by which the remaining time that a node reports may exceed that of the first timer
+/// to run out.
 const ERROR_MS_MAX: u64 = 2250;
-/// The TTLs of the leases 1 and 2, in seconds. The older one runs out in some runs.
+/// The TTLs of the leases 1, 2 and 3, in seconds. The short ones run out in some runs.
 const TTLS: [i64; 3] = [10, 60, 7];
 
 #[derive(Clone, Copy)]
@@ -24,8 +27,11 @@ enum Action {
     Delay {
         fails: bool,
     },
-    /// The node starts with the newest state, or with the first one.
-    Restart(usize, bool),
+    /// The node restarts with the newest applied state, or else with the initial one.
+    Restart {
+        node: usize,
+        is_newest: bool,
+    },
     Renew(usize),
 }
 
@@ -36,8 +42,8 @@ impl Step for Action {
             Action::Pass(Some(node)) => format!("3 s pass, while node {node} is paused"),
             Action::Delay { fails: true } => "3 s pass, while the reports of node 0 are lost".into(),
             Action::Delay { fails: false } => "3 s pass, while the reports of node 0 are delayed".into(),
-            Action::Restart(node, true) => format!("node {node} restarts with the newest state"),
-            Action::Restart(node, false) => format!("node {node} restarts with the first state"),
+            Action::Restart { node, is_newest: true } => format!("node {node} restarts with the newest state"),
+            Action::Restart { node, is_newest: false } => format!("node {node} restarts with the first state"),
             Action::Renew(index) => format!("lease {} is renewed", index + 1),
         }
     }
@@ -108,7 +114,7 @@ impl World {
     fn pass(&mut self, action: Action) -> Check {
         let unheard = if let Action::Pass(paused) = action { paused } else { Some(0) };
         let heard = Vec::from_iter((0..3).filter(|node| Some(*node) != unheard));
-        // A node that was not heard before needs a moment to tell what it knows.
+        // A node that was not heard in the previous step needs a moment to report what it knows.
         let before = std::mem::replace(&mut self.unheard, unheard);
         let still_heard = Vec::from_iter(heard.iter().copied().filter(|node| Some(*node) != before));
         for tick in 0..3000 / TICK_MS {
@@ -117,7 +123,7 @@ impl World {
         }
         let waits = |node: &&usize| self.nodes[**node].timers.is_catching_up(0, NEWEST_LEVEL);
         ensure!(heard.iter().find(waits).is_none(), "a node still lets questions about leases wait");
-        ensure!(unheard.is_some() || self.nodes.iter().all(|it| it.report.is_none()), "the nodes go on reporting");
+        ensure!(unheard.is_some() || self.nodes.iter().all(|it| it.report.is_none()), "the nodes never stop reporting");
         Ok(())
     }
 }
@@ -134,11 +140,15 @@ pub(super) fn explore() -> Found {
     });
     let mut steps = vec![Action::Pass(None), Action::Pass(Some(0)), Action::Pass(Some(1)), Action::Renew(0)];
     steps.extend([true, false].map(|fails| Action::Delay { fails }));
-    steps.extend([Action::Restart(0, true), Action::Restart(1, false), Action::Restart(2, true)]);
+    steps.extend([
+        Action::Restart { node: 0, is_newest: true },
+        Action::Restart { node: 1, is_newest: false },
+        Action::Restart { node: 2, is_newest: true },
+    ]);
     let step = move |world: &mut World, action: &Action| {
         match *action {
             Action::Pass(_) | Action::Delay { .. } => return world.pass(*action),
-            Action::Restart(node, is_newest) => {
+            Action::Restart { node, is_newest } => {
                 world.nodes[node] = Node::default();
                 world.nodes[node].timers.observe(0, Contact::Leader, if is_newest { &world.state } else { &first });
             }
@@ -153,7 +163,8 @@ pub(super) fn explore() -> Found {
     Commands { steps, depth: 4, last: vec![Action::Pass(None)] }.search(vec![start], step, |_, _| Ok(()))
 }
 
-/// A node whose barrier has passed, and whose cluster has no lease.
+/// Returns the state and the timers of a node whose read barrier has passed, in a cluster without
+/// leases.
 fn idle() -> (Executor<Mvcc>, LeaseTimers) {
     let state = Executor { machine: raised(), ..Executor::default() };
     let mut timers = LeaseTimers::default();
@@ -161,10 +172,13 @@ fn idle() -> (Executor<Mvcc>, LeaseTimers) {
     (state, timers)
 }
 
-/// When a node reports, and how long questions wait for the answers.
+/// Checks when a node sends a report, and how long queries about leases wait for the answers.
 pub(super) fn thresholds() -> Check {
     let (mut state, mut timers) = idle();
-    ensure!(!timers.is_catching_up(1249, 3) && timers.is_catching_up(1250, 3), "a pause is told after 1,250 ms");
+    ensure!(
+        !timers.is_catching_up(1249, 3) && timers.is_catching_up(1250, 3),
+        "a pause must be detected after exactly 1,250 ms"
+    );
     ensure!(!timers.is_catching_up(1250, 2), "a question waits at feature level 2, where no node answers");
     timers.observe(1000, Contact::NoLeader, &state);
     ensure!(timers.needs_barrier() && timers.take_report().is_none(), "a node without leases must only read");
@@ -175,7 +189,7 @@ pub(super) fn thresholds() -> Check {
     timers.observe(1, Contact::NoLeader, &state);
     ensure!(
         timers.is_catching_up(0, NEWEST_LEVEL) && timers.take_report().is_some(),
-        "a node has missed 1 s, and goes on"
+        "a node has missed 1 s, but does not report or catch up"
     );
     timers.reported(true);
     for (ms, waits) in [(499, true), (1, false)] {
@@ -196,7 +210,7 @@ pub(super) fn thresholds() -> Check {
         timers.observe(0, Contact::Quorum, &state);
         ensure!(
             timers.take_report().is_none() && !timers.is_catching_up(0, NEWEST_LEVEL),
-            "an answer has consequences"
+            "an answer causes a further report or wait"
         );
     }
     let mut restarted = LeaseTimers::default();

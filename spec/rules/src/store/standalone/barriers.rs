@@ -1,4 +1,5 @@
-//! Reads share barriers at a node that lags, while writes are answered elsewhere.
+//! Checks that reads which share read barriers at a lagging node still see every write that another
+//! node answered before they arrived.
 
 use super::{Check, Commands, Found, Step};
 use crate::collections::VecMap;
@@ -14,7 +15,7 @@ enum Event {
     Read,
     GiveUp(u8),
     Begin,
-    /// The barrier at this position among those under way.
+    /// Ends the barrier at this index among those in progress.
     End(usize),
 }
 
@@ -35,11 +36,18 @@ struct Node {
     barriers: Barriers<u8>,
     writes: u8,
     reads: u8,
-    /// For each read that waits, and for each barrier: the writes that were answered before it.
+    /// For each waiting read, the number of writes that were answered before it arrived.
     waiting: VecMap<u8, u8>,
-    under_way: Vec<(u64, u8)>,
+    under_way: Vec<PendingBarrier>,
     /// Whether a read has arrived since the last barrier began.
     is_due: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct PendingBarrier {
+    number: u64,
+    /// The number of writes that were answered before the barrier began.
+    writes: u8,
 }
 
 impl Node {
@@ -59,23 +67,26 @@ impl Node {
                 let (number, reads) = self.barriers.begin();
                 ensure!(reads.iter().all(|read| self.waiting.contains_key(read)), "it keeps an abandoned read");
                 ensure!(
-                    self.under_way.iter().all(|(other, _)| *other != number),
+                    self.under_way.iter().all(|other| other.number != number),
                     "two barriers have the number {number}"
                 );
-                self.under_way.push((number, self.writes));
+                self.under_way.push(PendingBarrier { number, writes: self.writes });
                 self.is_due = false;
             }
             Event::End(at) if at < self.under_way.len() => {
-                let (number, shown) = self.under_way.remove(at);
+                let PendingBarrier { number, writes: shown } = self.under_way.remove(at);
                 for read in self.barriers.end(number) {
                     let due = self.waiting.remove(&read).unwrap_or(0);
                     ensure!(due <= shown, "read {read} sees {shown} writes, but {due} were answered before it");
                 }
-                ensure!(self.is_due || !self.under_way.is_empty() || self.waiting.is_empty(), "a read is left behind");
+                ensure!(
+                    self.is_due || !self.under_way.is_empty() || self.waiting.is_empty(),
+                    "a read waits although no barrier is due or in progress"
+                );
                 let is_idle = !self.is_due && self.under_way.is_empty();
                 ensure!(
                     !is_idle || self.barriers == Barriers::default(),
-                    "something is kept of barriers that have ended"
+                    "state remains after all barriers have ended"
                 );
             }
             Event::Read | Event::Begin | Event::End(_) => {}

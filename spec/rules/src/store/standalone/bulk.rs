@@ -1,5 +1,5 @@
-//! Long lists, of which every element must count. A search cannot see a loop that stops after a
-//! hundred or a thousand elements.
+//! Cases with long lists, in which every element must be processed. An exhaustive search cannot
+//! detect a loop that stops after a hundred or a thousand elements.
 
 use super::requests::{call, call_by, first_token, get, if_exists, keys, put, put_leased, set_user, txn};
 use super::{Case, Check, Pair, raised, snapshot};
@@ -19,14 +19,14 @@ pub(super) const CASES: [Case; 4] = [
     ("a sweep has as many records as it may visit, or one more", sweep),
 ];
 
-/// Above the round numbers at which a loop might stop, up to 10,000.
+/// A length above the round numbers, up to 10,000, at which a loop might stop.
 const MANY: i64 = 12_000;
 
 fn name(number: i64) -> String {
     format!("k{number:05}")
 }
 
-/// For some positions, a list of `usual` elements that has `odd` there.
+/// Returns lists of `usual` elements, each with `odd` at a different position.
 fn with_one<T: Clone>(length: usize, usual: T, odd: T) -> impl Iterator<Item = Vec<T>> {
     let list = move |position| (0..length).map(|index| if index == position { &odd } else { &usual }.clone()).collect();
     [0, 3, length / 2, length - 2, length - 1].into_iter().map(list)
@@ -112,7 +112,8 @@ fn renewals() -> Check {
     pass(&store)
 }
 
-/// Nodes that visit different numbers of records have different states.
+/// Checks the exact number of records that a sweep visits. Nodes that differed in it would reach
+/// different states.
 fn sweep() -> Check {
     let mut store = raised();
     (0..4095).for_each(|_| drop(store.apply(&txn([put("a", "x")]))));

@@ -1,5 +1,5 @@
-//! The limits that take thousands of keys, leases or users to reach, from both sides. The reference
-//! store would be too slow for them.
+//! Checks, from both sides, the limits that take thousands of keys, leases or users to reach. The
+//! reference store would be too slow for these cases.
 
 use super::requests::{call, call_by, delete, first_token, keys, put, put_leased, txn, write};
 use super::{Case, Check, at_level_2, raised};
@@ -29,7 +29,8 @@ pub(super) const CASES: [Case; 10] = [
     ("the most idempotency keys are remembered", many_idempotency_keys),
 ];
 
-/// Checks that `command` is done, or that it gets `error` and changes nothing. `store` stays.
+/// Checks that `command` succeeds, or that it fails with `error` and changes nothing. Works on a
+/// copy of `store`.
 pub(super) fn answers(store: &Mvcc, command: &Command, error: Option<Error>, what: &str) -> Check {
     let mut after = store.clone();
     let Reply::Returned(returned) = after.apply(command) else { return Err(format!("{what} is outdated")) };
@@ -68,8 +69,8 @@ fn record(number: usize, lease: i64, ver: u64) -> Record {
     Record { key, value: "x".into(), create_revision: 1, mod_revision: 1, version: 1, lease, ver }
 }
 
-/// The empty `store` with lease 1, which has the keys from 1 up to `end`, and lease 2, which has
-/// none. Items are quicker than writes.
+/// Adds two leases to the empty `store`: lease 1 with the keys from 1 up to `end`, and lease 2
+/// without keys. Inserts snapshot items, which is faster than applying writes.
 pub(super) fn leased_keys(mut store: Mvcc, end: usize) -> Mvcc {
     store.apply(&call(Request::Restore(Restore::Leases(vec![(1, 5), (2, 5)]))));
     for number in 1..end {

@@ -1,5 +1,5 @@
-//! What no short sequence of small commands reaches: the limits of a request, long and extreme
-//! values, and odd keys.
+//! Fixed cases for what no short sequence of small commands reaches: the limits of a request, long
+//! and extreme values, and unusual keys.
 
 use super::reference::has;
 use super::requests::{
@@ -36,7 +36,7 @@ pub(super) const CASES: [Case; 23] = [
     ("a lease waits for a sign of a quorum", super::timers::silences),
     ("a node misses time, reports, and answers reports", super::ages::thresholds),
     ("clients have taken the IDs that the store would choose", taken_ids),
-    ("requests are written down", forms),
+    ("requests are built and encoded", forms),
     ("a lease has keys of several prefixes", leased_prefixes),
     ("prefixes end in the lowest and the highest byte", prefixes),
     ("permissions are read and written", permissions),
@@ -47,7 +47,8 @@ pub(super) const CASES: [Case; 23] = [
     ("keys and requests reach their limits", sizes),
 ];
 
-/// Nodes that differ in one of these would apply an entry differently.
+/// Checks the values of the limits. Nodes that differed in one of them would apply an entry
+/// differently.
 fn the_limits() -> Check {
     same!([KEY_BYTES_MAX, REQUEST_BYTES_MAX], [128 << 10, 1536 << 10], "the bytes of a key and a request");
     same!([limits::REPLY_BYTES_MAX, limits::ANSWER_BYTES_MAX], [4 << 20, 2 << 30], "the bytes of replies");
@@ -296,13 +297,13 @@ fn compacted_revision() -> Check {
 }
 
 fn values() -> Check {
-    let released = |vals: &[&str]| {
+    let legacy = |vals: &[&str]| {
         let puts = vals.iter().map(|val| paxos_model::kv::Put { key: "k".into(), val: (*val).into(), ver: None });
         Command::Write { puts: puts.collect(), atomic: false }
     };
-    let with_value = [released(&["", "v"]), call(Request::Write(write("k", "v")))];
+    let with_value = [legacy(&["", "v"]), call(Request::Write(write("k", "v")))];
     let without =
-        [released(&[""]), call(Request::Renew(vec![1])), Command::Collect { keep: 0 }, Maintenance::Sweep.into()];
+        [legacy(&[""]), call(Request::Renew(vec![1])), Command::Collect { keep: 0 }, Maintenance::Sweep.into()];
     same!(with_value.each_ref().map(Mvcc::adds_data), [true; 2], "whether {with_value:?} add data");
     same!(without.each_ref().map(Mvcc::adds_data), [false; 4], "whether {without:?} add data");
     Ok(())
@@ -345,7 +346,7 @@ fn disagreements() -> Check {
     script(&commands, &Questions { ranges: vec![keys("a", ""), KeyRange::all()], ..Questions::default() }).map(drop)
 }
 
-fn token(node: u64, [number, name, hash, secret]: [&str; 4]) -> Command {
+fn token(node: u64, number: &str, name: &str, hash: &str, secret: &str) -> Command {
     let number = number.into();
     let name = name.into();
     let hash = hash.into();
@@ -360,22 +361,22 @@ fn users() -> Check {
     invalid(PERMISSIONS_MAX, &|count| user("u", &vec!["health"; count]))?;
     invalid(64, &|bytes| accounts(vec![account("u", vec![text(1), text(bytes)])], ""))?;
     invalid(2, &|count| accounts(vec![account("u", (1..=count).map(text).collect())], ""))?;
-    invalid(64, &|bytes| token(2, [&text(bytes), "root", "r", ""]))?;
+    invalid(64, &|bytes| token(2, &text(bytes), "root", "r", ""))?;
     invalid(511, &|bytes| {
         let permissions = Some(vec![Permission::Health, Permission::Write(text(bytes).into())]);
         call_by("r", change(UserChange::Set { name: "u".into(), permissions, token: TokenChange::None }))
     })?;
     // Each node's token counts once, and a user who becomes an administrator keeps the rest.
     let commands = [
-        token(1, ["one", "root", "r", &text(65)]),
-        token(1, ["one", "root", "r", &text(64)]),
+        token(1, "one", "root", "r", &text(65)),
+        token(1, "one", "root", "r", &text(64)),
         user("", &["health"]),
         user("u\n", &["health"]),
         user("u", &["health"]),
-        token(2, ["one", "u", "t", "other"]),
-        token(1, ["one", "root", "r2", ""]),
-        token(1, ["two", "root", "r3", ""]),
-        token(1, ["one", "root", "r4", ""]),
+        token(2, "one", "u", "t", "other"),
+        token(1, "one", "root", "r2", ""),
+        token(1, "two", "root", "r3", ""),
+        token(1, "one", "root", "r4", ""),
     ];
     script(&commands, &Questions::default()).map(drop)
 }
@@ -439,7 +440,8 @@ fn taken_ids() -> Check {
     script(&[chosen + 2, chosen + 3, chosen + 4, 0, 0].map(grant), &Questions::default()).map(drop)
 }
 
-/// Both stores get the same requests, so they would agree on one that is made wrongly.
+/// Checks the constructors of requests, and the JSON of bytes. Both stores receive the same
+/// requests, so comparing them would not reveal a wrongly built request.
 fn forms() -> Check {
     same!(Range::of(keys("a", "b")).keys, keys("a", "b"), "the keys of a range");
     same!(Txn::of(vec![put("a", "x")]).success, [put("a", "x")], "the operations of a transaction");
@@ -483,7 +485,7 @@ fn long_values() -> Check {
         Maintenance::Trim(i64::MIN).into(),
         txn([delete(&long, "")]),
     ];
-    commands.extend((0..9).map(|n| token(u64::MAX - 1 - n, [&number, &format!("{n}{name:.63}"), &hash, &secret])));
+    commands.extend((0..9).map(|n| token(u64::MAX - 1 - n, &number, &format!("{n}{name:.63}"), &hash, &secret)));
     commands.extend([
         first_token("one", true),
         call_by("r", set_user(&name, &[&format!("read:y{long}")], TokenChange::None)),
@@ -547,7 +549,7 @@ fn permissions() -> Check {
         (String::new(), None),
     ] {
         same!(text.parse::<Permission>().ok(), wanted, "the permission `{text}`");
-        ensure!(wanted.is_none_or(|it| it.to_string() == text), "the permission `{text}` is written otherwise");
+        ensure!(wanted.is_none_or(|it| it.to_string() == text), "the permission `{text}` is formatted differently");
     }
     Ok(())
 }

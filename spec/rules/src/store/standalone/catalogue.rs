@@ -1,4 +1,5 @@
-//! The scopes of the store: their starts, their commands and their questions.
+//! Lists the scopes of the store, and defines the initial states, commands and queries of most of
+//! its searches.
 
 use super::generator::kinds;
 use super::requests::{
@@ -46,7 +47,7 @@ const fn checking(property: &'static str, mut listed: ListedScope) -> ListedScop
 const OWNERS: &str = "no replicas; 4 users, 4 keys, 1 named lease and those of writes; up to 3 commands";
 const LOCKS: &str = "no replicas; 1 lock, 3 calls with 1 to 3 leases; their transactions in every order";
 
-/// The scopes.
+/// All standalone scopes of the store.
 pub(crate) static SCOPES: &[ListedScope] = &[
     scope(
         SingleSteps,
@@ -114,8 +115,8 @@ pub(crate) static SCOPES: &[ListedScope] = &[
     scope(
         Cases,
         "store-role-cases",
-        "Roles go with tokens, come back in a restore, and have limits. Founders restore a snapshot once.",
-        "no replicas; fixed cases on both sides of each limit; 2 founders with 4 parts each, in every order",
+        "Roles go with tokens, come back in a restore, and have limits. Initial members restore a snapshot once.",
+        "no replicas; fixed cases on both sides of each limit; 2 initial members with 4 parts each, in every order",
         roles::beside_tokens,
     ),
     scope(
@@ -514,8 +515,8 @@ fn leases() -> Found {
     Search { starts: vec![vec![]], steps, depth: 4, reach: 2, questions, ..wide }.run()
 }
 
-/// What the releases keep under the empty key: without and with serial numbers, after all users
-/// were removed, and damaged.
+/// The records of users that earlier releases keep under the empty key: without and with serial
+/// numbers, after all users were removed, and damaged.
 const RELEASED_USERS: [&str; 4] = [
     r#"{"users":{"root":{"rights":["admin"],"token":"r"},"u":{"rights":["read:a"]}},"secret":"s"}"#,
     r#"{"users":{"root":{"rights":["admin"],"token":"r"},"u":{"rights":["write:"],"token":"t"}},"secret":"s",

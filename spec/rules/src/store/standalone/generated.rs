@@ -1,5 +1,5 @@
-//! The rules by which a node chooses what to propose, for every combination of a few values of each
-//! input. A table of examples tends to leave one input at its default.
+//! Checks the rules by which a node decides what to propose, for every combination of a few values
+//! of each input. A hand-written table of examples tends to leave one input at its default.
 
 use super::requests::{put, txn};
 use super::{Case, Check, raised};
@@ -103,7 +103,7 @@ fn shares() -> Check {
     Ok(())
 }
 
-/// What is more than ten minutes old leaves no trace.
+/// Checks that samples older than ten minutes are forgotten.
 fn samples() -> Check {
     for pace_ms in [7_001, 60_000, 299_999] {
         let after = |first: u64| {
@@ -123,7 +123,10 @@ fn directories() -> Check {
             let applied = indexes[1];
             let last = indexes[2];
             let it = EtcdDirectory { own: 2, members: members.clone(), applied, last_write, last };
-            ensure!(it.has_all_writes() == (members == [2] && indexes.is_sorted()), "{it:?} is misjudged");
+            ensure!(
+                it.has_all_writes() == (members == [2] && indexes.is_sorted()),
+                "`has_all_writes` is wrong for {it:?}"
+            );
         }
     }
     Ok(())

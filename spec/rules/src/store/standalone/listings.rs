@@ -17,7 +17,7 @@ pub(super) const CASES: [Case; 3] = [
     ("the records of a reply are found again", replies),
 ];
 
-/// More than any case needs, so that pages without an end are a violation, and no endless search.
+/// More pages than any case needs. Endless paging then causes a violation, and not an endless loop.
 const PAGES_MAX: usize = 9;
 
 fn ranges() -> Check {

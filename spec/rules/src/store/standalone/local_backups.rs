@@ -1,4 +1,5 @@
-//! A node starts after it has missed the removal of a user, who keeps asking for a local backup.
+//! Checks when a node hands out a local backup. The node starts after it has missed the removal of
+//! a user, and that user keeps asking for a backup.
 
 use super::{Check, Commands, Found, Step};
 use paxos_model::mvcc::local_backup::{Facts, Verdict};
@@ -52,8 +53,8 @@ impl Node {
         let leaderless = Duration::from_secs(seconds_alone);
         let may_catch_up = !has_caught_up && (seconds_alone < 4 || reaches_quorum && seconds_alone < 30);
         let (is_right, otherwise) = match (Facts { is_excluded, has_caught_up, leaderless, reaches_quorum }).verdict() {
-            Verdict::Give => (!is_excluded && !may_catch_up, "a user gets a backup who may have been removed"),
-            Verdict::Wait => (!is_excluded && may_catch_up, "a request waits for nothing"),
+            Verdict::Give => (!is_excluded && !may_catch_up, "a user who may have been removed gets a backup"),
+            Verdict::Wait => (!is_excluded && may_catch_up, "a request waits needlessly"),
             Verdict::Refuse => (is_excluded, "a member refuses everybody"),
         };
         ensure!(is_right, "{otherwise}");

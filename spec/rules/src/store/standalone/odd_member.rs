@@ -1,4 +1,4 @@
-//! A member with little memory or a wrong clock does not affect the others.
+//! Checks that a member with little memory or a wrong clock does not affect the other members.
 
 use super::quotas::declare;
 use super::requests::{put, txn};
@@ -78,7 +78,8 @@ fn clocks() -> Check {
     Ok(())
 }
 
-/// From its `start` on, the node begins a barrier at each `pace`, which takes one tick.
+/// Checks one login. From the time `start` on, the node begins a read barrier every `pace` ticks,
+/// and each barrier takes one tick.
 fn check_clock(login: u64, pace: u64, offset: i64, start: u64) -> Check {
     const TTL: u64 = 12;
     let mut ages = LoginAges::default();
@@ -89,7 +90,7 @@ fn check_clock(login: u64, pace: u64, offset: i64, start: u64) -> Check {
         }
         let Some(age) = now.checked_sub(login) else { continue };
         let counts = lifetime.admits(ages.age(now, 1, age.saturating_add_signed(offset)), None);
-        ensure!(offset != 0 || counts == (age < TTL), "with right clocks, it is misjudged at the age of {age}");
+        ensure!(offset != 0 || counts == (age < TTL), "with right clocks, its validity is wrong at the age of {age}");
         ensure!(counts || age + pace >= TTL || start > login, "it has expired at the age of {age}");
         ensure!(!counts || now < login.max(start) + TTL + pace, "it still counts at the age of {age}");
     }

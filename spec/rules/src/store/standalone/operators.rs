@@ -1,4 +1,5 @@
-//! What operators of etcd expect of the store: labels of members, alarms and auto-compaction.
+//! Checks the features that operators of etcd expect of the store: labels of members, alarms and
+//! auto-compaction.
 
 use super::requests::{call, get, keys, nest, put, txn};
 use super::search::Search;
@@ -113,7 +114,7 @@ fn auto_compaction() -> Check {
     same!(
         AutoCompaction::new(HistoryRetention::Revisions(2)).oldest_wanted(0, &store),
         10,
-        "that of a retention by revisions"
+        "the oldest revision of a retention by revisions"
     );
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Leases among several users, and the leases that writes make for their own keys.
+//! Checks leases that several users share, and the leases that writes create for their own keys.
 
 use super::capacity::answers;
 use super::requests::{
@@ -14,7 +14,7 @@ use paxos_model::mvcc::{
 };
 use paxos_rules_core::{ensure, same};
 
-/// It is 1 in 32 bits.
+/// A lease ID that would be 1 if it were truncated to 32 bits.
 const LEASE: LeaseId = (1 << 32) + 1;
 
 /// `alice` and `bob` may write a key of their own and the shared key `s`. `carol` may write all.
@@ -62,7 +62,8 @@ fn is_done(store: &mut Mvcc, command: &Command) -> bool {
     matches!(store.apply(command), Reply::Returned(returned) if returned.result.is_ok())
 }
 
-/// Judges by replies alone. The list has the keys that the owner has attached since the grant.
+/// Checks that no other user can take a lease from its owner, using only the store's replies. The
+/// search state also lists the keys that the owner has attached since the grant.
 pub(super) fn stays_with_owner() -> Found {
     let mut store = raised();
     // Records are restored only below the compacted revision.
@@ -128,7 +129,7 @@ pub(super) fn as_specified(level: u32) -> Found {
     Search { level: Some(level), starts, steps, depth: 3, reach: 1, last, questions, ..wide }.run()
 }
 
-/// How many leases without keys stay of those that writes have made.
+/// The number of leases without keys that the store keeps, of those that writes have created.
 const KEPT: usize = 1024;
 
 pub(super) const REWRITES: [Case; 3] = [
@@ -139,7 +140,7 @@ pub(super) const REWRITES: [Case; 3] = [
     ("a key is rewritten while all leases but two are taken", last_leases),
 ];
 
-/// Writes `key` with a new lease, and returns that.
+/// Writes `key` with a new lease, and returns the lease's ID.
 fn rewrite(store: &mut Mvcc, key: &str) -> LeaseId {
     store.apply(&call(written(key, WithLease::New(86_400))));
     store.get(&key.into()).lease
@@ -185,7 +186,7 @@ fn last_leases() -> Check {
         store.put(ItemKey::Lease(id), Item::Table(TableItem::Lease(Lease { ttl: 5, serial: 0 })));
     }
     let ids = [(); 3].map(|()| rewrite(&mut store, "k"));
-    ensure!(ids[1] != ids[2], "a write is refused although an abandoned lease could make room");
+    ensure!(ids[1] != ids[2], "a write is refused although an abandoned lease could be dropped for it");
     same!(ids.map(|id| store.lease(id).is_some()), [false, true, true], "whether the leases of three writes exist");
     let grant = call(Request::Grant { id: 0, ttl: 5 });
     ensure!(is_done(&mut store, &grant), "the rewrites of one key keep another client from the last lease");

@@ -1,5 +1,5 @@
-//! What feature level 3 has for large clusters: larger requests and replies, the memory quota, and
-//! a history that is kept by age.
+//! Cases of the features of level 3 for large clusters: larger requests and replies, the memory
+//! quota, and history that is retained by age.
 
 use super::capacity::{answers, leased_keys};
 use super::cases::script;

@@ -1,5 +1,5 @@
-//! Scopes with three of something, or with two that are nearly equal. Some bugs spare the first and
-//! the last element of a list, or confuse names and numbers that differ only in a part.
+//! Scopes with three elements in a list, or with two nearly equal ones. Some bugs affect neither
+//! the first nor the last element of a list, or confuse names and numbers that differ only in part.
 
 use super::requests::{
     call, call_by, change, delete, first_token, get, if_exists, keys, legacy_write, nest, put, put_leased, set_user,
@@ -15,7 +15,7 @@ use paxos_model::mvcc::{
 };
 
 const KEYS: [&str; 3] = ["a", "b", "c"];
-/// Equal without the sign, or in 32 bits.
+/// Lease IDs that would collide if the sign were dropped, or if they were truncated to 32 bits.
 const LEASES: [LeaseId; 3] = [1, -1, (1 << 32) + 1];
 
 /// Raises the revision and the serial numbers, as a restore does.
@@ -152,8 +152,8 @@ pub(super) fn users() -> Found {
     Search { starts: starts.into(), steps, depth: 2, last, questions, ..wide }.run()
 }
 
-/// A client's compaction leaves such a history if it covers thousands of records. The beginning of
-/// a restore leaves one at any size.
+/// Searches from a history that is compacted but not yet swept. A client's compaction leaves such a
+/// history only if it covers thousands of records, whereas the start of a restore always does.
 pub(super) fn unswept() -> Found {
     let all = |value| txn(KEYS.map(|key| put(key, value)));
     let history =

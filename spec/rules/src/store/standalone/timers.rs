@@ -1,4 +1,4 @@
-//! Compares the timers of leases with a table of the age of each renewal.
+//! Compares a node's lease timers with a reference model, which stores the age of each renewal.
 
 use super::requests::call;
 use super::{Check, Commands, Found, Step, raised};
@@ -8,7 +8,7 @@ use paxos_model::mvcc::{Contact, Expiry, Lease, LeaseId, LeaseTimers, Mvcc, NEWE
 use paxos_model::replica::executor::Executor;
 use paxos_rules_core::{ensure, same};
 
-/// What the log has. A node may show its timers the store after any number of these.
+/// Returns the requests in the log. The timers may observe the store after any prefix of them.
 fn log() -> [Request; 9] {
     use Request::{Grant, Renew, Revoke};
     // In 32 bits, this lease would have the ID 1, and a TTL of 2 s.
@@ -31,10 +31,10 @@ fn log() -> [Request; 9] {
 
 #[derive(Clone, Copy)]
 enum Ticks {
-    /// One of a millisecond, with the store after so many requests.
+    /// One tick of 1 ms, with the store after this many requests.
     With(usize),
-    /// So many of so many milliseconds, with or without a quorum, and with the same store.
-    Pass(usize, u64, bool),
+    /// `count` ticks of `ms` milliseconds each, during which the store does not change.
+    Pass { count: usize, ms: u64, has_quorum: bool },
     /// No tick: the node measures this allowance for slow links and disks.
     Allow(u32),
 }
@@ -44,8 +44,8 @@ impl Step for Ticks {
         match *self {
             Ticks::With(applied) => format!("1 ms passes, and the node has applied {:?}", &log()[..applied]),
             Ticks::Allow(ms) => format!("the allowance becomes {ms} ms"),
-            Ticks::Pass(count, ms, true) => format!("{count} ticks of {ms} ms pass"),
-            Ticks::Pass(count, ms, false) => format!("{count} ticks of {ms} ms pass without a quorum"),
+            Ticks::Pass { count, ms, has_quorum: true } => format!("{count} ticks of {ms} ms pass"),
+            Ticks::Pass { count, ms, has_quorum: false } => format!("{count} ticks of {ms} ms pass without a quorum"),
         }
     }
 }
@@ -64,7 +64,7 @@ struct Node {
 impl Node {
     fn tick(&mut self, ms: u64, has_quorum: bool, store: &Mvcc) {
         self.timers.tick(ms, has_quorum, store);
-        // Of a longer tick, the node may have been paused for the rest.
+        // Only part of a long tick counts, because the node may have been paused for the rest.
         self.ages.values_mut().for_each(|age| *age += if has_quorum { ms.min(500 + self.allowance_ms) } else { 0 });
         if store.last_serial() >= self.newest {
             self.newest = store.last_serial();
@@ -88,7 +88,7 @@ impl Node {
     }
 }
 
-/// What counts of the time between two signs of a quorum.
+/// Checks how much of the time between two confirmations of a quorum counts towards a lease's age.
 pub(super) fn silences() -> Check {
     let fast = [(0, 499, 499), (0, 2000, 500), (0, 2001, 0)];
     let slow = [(3000, 3499, 3499), (3000, 5000, 3500), (3000, 5001, 0)];
@@ -155,8 +155,12 @@ pub(super) fn explore() -> Found {
         stores.push(next);
     }
     let mut steps = Vec::from_iter((1..stores.len()).map(Ticks::With));
-    steps.extend([Ticks::Pass(3, 500, true), Ticks::Pass(1, 499, true), Ticks::Pass(1, 9000, true)]);
-    steps.extend([Ticks::Pass(1, 500, false), Ticks::Allow(2000), Ticks::Allow(0)]);
+    steps.extend([
+        Ticks::Pass { count: 3, ms: 500, has_quorum: true },
+        Ticks::Pass { count: 1, ms: 499, has_quorum: true },
+        Ticks::Pass { count: 1, ms: 9000, has_quorum: true },
+    ]);
+    steps.extend([Ticks::Pass { count: 1, ms: 500, has_quorum: false }, Ticks::Allow(2000), Ticks::Allow(0)]);
     let inspected = stores.clone();
     let apply = move |node: &mut Node, ticks: &Ticks| {
         match *ticks {
@@ -168,7 +172,7 @@ pub(super) fn explore() -> Found {
                 node.allowance_ms = ms.into();
                 node.timers.set_allowance(ms);
             }
-            Ticks::Pass(count, ms, has_quorum) => {
+            Ticks::Pass { count, ms, has_quorum } => {
                 (0..count).for_each(|_| node.tick(ms, has_quorum, &stores[node.applied]));
             }
         }

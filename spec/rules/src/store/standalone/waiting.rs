@@ -1,4 +1,5 @@
-//! Compares the index of the waiting watches with a list of their cursors.
+//! Compares the index of waiting watches with a reference model, which is a plain list of their
+//! cursors.
 
 use super::reference::has;
 use super::requests::{call, keys, put, txn, write};
@@ -34,7 +35,7 @@ impl Step for Call {
 struct Node {
     waiting: Waiting,
     revision: Revision,
-    /// Each is at the first revision that may have an event for it.
+    /// For each watch, its keys and the first revision that may have an event for it.
     cursors: VecMap<u64, (KeyRange, Revision)>,
 }
 

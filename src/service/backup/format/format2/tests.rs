@@ -1,3 +1,5 @@
+//! Tests writing, reading and restoring backups in format 2.
+
 use super::*;
 use crate::service::backup::format::{Entries, LINE_MAX, check_format_1};
 use paxos_model::kv::{self, Kv};
@@ -32,7 +34,8 @@ fn add_admin(store: &mut Mvcc, enforce: bool) {
     store.apply(&Maintenance::FirstToken(token).into());
 }
 
-/// Keys from before the raise that stay, change, go and come back; a lease; and bytes.
+/// Returns a store with a lease, binary data, and keys from before the raise to level 2 that are
+/// then kept, changed, deleted or recreated.
 fn store() -> Mvcc {
     let mut base = Kv::default();
     let put = |(key, val): (&str, &str)| kv::Put { key: key.into(), val: val.into(), ver: Some(3) };
@@ -60,7 +63,7 @@ fn records(store: &Mvcc) -> Vec<Record> {
     store.records_with_deleted(&KeyRange::all()).collect()
 }
 
-/// Restores the keys and the leases, each line by itself.
+/// Restores the keys and the leases of a backup, with one request per line.
 fn restore(store: &mut Mvcc, bytes: &[u8]) {
     let (state, lines) = read(bytes).unwrap();
     call(store, Request::Restore(Restore::Begin { revision: state.unwrap().revision, clock: 0 }));
@@ -76,7 +79,7 @@ fn restore(store: &mut Mvcc, bytes: &[u8]) {
 }
 
 #[test]
-fn a_backup_has_these_lines() {
+fn a_backup_has_the_documented_lines() {
     let mut store = store();
     add_admin(&mut store, true);
     let text = String::from_utf8(backup(&store, &admin())).unwrap();
@@ -107,9 +110,9 @@ fn only_an_administrator_gets_the_users() {
         (state.unwrap().users, lines.iter().filter(|line| matches!(line, Line::User(_))).count())
     };
     assert_eq!(users(&store, &admin()), (Users::None, 0));
-    for (enforce, said) in [(false, Users::Prepared), (true, Users::Enforced)] {
+    for (enforce, expected) in [(false, Users::Prepared), (true, Users::Enforced)] {
         add_admin(&mut store, enforce);
-        assert_eq!(users(&store, &admin()), (said, 1));
+        assert_eq!(users(&store, &admin()), (expected, 1));
         for other in [Caller::Anonymous, Caller::Node, Caller::Token("other".into())] {
             assert_eq!(users(&store, &other), (Users::LeftOut, 0));
         }
@@ -117,7 +120,7 @@ fn only_an_administrator_gets_the_users() {
 }
 
 #[test]
-fn all_that_can_be_written_is_restored() {
+fn the_largest_values_survive_a_backup_and_restore() {
     let mut store = store();
     let longest = REQUEST_BYTES_MAX - write(b"k", b"", WithLease::None).size();
     call(&mut store, write(b"k", &vec![1; longest], WithLease::None));
@@ -131,7 +134,7 @@ fn all_that_can_be_written_is_restored() {
 }
 
 #[test]
-fn a_restore_is_repeated_after_a_lease_has_ended() {
+fn repeating_a_restore_after_a_lease_has_ended_changes_no_key() {
     let bytes = backup(&store(), &admin());
     let mut again = raised(Kv::default());
     restore(&mut again, &bytes);
@@ -149,7 +152,7 @@ fn a_deleted_key_that_was_collected_is_in_no_backup() {
 }
 
 #[test]
-fn format_1_is_refused_rather_than_wrong() {
+fn format_1_refuses_keys_that_it_cannot_represent() {
     let format_1 =
         |store: &Mvcc| check_format_1(store).map(|()| Parts::of_format_1("c", 9, store.clone()).flatten().collect());
     let long_key = [b'k'; 512];
@@ -178,7 +181,8 @@ fn a_backup_that_is_truncated_or_altered_anywhere_is_refused() {
     for saved in [text.trim_end().into(), format!("\n{}", text.replace('\n', " \r\n\n"))] {
         assert_eq!(read(saved.as_bytes()), Ok(read(text.as_bytes()).unwrap()), "{saved:?}");
     }
-    // These are found before the checksum is, which somebody may have made again.
+    // These errors are detected before the checksum is verified, so recomputing the checksum would
+    // not hide them.
     for (good, bad) in [("{\"lease\":-7", "{\"lease\":7"), ("\"revision\":6", "\"revision\":5"), (",\"version\":2", "")]
     {
         assert!(read(text.replace(good, bad).as_bytes()).unwrap_err().contains("no store can hold"), "{bad}");

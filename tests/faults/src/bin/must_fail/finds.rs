@@ -1,4 +1,5 @@
-//! Looks for a mutant. Each function returns how the mutant was found, or an error if it was not.
+//! The methods of detecting a mutant. Each function returns a description of how the mutant was
+//! detected, or an error if it survived.
 
 use super::Cli;
 use super::mutants::Mutant;
@@ -62,36 +63,36 @@ pub(crate) fn by_fire(cli: &Cli, programs: &Path, mutant: &Mutant) -> Result<Str
         };
         let found = match paxos_faults::run(&settings) {
             Ok(report) => report.failures(),
-            // Nothing was judged, so the mutant was not found.
+            // Nothing was checked, so the mutant was not found.
             Err(why) => return Err(format!("NOT CHECKED: {why}")),
         };
-        let told = |why: &String| why.chars().take(300).collect::<String>();
+        let shorten = |why: &String| why.chars().take(300).collect::<String>();
         let named = found.iter().find(|why| mutant.verdict == ANY || why.contains(&mutant.verdict));
         if let Some(why) = named {
-            return Ok(format!("found with seed {seed}: {}", told(why)));
+            return Ok(format!("found with seed {seed}: {}", shorten(why)));
         }
         if let Some(other) = found.first() {
-            println!("    seed {seed}: found, but not by {:?}: {}", mutant.verdict, told(other));
+            println!("    seed {seed}: found, but not by {:?}: {}", mutant.verdict, shorten(other));
         }
     }
     Err(format!("SURVIVED {} runs of {} s", cli.runs, cli.seconds))
 }
 
-/// Runs simulated lives with the mutant.
+/// Runs the simulation with the mutant.
 pub(crate) fn by_simulation(cli: &Cli, programs: &Path, mutant: &Mutant) -> Result<String, String> {
     let mut simulate = Command::new(programs.join("simulate"));
     simulate.args((cli.by == crate::By::Costs).then_some("--costs"));
-    // The mutant may first break promises other than the one that must refute it.
+    // The mutant may first violate guarantees other than the one that must refute it.
     simulate.args(["--seed", "1", "--failures", "20", "--seconds"]).arg(cli.seconds.to_string());
     let output = simulate.output().map_err(|error| format!("NOT CHECKED: {error}"))?;
-    let told = String::from_utf8_lossy(&output.stdout);
-    let failures: Vec<&str> = told.lines().filter(|line| line.starts_with("seed ")).collect();
-    let lives = told.lines().find(|line| line.contains(" runs in ")).unwrap_or("no runs");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    let failures: Vec<&str> = printed.lines().filter(|line| line.starts_with("seed ")).collect();
+    let summary = printed.lines().find(|line| line.contains(" runs in ")).unwrap_or("no runs");
     let first = |why: &str| why.chars().take(300).collect::<String>();
     match failures.iter().find(|why| why.contains(&mutant.verdict)) {
-        Some(why) => Ok(format!("found {} times in {lives}: {}", failures.len(), first(why))),
-        None if failures.is_empty() => Err(format!("SURVIVED {lives}")),
-        None => Err(format!("found, but not by {:?}, in {lives}: {}", mutant.verdict, first(failures[0]))),
+        Some(why) => Ok(format!("found {} times in {summary}: {}", failures.len(), first(why))),
+        None if failures.is_empty() => Err(format!("SURVIVED {summary}")),
+        None => Err(format!("found, but not by {:?}, in {summary}: {}", mutant.verdict, first(failures[0]))),
     }
 }
 
@@ -111,17 +112,17 @@ pub(crate) fn by_round_trip(copy: &Path, programs: &Path, mutant: &Mutant) -> Re
     fs::create_dir_all(directory)
         .and_then(|()| fs::write(&kept, &text))
         .map_err(|error| format!("{}: {error}", kept.display()))?;
-    let mut repeat = Command::new(programs.join("roundtrip"));
-    let repeated = repeat.arg(&file).output().map_err(|error| format!("it cannot be repeated: {error}"))?;
-    let told = String::from_utf8_lossy(&repeated.stdout);
-    let told = told.lines().last().unwrap_or("it does not say why");
+    let mut roundtrip = Command::new(programs.join("roundtrip"));
+    let repeated = roundtrip.arg(&file).output().map_err(|error| format!("it cannot be repeated: {error}"))?;
+    let printed = String::from_utf8_lossy(&repeated.stdout);
+    let printed = printed.lines().last().unwrap_or("it does not say why");
     if !repeated.status.success() {
-        return Err(format!("the mutant's loop does not show it: {told:.600}"));
+        return Err(format!("the mutant's loop does not show it: {printed:.600}"));
     }
-    let here = replay::repeat(&replay::file::read(&text)?)?;
-    match &here.differs {
-        Some((number, why)) => {
-            Ok(format!("{scope}, {}: {told}; without the bug step {number} differs: {why:.300}", mutant.verdict))
+    let without_bug = replay::repeat(&replay::file::read(&text)?)?;
+    match &without_bug.differs {
+        Some(replay::Difference { step: number, description: why }) => {
+            Ok(format!("{scope}, {}: {printed}; without the bug step {number} differs: {why:.300}", mutant.verdict))
         }
         None => Err("without the bug the loop does the same in all that is compared".into()),
     }

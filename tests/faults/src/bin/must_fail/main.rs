@@ -1,11 +1,11 @@
-//! Shows that the fault tests can find bugs. This program builds nodes with one known bug each,
-//! called mutants. It runs them in the simulator, or as real processes with injected faults.
-//! Each bug must be detected.
+//! Shows that the fault tests can find bugs. This tool builds nodes with one known bug each, called
+//! mutants. It runs them in the simulator, or as real processes with injected faults. Each bug must
+//! be detected.
 //!
 //! ```bash
 //! cargo must-fail                        # all mutants, in about half an hour
 //! cargo must-fail reply-before-commit    # one mutant, by its name
-//! cargo must-fail --by simulation        # by simulated lives; takes as long
+//! cargo must-fail --by simulation        # by simulation; takes as long
 //! cargo must-fail --by round-trip        # by replaying counterexamples of `check` in a node
 //! ```
 //!
@@ -35,7 +35,7 @@ struct Cli {
     /// How long each run of fault injection, or each simulation, takes, in seconds.
     #[arg(long, default_value_t = 45)]
     seconds: u64,
-    /// In how many runs of fault injection a mutant can be found.
+    /// The maximum number of fault injection runs for one mutant.
     #[arg(long, default_value_t = 8)]
     runs: u64,
     /// The method that must find the mutants.
@@ -69,7 +69,7 @@ impl By {
         }
     }
 
-    /// The programs that are built with the mutant.
+    /// Returns the binaries that must be built with the mutant.
     fn programs(self) -> &'static [&'static str] {
         match self {
             By::Fire => &["node", "logcat"],
@@ -78,19 +78,19 @@ impl By {
         }
     }
 
-    fn find(self, cli: &Cli, workshop: &Workshop, programs: &Path, mutant: &Mutant) -> Result<String, String> {
+    fn find(self, cli: &Cli, build_directory: &Workshop, programs: &Path, mutant: &Mutant) -> Result<String, String> {
         match self {
             By::Fire => finds::by_fire(cli, programs, mutant),
             By::Simulation | By::Costs => finds::by_simulation(cli, programs, mutant),
-            By::RoundTrip => finds::by_round_trip(workshop.copy(), programs, mutant),
+            By::RoundTrip => finds::by_round_trip(build_directory.copy(), programs, mutant),
         }
     }
 }
 
-/// Builds `programs` with the mutant, and returns their directory.
-fn build(workshop: &Workshop, mutant: &Mutant, programs: &[&str]) -> Result<PathBuf, String> {
-    workshop.mutate(&mutant.entry.changes(paxos_harness::programs::workspace())?)?;
-    workshop.build(programs, &[]).map_err(|why| format!("does not build: {why}"))
+/// Builds the binaries `programs` with the mutant, and returns their directory.
+fn build(build_directory: &Workshop, mutant: &Mutant, programs: &[&str]) -> Result<PathBuf, String> {
+    build_directory.mutate(&mutant.entry.changes(paxos_harness::programs::workspace())?)?;
+    build_directory.build(programs, &[]).map_err(|why| format!("does not build: {why}"))
 }
 
 fn main() -> ExitCode {
@@ -107,12 +107,12 @@ fn main() -> ExitCode {
         all.iter().for_each(|mutant| println!("{}", mutant.entry.name));
         return ExitCode::SUCCESS;
     }
-    if let Some(stranger) = cli.names.iter().find(|name| !all.iter().any(|mutant| mutant.entry.name == **name)) {
-        eprintln!("must_fail: there is no mutant {stranger}");
+    if let Some(unknown) = cli.names.iter().find(|name| !all.iter().any(|mutant| mutant.entry.name == **name)) {
+        eprintln!("must_fail: there is no mutant {unknown}");
         return ExitCode::from(2);
     }
-    let workshop = match Workshop::open(root) {
-        Ok(workshop) => workshop,
+    let build_directory = match Workshop::open(root) {
+        Ok(build_directory) => build_directory,
         Err(why) => {
             eprintln!("must_fail: {why}");
             return ExitCode::FAILURE;
@@ -122,9 +122,9 @@ fn main() -> ExitCode {
     let mut survived = 0;
     for mutant in all.iter().filter(|mutant| cli.names.is_empty() || cli.names.contains(&mutant.entry.name)) {
         let begin = Instant::now();
-        let outcome = build(&workshop, mutant, cli.by.programs()).and_then(|programs| {
+        let outcome = build(&build_directory, mutant, cli.by.programs()).and_then(|programs| {
             println!("{}: built in {:.0} s", mutant.entry.name, begin.elapsed().as_secs_f64());
-            cli.by.find(&cli, &workshop, &programs, mutant)
+            cli.by.find(&cli, &build_directory, &programs, mutant)
         });
         *(if outcome.is_ok() { &mut found } else { &mut survived }) += 1;
         let outcome = outcome.unwrap_or_else(|why| why);

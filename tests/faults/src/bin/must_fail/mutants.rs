@@ -94,7 +94,7 @@ pub(crate) fn of_fire(root: &Path) -> Result<Vec<Mutant>, String> {
     Ok(mutants)
 }
 
-/// The mutants that simulated lives must find.
+/// Returns the mutants that the simulation must detect.
 pub(crate) fn of_simulation(root: &Path) -> Result<Vec<Mutant>, String> {
     with_verdicts(&[read_all(root, OWN)?, read_all(root, OF_CHECK)?].concat(), &BY_SIMULATION)
 }

@@ -1,4 +1,5 @@
-//! Counts what a history has exercised. A guarantee means nothing if its case never came up.
+//! Counts the cases that a history has exercised. A guarantee holds vacuously if its case never
+//! occurred.
 
 use super::Exercised;
 use super::history::{Act, History, Outcome, Request, Response};
@@ -54,8 +55,8 @@ fn names(request: &Request) -> Vec<&'static str> {
     vec![name]
 }
 
-/// What did not occur is left out.
-pub(super) fn of(history: &History, order: &Order<'_>, causes: &Causes<'_>) -> Exercised {
+/// Counts the cases in `history`. Cases that never occurred have no entry.
+pub(super) fn count_cases(history: &History, order: &Order<'_>, causes: &Causes<'_>) -> Exercised {
     let watches = || history.watches.iter();
     let batches = || watches().flat_map(|watch| &watch.batches);
     let stops: BTreeSet<_> = watches().filter_map(|watch| Some((watch.batches.last()?.next, watch.node))).collect();

@@ -1,20 +1,22 @@
-//! What the clients of transactions, watches and leases asked and saw.
+//! The history of the clients that use transactions, watches and leases: their requests, and the
+//! answers and events that they received.
 //!
-//! Whoever records a [`History`] keeps to these rules:
+//! The code that records a [`History`] must follow these rules:
 //!
 //! - All keys begin with [`History::prefix`]. There is no such key at the start, and nobody else
 //!   writes one. Other keys may be written, so revisions may have no events here.
 //! - No two puts have the same value, and no two grants the same lease ID.
-//! - Some watches cover the whole prefix, from revision 1 on. Their events give the serial order.
-//!   After a gap (a compaction overtook them all) the check goes on from a read of the whole prefix
-//!   without a limit. What falls into a gap is counted, and is checked only for its order in time.
+//! - Some watches cover the whole prefix, from revision 1 on. Their events give the serial order. A
+//!   *gap* is a range of revisions that were compacted before any of these watches delivered them.
+//!   After a gap, the check resumes from an unlimited read of the whole prefix. Answers in a gap
+//!   are counted, and only their real-time order is checked.
 //! - A write that is repeated in a session, or with an idempotency key, is one [`Request`] from the
 //!   first attempt to the last. Other repetitions are requests of their own.
 
 pub use crate::judge::history::{NEVER, Time, Val};
 
 pub type Revision = i64;
-/// 0 is no lease.
+/// The ID of a lease. 0 means no lease.
 pub type LeaseId = i64;
 /// A user whose permission for the prefix is sometimes removed.
 pub type User = u32;
@@ -34,7 +36,8 @@ impl Keys {
     }
 }
 
-/// A key with its value. That of a deletion has only `key` and `mod_revision`; the rest is 0.
+/// A key with its value. The record of a deletion has only `key` and `mod_revision`; the other
+/// fields are 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
     pub key: String,
@@ -47,8 +50,8 @@ pub struct Record {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Field {
-    /// Only with `Equal` and `NotEqual`, since the store compares texts. The text of a compared
-    /// value must be that of its put, so values that are compared have no padding.
+    /// The value. Use it only with `Equal` and `NotEqual`, because the store compares values as
+    /// text. Values that are compared must be written without padding, so that their text matches.
     Val,
     Version,
     CreateRevision,
@@ -75,7 +78,8 @@ pub struct Compare {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Op {
-    /// In the order of the keys. A `revision` of 0 means now, and a `limit` of 0 all.
+    /// Reads records in key order. A `revision` of 0 means the current one, and a `limit` of 0
+    /// means no limit.
     Get {
         keys: Keys,
         revision: Revision,
@@ -107,7 +111,7 @@ impl Txn {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Response {
-    /// `count` disregards the limit.
+    /// `count` is the number of matching keys, regardless of the limit.
     Get {
         records: Vec<Record>,
         count: usize,
@@ -164,9 +168,9 @@ pub struct Request {
     pub node: usize,
     /// `None` for a caller who is always allowed.
     pub user: Option<User>,
-    /// Before the request was sent.
+    /// A time just before the request was sent.
     pub begin: Time,
-    /// After the answer came. It means nothing if the outcome is unknown.
+    /// A time just after the answer arrived. Meaningless if the outcome is unknown.
     pub end: Time,
     pub act: Act,
     pub outcome: Outcome,
@@ -179,10 +183,11 @@ pub struct Event {
     pub previous: Option<Record>,
 }
 
-/// Events, or only progress: all changes below `next` were shown.
+/// One delivery of a watch: events, or a progress notification without events. All changes below
+/// revision `next` have been delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
-    /// After it came.
+    /// A time just after the batch arrived.
     pub at: Time,
     pub events: Vec<Event>,
     pub next: Revision,
@@ -193,7 +198,7 @@ pub struct Batch {
 pub struct Watch {
     pub node: usize,
     pub user: Option<User>,
-    /// Before the request was sent.
+    /// A time just before the request was sent.
     pub begin: Time,
     pub keys: Keys,
     /// The first revision that was asked for. With 0 the watch begins after the present revision,
@@ -202,12 +207,22 @@ pub struct Watch {
     /// Whether events have their previous records.
     pub previous: bool,
     pub batches: Vec<Batch>,
-    /// If the node ended or refused it as compacted: when, and the oldest revision, if it said so.
-    pub compacted: Option<(Time, Option<Revision>)>,
+    /// Set if the node ended or refused the watch because its next revision was compacted.
+    pub compacted: Option<CompactedNotice>,
 }
 
-/// A time in which a user certainly has no permission: from the answer to the removal until the
-/// next request that gives it back is sent, or [`NEVER`].
+/// A node's notice that a watch needs a revision that is compacted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CompactedNotice {
+    /// When the notice arrived.
+    pub at: Time,
+    /// The oldest available revision, if the node reported it.
+    pub oldest: Option<Revision>,
+}
+
+/// A period in which a user certainly has no permission. It begins when the removal is
+/// acknowledged. It ends when the next request that restores the permission is sent, or at
+/// [`NEVER`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ban {
     pub user: User,
@@ -215,12 +230,13 @@ pub struct Ban {
     pub until: Time,
 }
 
-/// The end of a run, without faults. Clients then ask for each granted lease until it is gone.
+/// The fault-free period at the end of a run. Clients then poll each granted lease until it is
+/// gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Calm {
-    /// From here on all nodes run, and have a quorum.
+    /// From this time on, all nodes run and have a quorum.
     pub since: Time,
-    /// How much longer than its TTL a lease may last then.
+    /// How much longer than its TTL a lease may last in this period.
     pub grace: Time,
 }
 
@@ -232,7 +248,7 @@ pub struct History {
     pub bans: Vec<Ban>,
     /// Whether nodes may have compacted by themselves: a disk was full, or the history too large.
     pub compacts_itself: bool,
-    /// Without it, leases need not end.
+    /// If `None`, the check does not require leases to end.
     pub calm: Option<Calm>,
 }
 

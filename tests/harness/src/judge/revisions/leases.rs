@@ -1,7 +1,8 @@
-//! A lease ends neither too early nor never, and stays ended.
+//! Checks leases: each must last for its TTL, must end eventually, and must never come back.
 //!
-//! Clients cannot see the moment at which a lease ends, only a time by which it has ended. That is
-//! later, so no lease is blamed for the delay of an answer.
+//! Clients cannot observe the moment at which a lease ends, only a later time by which it has
+//! ended. The check for an early end uses that later time, so a delayed answer never causes a false
+//! alarm.
 
 use super::history::{Act, History, LeaseId, NEVER, Op, Outcome, Request, Revision, Time};
 use super::map::{all_ops, done_ops};
@@ -14,7 +15,8 @@ use std::collections::BTreeMap;
 struct Lease<'h> {
     /// The grant, with its TTL.
     grant: Option<(&'h Request, Time)>,
-    /// The requests that name it, and the transactions that were done or refused because of it.
+    /// The requests that name the lease, and the transactions that used it or failed because it was
+    /// missing.
     requests: Vec<&'h Request>,
     /// The revision that deleted its keys.
     deleted: Option<Revision>,
@@ -24,7 +26,7 @@ fn lease_of(op: &Op) -> Option<LeaseId> {
     if let Op::Put { lease, .. } = op { Some(*lease).filter(|lease| *lease != 0) } else { None }
 }
 
-/// The leases of which a request's outcome says something.
+/// Returns the leases whose existence or absence the outcome of `request` reveals.
 fn leases_of(request: &Request) -> Vec<LeaseId> {
     match (&request.act, &request.outcome) {
         (Act::Grant { lease, .. } | Act::Renew(lease) | Act::Revoke(lease) | Act::Lease(lease), _) => vec![*lease],
@@ -40,7 +42,7 @@ fn leases_of(request: &Request) -> Vec<LeaseId> {
     }
 }
 
-pub(super) fn judge(history: &History, order: &Order<'_>, ended: &[(LeaseId, Revision)]) -> Result<(), String> {
+pub(super) fn check(history: &History, order: &Order<'_>, ended: &[(LeaseId, Revision)]) -> Result<(), String> {
     let mut leases: BTreeMap<LeaseId, Lease<'_>> = BTreeMap::new();
     for request in &history.requests {
         leases_of(request).into_iter().for_each(|id| leases.entry(id).or_default().requests.push(request));
@@ -64,7 +66,8 @@ pub(super) fn judge(history: &History, order: &Order<'_>, ended: &[(LeaseId, Rev
     })
 }
 
-/// `answers` has the revisions of all linearizable answers, by the begin of their requests.
+/// Checks one lease. `answers` has the revisions of all linearizable answers, sorted by the start
+/// times of their requests.
 fn judge_lease(
     history: &History,
     order: &Order<'_>,
@@ -73,7 +76,7 @@ fn judge_lease(
     lease: &Lease<'_>,
 ) -> Result<(), String> {
     let done = || lease.requests.iter().filter(|request| request.revision().is_some());
-    let deleted_by = lease.deleted.map(|revision| order.seen.first(revision));
+    let deleted_by = lease.deleted.map(|revision| order.seen.reached_at(revision));
     let Some(exists_by) = done().map(|request| request.end).chain(deleted_by).min() else { return Ok(()) };
     let grant = lease.grant.filter(|(grant, _)| grant.may_be_done() && grant.begin <= exists_by);
     let (grant, ttl) = grant.ok_or("exists without a grant")?;

@@ -1,4 +1,4 @@
-//! What a transaction does to a plain map.
+//! The reference model of transactions: evaluates them on a plain map.
 
 use super::history::{Compare, Field, Keys, Op, Record, Relation, Response, Revision, Txn, TxnResponse};
 use std::collections::BTreeMap;
@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 /// The keys that exist.
 pub(super) type Map = BTreeMap<String, Record>;
 
-/// A transaction on the state at one revision.
+/// Evaluates a transaction on the state at one revision.
 pub(super) struct Evaluation<'a> {
     before: &'a Map,
     revision: Revision,
@@ -15,7 +15,8 @@ pub(super) struct Evaluation<'a> {
     after: Map,
     /// The events, in their order.
     pub(super) writes: Vec<Record>,
-    /// Whether a read lacks its old state, so that the response is not complete.
+    /// Whether a read named an old revision whose state is unknown. The response is then
+    /// incomplete.
     pub(super) is_partial: bool,
 }
 
@@ -125,7 +126,7 @@ pub(super) fn old_revisions(txn: &Txn) -> Vec<Revision> {
     all_ops(txn).into_iter().filter_map(old_revision).collect()
 }
 
-/// The revisions that the gets which were done name.
+/// Returns the old revisions that the executed gets have read.
 pub(super) fn revisions_read(txn: &Txn, response: &TxnResponse) -> Vec<Revision> {
     done_ops(txn, response).into_iter().filter_map(|(op, _)| old_revision(op)).collect()
 }

@@ -1,9 +1,9 @@
 //! Checks what clients saw of transactions, watches and leases.
 //!
-//! Revisions name the serial order, so nothing is searched. The events that watches showed are
-//! replayed on a plain map, which gives the state at each revision. Every answer must be the one of
-//! that map, every event must have a request as its cause, and both must fit the order in time.
-//! Nothing here uses the store's code.
+//! Revisions give the serial order, so the checker needs no search. The events that watches showed
+//! are replayed on a plain map, which gives the state at each revision. Every answer must match
+//! that map, every event must be caused by a request, and both must agree with real time. Nothing
+//! here uses the store's code.
 
 pub mod counts;
 pub mod history;
@@ -14,7 +14,7 @@ mod transactions;
 mod watches;
 
 use super::Verdict;
-use history::{Act, History, Outcome, Request, Revision, Time, User};
+use history::{Act, CompactedNotice, History, Outcome, Request, Revision, Time, User};
 use order::Order;
 use std::collections::BTreeMap;
 
@@ -39,22 +39,22 @@ macro_rules! require {
 use require;
 
 /// Checks a history against each guarantee, and counts what it has exercised.
-pub fn judge(history: &History) -> (Vec<Verdict>, Exercised) {
-    let order = Order::of(history);
+pub fn check_history(history: &History) -> (Vec<Verdict>, Exercised) {
+    let order = Order::from_history(history);
     let mut causes = transactions::Causes::default();
     let verdicts = vec![
-        (SERIAL, transactions::judge(history, &order, &mut causes)),
-        (WATCHES, watches::judge(history, &order)),
+        (SERIAL, transactions::check(history, &order, &mut causes)),
+        (WATCHES, watches::check(history, &order)),
         (COMPACTION, judge_compaction(history, &order)),
-        (LEASES, leases::judge(history, &order, &causes.ended_leases)),
+        (LEASES, leases::check(history, &order, &causes.ended_leases)),
         (PERMISSIONS, judge_permissions(history, &order, &causes.requests)),
     ];
-    (verdicts, counts::of(history, &order, &causes))
+    (verdicts, counts::count_cases(history, &order, &causes))
 }
 
 fn judge_compaction(history: &History, order: &Order<'_>) -> Result<(), String> {
     let compactions = |counts: fn(&Request) -> Option<Time>| {
-        order::Highest::of(history.requests.iter().filter_map(|request| match request.act {
+        order::Highest::new(history.requests.iter().filter_map(|request| match request.act {
             Act::Compact(revision) => Some((counts(request)?, revision)),
             _ => None,
         }))
@@ -63,30 +63,34 @@ fn judge_compaction(history: &History, order: &Order<'_>) -> Result<(), String> 
     let certain = compactions(|request| request.revision().map(|_| request.end));
     let may_be_gone = |below: Revision, at: Time| history.compacts_itself || below <= possible.before(at + 1);
     for request in &history.requests {
-        let gone = certain.before(request.begin);
-        let present = order.seen.before(request.begin);
+        let compacted = certain.before(request.begin);
+        let seen = order.seen.before(request.begin);
         let is_local = matches!(request.act, Act::Local(_));
         let asked = request.txn().map(map::old_revisions).unwrap_or_default();
-        let is_right = match (&request.act, &request.outcome) {
-            (Act::Compact(revision), Outcome::Done { revision: now, .. }) => gone < *revision && revision <= now,
+        let is_valid = match (&request.act, &request.outcome) {
+            (Act::Compact(revision), Outcome::Done { revision: now, .. }) => compacted < *revision && revision <= now,
             (Act::Compact(revision), Outcome::Compacted { .. }) => *revision <= possible.before(request.end + 1),
-            (Act::Compact(revision), Outcome::FutureRevision) => *revision > present,
+            (Act::Compact(revision), Outcome::FutureRevision) => *revision > seen,
             (Act::Txn(txn), Outcome::Done { response: Some(response), .. }) => {
-                map::revisions_read(txn, response).iter().all(|revision| *revision >= gone)
+                map::revisions_read(txn, response).iter().all(|revision| *revision >= compacted)
             }
             (_, Outcome::Compacted { oldest }) => {
                 asked.iter().any(|revision| revision < oldest) && may_be_gone(*oldest, request.end)
             }
-            (_, Outcome::FutureRevision) => asked.iter().any(|revision| is_local || *revision > present),
+            (_, Outcome::FutureRevision) => asked.iter().any(|revision| is_local || *revision > seen),
             _ => true,
         };
-        require!(is_right, "revision {present} was seen and {gone} was compacted before {request:?}");
+        require!(is_valid, "revision {seen} was seen and {compacted} was compacted before {request:?}");
     }
     for watch in &history.watches {
-        let Some((at, oldest)) = watch.compacted else { continue };
+        let Some(CompactedNotice { at, oldest }) = watch.compacted else { continue };
         let next = watch.batches.last().map_or(watch.start, |batch| batch.next);
         let oldest = oldest.unwrap_or(next + 1);
-        require!(next < oldest && may_be_gone(oldest, at), "{} needs {next}, and is told that it is compacted", watch);
+        require!(
+            next < oldest && may_be_gone(oldest, at),
+            "{} needs {next}, which the node wrongly reports as compacted",
+            watch
+        );
     }
     Ok(())
 }
@@ -106,7 +110,7 @@ fn judge_permissions(
         require!(!is_done || !is_banned(request.user, request.begin, request.end), "done: {request:?}");
     }
     for (revision, request) in causes {
-        let is_banned = is_banned(request.user, request.begin, order.seen.first(*revision));
+        let is_banned = is_banned(request.user, request.begin, order.seen.reached_at(*revision));
         require!(!is_banned, "revision {revision} is the work of {request:?}");
     }
     for watch in &history.watches {

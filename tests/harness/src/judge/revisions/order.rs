@@ -1,4 +1,5 @@
-//! The serial order as watches showed it, the state at each revision, and when each was seen.
+//! Reconstructs the serial order from the events of watches: the state at each revision, and the
+//! time at which clients first saw that revision.
 //!
 //! Nothing is checked here. If two watches differ, the first one counts, and the other one fails
 //! its own check.
@@ -7,30 +8,30 @@ use super::history::{History, Keys, NEVER, Op, Outcome, Record, Response, Revisi
 use super::map::Map;
 use std::collections::BTreeMap;
 
-/// The highest of some revisions as time passes.
+/// The running maximum of a set of revisions, as a function of time.
 pub(super) struct Highest(Vec<(Time, Revision)>);
 
 impl Highest {
-    pub(super) fn of(points: impl Iterator<Item = (Time, Revision)>) -> Highest {
+    pub(super) fn new(points: impl Iterator<Item = (Time, Revision)>) -> Highest {
         let mut points: Vec<_> = points.collect();
         points.sort_unstable();
         points.dedup_by(|later, earlier| later.1 <= earlier.1);
         Highest(points)
     }
 
-    /// The highest one before `time`, or 0.
+    /// Returns the highest revision before `time`, or 0.
     pub(super) fn before(&self, time: Time) -> Revision {
         self.0[..self.0.partition_point(|(at, _)| *at < time)].last().map_or(0, |(_, revision)| *revision)
     }
 
-    /// When it reached `revision`, or [`NEVER`].
-    pub(super) fn first(&self, revision: Revision) -> Time {
+    /// Returns the time at which the maximum reached `revision`, or [`NEVER`].
+    pub(super) fn reached_at(&self, revision: Revision) -> Time {
         self.0.get(self.0.partition_point(|(_, highest)| *highest < revision)).map_or(NEVER, |(at, _)| *at)
     }
 }
 
-/// Revisions without a gap: the last one, and for each key its record at the first one and all its
-/// events since.
+/// A range of revisions without a gap. `records` has, for each key, its record at the first
+/// revision and all its later events.
 struct Stretch<'h> {
     last: Revision,
     records: BTreeMap<&'h str, Vec<&'h Record>>,
@@ -39,9 +40,10 @@ struct Stretch<'h> {
 pub(super) struct Order<'h> {
     /// The events of each revision that has some.
     pub(super) events: BTreeMap<Revision, Vec<&'h Record>>,
-    /// The revisions whose events are known, as disjoint ranges from a first one to a next one.
+    /// The revisions whose events are known, as disjoint ranges. Maps the start of a range to its
+    /// exclusive end.
     covered: BTreeMap<Revision, Revision>,
-    /// The revisions whose states are known, by the first one.
+    /// The ranges of revisions whose states are known, by first revision.
     stretches: BTreeMap<Revision, Stretch<'h>>,
     /// The revisions that clients have seen. All of them are committed.
     pub(super) seen: Highest,
@@ -53,14 +55,15 @@ pub(super) fn start_of(watch: &Watch) -> Revision {
 }
 
 impl<'h> Order<'h> {
-    pub(super) fn of(history: &'h History) -> Order<'h> {
+    pub(super) fn from_history(history: &'h History) -> Order<'h> {
         let answers = history.requests.iter().filter_map(|request| Some((request.end, request.revision()?)));
-        // A watch from a future revision repeats that one until it is reached.
+        // A watch that starts at a future revision reports that revision as `next` until the store
+        // reaches it. Such batches prove no commit.
         let progress = history.watches.iter().flat_map(|watch| {
             watch.batches.iter().filter(|batch| batch.next > watch.start).map(|batch| (batch.at, batch.next - 1))
         });
         let (events, covered, stretches) = Default::default();
-        let mut order = Order { events, covered, stretches, seen: Highest::of(answers.chain(progress)) };
+        let mut order = Order { events, covered, stretches, seen: Highest::new(answers.chain(progress)) };
         let all = Keys::Prefix(history.prefix.clone());
         order.take_events(history.watches.iter().filter(|watch| watch.keys == all));
         let mut states: BTreeMap<Revision, &[Record]> = BTreeMap::from([(1, &[][..])]);

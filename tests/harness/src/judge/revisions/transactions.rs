@@ -1,4 +1,5 @@
-//! Every answer is that of the state at its revision, and every revision has exactly one cause.
+//! Checks transactions: every answer must match the state at its revision, and every revision must
+//! have exactly one cause.
 
 use super::history::{Act, History, LeaseId, Op, Outcome, Record, Request, Response, Revision, Txn, TxnResponse, Val};
 use super::map::{Evaluation, Map, all_ops, deletion, done_ops, has_written, revisions_read};
@@ -16,7 +17,7 @@ pub(super) struct Causes<'h> {
     pub(super) unchecked: usize,
 }
 
-pub(super) fn judge<'h>(history: &'h History, order: &Order<'_>, causes: &mut Causes<'h>) -> Result<(), String> {
+pub(super) fn check<'h>(history: &'h History, order: &Order<'_>, causes: &mut Causes<'h>) -> Result<(), String> {
     for request in &history.requests {
         let Outcome::Done { revision, response } = &request.outcome else { continue };
         let seen = order.seen.before(request.begin);
@@ -34,13 +35,14 @@ pub(super) fn judge<'h>(history: &'h History, order: &Order<'_>, causes: &mut Ca
     }
     explain_the_rest(history, order, causes)?;
     for (revision, request) in &causes.requests {
-        let seen = order.seen.first(*revision);
+        let seen = order.seen.reached_at(*revision);
         require!(request.begin <= seen, "revision {revision} was seen at {seen}, before its cause {request:?}");
     }
     Ok(())
 }
 
-/// Returns whether all states were known that the answer depends on.
+/// Compares an answer with the reference model. Returns false if the comparison was incomplete,
+/// because a state that it needs falls into a gap.
 fn judge_answer(order: &Order<'_>, txn: &Txn, revision: Revision, response: &TxnResponse) -> Result<bool, String> {
     let has_written = has_written(txn, response);
     let before = revision - Revision::from(has_written);
@@ -92,7 +94,7 @@ fn explain_the_rest<'h>(history: &'h History, order: &Order<'_>, causes: &mut Ca
         } else if let Some(state) = state {
             // Deletions carry no value that names their request, so one may explain several.
             let is_deleted = deletes.iter().any(|(keys, request)| {
-                let is_possible = keys.contains(&events[0].key) && request.begin <= order.seen.first(revision);
+                let is_possible = keys.contains(&events[0].key) && request.begin <= order.seen.reached_at(revision);
                 is_possible && explains(order, request, &state, revision)
             });
             if !is_deleted {
@@ -108,7 +110,8 @@ fn explain_the_rest<'h>(history: &'h History, order: &Order<'_>, causes: &mut Ca
     judge_values(history, &writers)
 }
 
-/// Each value that was read comes from a write that may be done. This holds in gaps, too.
+/// Checks that each value that was read comes from a write that may have been applied. This check
+/// also covers gaps.
 fn judge_values(history: &History, writers: &BTreeMap<Val, usize>) -> Result<(), String> {
     for request in &history.requests {
         let (Some(txn), Outcome::Done { response: Some(response), .. }) = (request.txn(), &request.outcome) else {

@@ -1,13 +1,15 @@
-//! Each batch of a watch has exactly the events from the batch before it up to its own `next`.
+//! Checks watches: each batch must contain exactly the events from the previous batch's `next` up
+//! to its own `next`.
 //!
-//! That one rule says that events are ordered, unique and complete, that no revision is split, and
-//! that progress is true. A resumed watch is held to it from the revision that it asked for.
+//! This rule implies that events are ordered, unique and complete, that no revision is split, and
+//! that progress notifications are true. For a resumed watch, the rule applies from the revision
+//! that it asked for.
 
 use super::history::{Act, Batch, History, Revision, Watch};
 use super::order::{Order, start_of};
 use super::require;
 
-pub(super) fn judge(history: &History, order: &Order<'_>) -> Result<(), String> {
+pub(super) fn check(history: &History, order: &Order<'_>) -> Result<(), String> {
     let compactions = history.requests.iter().filter(|request| request.may_be_done());
     let compactions: Vec<_> = compactions.filter(|it| matches!(it.act, Act::Compact(_))).collect();
     for watch in &history.watches {

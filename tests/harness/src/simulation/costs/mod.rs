@@ -1,9 +1,9 @@
-//! Simulation runs in which messages and syncs have costs, to see that a cluster stays up.
+//! Simulates slow links and disks, and checks that a cluster stays available under load.
 //!
-//! Each seed draws links and disks from the envelope in which a cluster must serve with default
-//! options (`plan.rs`). Clients send half the capacity whatever the answers are, and one fault
-//! strikes. The nodes run their real loop with its flow control (`process.rs`), over a model of
-//! TCP (`tcp.rs`). `verdict.rs` says what must hold.
+//! Each seed chooses links and disks from the range in which a cluster must work with default
+//! options (`plan.rs`). Clients write at half the capacity without waiting for answers, and one
+//! fault is injected. The nodes run the real event loop with its flow control (`process.rs`), over
+//! a model of TCP (`tcp.rs`). `verdict.rs` checks the result.
 
 mod plan;
 mod process;
@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use world::World;
 
 const SECOND: Time = 1000 * MS;
-/// The length of the timeline of a run that failed.
+/// The maximum number of rows in the timeline of a failed run.
 const ROWS: usize = 30;
 
 #[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
@@ -45,6 +45,6 @@ pub fn run(seed: u64) -> Lived {
         time: plan.end(),
         operations: observed.calls.len() as u64,
         counts: [("leaders", observed.leaders.len() as u64)].into(),
-        verdict: observed.judge(&plan).map_err(explain),
+        verdict: observed.check(&plan).map_err(explain),
     }
 }

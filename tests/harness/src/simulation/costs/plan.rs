@@ -1,24 +1,25 @@
-//! What a seed draws: a point of the envelope, a load, and one fault.
+//! The random parameters of a run on slow links and disks: the speed of each link and disk, the
+//! load, and one fault.
 
 use super::tcp::Path;
 use super::{MS, SECOND, Time};
 use crate::random::Random;
 use std::ops::Range;
 
-/// The default limit of a request.
+/// The default maximum size of a request.
 pub(super) const LARGE_BYTES: u64 = 3 << 19;
-/// What a write adds to its value on the wire.
+/// The bytes that a write takes on the wire in addition to its value.
 pub(super) const WRITE_BYTES: u64 = 64;
 /// More writes a second would only slow the simulation down.
 const RATE_MAX: u64 = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// The whole network is away, twice.
+    /// The whole network fails, twice.
     Outage,
     /// A value of the largest size is written at the leader.
     LargeValue,
-    /// The same, and all nodes restart while it is under way.
+    /// Like `LargeValue`, but all nodes restart while the write is in progress.
     LargeValueAndRestart,
     LeaderDown,
     FollowerDown,
@@ -34,11 +35,11 @@ pub(super) enum Fault {
 
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
-    /// A link has the worse properties of its two nodes.
+    /// Each node's connection to the network. A link has the longer round trip of its two nodes.
     pub(super) access: Vec<Path>,
     pub(super) syncs: Vec<Time>,
     pub(super) uses_udp: bool,
-    /// Of the slowest link and disk, in bytes per second. Clients send half of it.
+    /// The throughput of the slowest link or disk, in bytes per second. Clients send half of it.
     pub(super) capacity: u64,
     pub(super) value_bytes: u64,
     /// The node that gets all writes; `None` if they are spread.
@@ -49,7 +50,8 @@ pub(super) struct Plan {
     pub(super) faulty: Range<Time>,
 }
 
-/// The ends of a range are drawn often, and each order of magnitude between them equally often.
+/// Returns a random number from `low` to `high`. Both bounds are frequent, and each order of
+/// magnitude between them is equally likely.
 fn spread(random: &mut Random, low: u64, high: u64) -> u64 {
     match random.below(6) {
         0 => low,
@@ -71,8 +73,8 @@ impl Plan {
         let mut up_to = |most| if is_equal || random.percent(50) { most } else { spread(random, MS, most) };
         let mut access: Vec<_> = (0..nodes).map(|_| Path { round_trip: up_to(worst.round_trip), ..worst }).collect();
         let syncs = (0..nodes).map(|_| up_to(sync)).collect();
-        // A disk syncs at most the 16 MiB for which it holds space back, and a slot needs them
-        // until its decision is synced, too.
+        // A node reserves 16 MiB of disk space for proposals in flight. A slot uses its share until
+        // its decision is synced too.
         let capacity = worst.capacity().min((16 << 20) * SECOND / (2 * worst.round_trip + 4 * sync)).min(12_500_000);
         let value_bytes = spread(random, capacity / 2 / RATE_MAX, capacity.min(LARGE_BYTES));
         let (to_leader, from_leader) = *random.pick(&[(true, true), (true, false), (false, true)]);
@@ -86,7 +88,8 @@ impl Plan {
             Fault::LeaderDiskHangs,
             Fault::Overload,
         ]);
-        // Far nodes cannot keep up with more than their links carry. Only a quorum could be judged.
+        // Under overload, distant nodes would fall behind, and only a quorum could be checked. So
+        // all links are made equally slow.
         if fault == Fault::Overload {
             access.fill(worst);
         }
@@ -117,8 +120,8 @@ impl Plan {
         Path { round_trip: self.access[src].round_trip.max(self.access[dst].round_trip), ..self.access[src] }
     }
 
-    /// With loss, some connections are much slower than others for a while. Under overload the
-    /// quorum does not wait for them.
+    /// Returns whether a minority may fall behind. With packet loss, some connections are much
+    /// slower than others for a while, and an overloaded quorum does not wait for them.
     pub(super) fn outruns_minority(&self) -> bool {
         self.fault == Fault::Overload && self.access[0].lost_per_mille > 0
     }

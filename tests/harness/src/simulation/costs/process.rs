@@ -66,8 +66,10 @@ pub(super) struct Process {
     store: MemoryStore<Mvcc>,
     /// The commit that is under way, and when it ends.
     order: Option<(Time, Job<Mvcc>)>,
-    /// The pause between heartbeats, and when the keepalive thread looks next.
-    keepalive: (Duration, Time),
+    /// The pause between heartbeats.
+    keepalive_interval: Duration,
+    /// When the keepalive thread runs next.
+    next_keepalive: Time,
 }
 
 impl Process {
@@ -76,13 +78,23 @@ impl Process {
         let wire = Arc::<Wire>::default();
         let options = Config::default().options();
         let router = Arc::new(OutputRouter::new(id.into(), wire.clone(), None));
-        let keepalive = (options.resend, now);
+        let keepalive_interval = options.resend;
         let settings =
             Settings { id: id.into(), configuration: Configuration::of_voters(voters), options, inputs_max: 0 };
         let stored = store.load().expect("memory can be read");
         router.start_granting(&mut store, stored.as_ref());
         let driver = ReplicaDriver::new(&settings, stored, store.usage(), router.clone(), seed, instant(now));
-        Process { driver, router, wire, writes: VecDeque::new(), wake: now, store, order: None, keepalive }
+        Process {
+            driver,
+            router,
+            wire,
+            writes: VecDeque::new(),
+            wake: now,
+            store,
+            order: None,
+            keepalive_interval,
+            next_keepalive: now,
+        }
     }
 
     /// One iteration of the loop. A commit that begins in it ends at `synced`.
@@ -102,9 +114,9 @@ impl Process {
         if let Some(order) = self.driver.next_job(now) {
             self.order = Some((synced, order));
         }
-        if self.keepalive.1 <= time {
-            self.router.keep_alive(self.keepalive.0, now);
-            self.keepalive.1 = time + self.keepalive.0.as_micros() as Time;
+        if self.next_keepalive <= time {
+            self.router.keep_alive(self.keepalive_interval, now);
+            self.next_keepalive = time + self.keepalive_interval.as_micros() as Time;
         }
         let has_more =
             self.driver.has_own() && !self.driver.is_stalled() || self.driver.admits() && !self.writes.is_empty();
@@ -113,6 +125,6 @@ impl Process {
             .next_wake()
             .map(|at| at.saturating_duration_since(instant(0)).as_nanos().div_ceil(1000) as Time);
         let events = [has_more.then_some(time), timer, self.order.as_ref().map(|(end, _)| *end)];
-        self.wake = events.into_iter().flatten().fold(self.keepalive.1, Time::min).max(time + 10);
+        self.wake = events.into_iter().flatten().fold(self.next_keepalive, Time::min).max(time + 10);
     }
 }

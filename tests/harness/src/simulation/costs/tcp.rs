@@ -1,5 +1,5 @@
-//! One direction of a link, with the TCP connection that uses it: delay, bandwidth, loss, a
-//! congestion window, retransmissions, and a send queue that keeps everything in order.
+//! A model of one direction of a link and of the TCP connection that uses it: delay, bandwidth,
+//! loss, a congestion window, retransmissions, and an ordered send queue.
 
 use super::{MS, SECOND, Time};
 use crate::random::Random;
@@ -8,9 +8,9 @@ use std::ops::Range;
 
 const PACKET_BYTES: u64 = 1448;
 const HEADER_BYTES: u64 = 52;
-/// What Linux's default buffers allow in one round trip.
+/// The most bytes that Linux's default buffers allow in one round trip.
 const WINDOW_MAX: u64 = 3 << 20;
-/// The queue of the slowest router.
+/// The longest time that a packet waits in the queue of the slowest router.
 const BUFFER_TIME: Time = 100 * MS;
 
 /// The properties of a link.
@@ -45,7 +45,7 @@ pub(super) struct Piece<T> {
     pub(super) length: usize,
     /// The time since the piece before it in the same frame.
     pub(super) waited: Time,
-    /// The frame, with its last piece.
+    /// The frame. Set only in its last piece.
     pub(super) frame: Option<T>,
 }
 

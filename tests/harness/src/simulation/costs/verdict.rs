@@ -1,4 +1,5 @@
-//! Judges a run by what its clients saw, and by the bytes on its links.
+//! Checks a run on slow links and disks: which requests succeeded, whether the leader stayed, and
+//! how many bytes the links carried.
 
 use super::plan::{Fault, Plan, WRITE_BYTES};
 use super::{MS, Msg, SECOND, Time};
@@ -72,7 +73,7 @@ impl Observed {
         if plan.outruns_minority() { nodes.split_off(nodes.len() / 2 + 1) } else { self.victim.into_iter().collect() }
     }
 
-    pub(super) fn judge(&self, plan: &Plan) -> Result<(), String> {
+    pub(super) fn check(&self, plan: &Plan) -> Result<(), String> {
         let Range { start, end } = plan.faulty.clone();
         let recovery = plan.recovery;
         let victims = self.victims(plan);

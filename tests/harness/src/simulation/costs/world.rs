@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot::{Receiver, error::TryRecvError};
 
-/// How often the answers and the leader are looked at.
+/// The interval at which the simulation collects answers and looks for a new leader.
 const LOOK: Time = 50 * MS;
 
 enum Event {

@@ -1,4 +1,5 @@
-//! The script that makes the users, bans the guest again and again, and compacts.
+//! The administrator's script: it creates the users, repeatedly removes and restores the guest's
+//! permission, and compacts.
 
 use super::forms::{self, ROOT};
 use super::{GUEST, Own, PREFIX, Step};
@@ -10,11 +11,11 @@ use paxos_model::mvcc::{Call, Error, FirstToken, Maintenance, Permission, Reques
 pub(crate) const BY_SIZE: &str = "runs that compact by size";
 
 pub(super) struct Administrator {
-    /// The commands that come first, the next one last. Each is submitted until it is answered.
+    /// The setup commands, in reverse order. Each is submitted until it is answered.
     setup: Vec<Command>,
     trims: bool,
     /// Whether the last command takes the guest's permission away.
-    bans: bool,
+    is_removing_permission: bool,
 }
 
 fn call(request: Request) -> Command {
@@ -39,12 +40,12 @@ impl Administrator {
         Administrator {
             setup: history.into_iter().chain([permit(PREFIX), first.into()]).collect(),
             trims: plan.trims,
-            bans: false,
+            is_removing_permission: false,
         }
     }
 
     pub(super) fn next(&mut self, own: &mut Own) -> Step {
-        self.bans = false;
+        self.is_removing_permission = false;
         if let Some(command) = self.setup.last() {
             return Step::Submit(command.clone());
         }
@@ -56,7 +57,7 @@ impl Administrator {
                 Step::Submit(permit(PREFIX))
             }
             4 | 5 => {
-                self.bans = true;
+                self.is_removing_permission = true;
                 let removal = UserChange::Remove(forms::name(Some(GUEST)));
                 Step::Submit(if own.random.percent(50) { change(removal) } else { permit("elsewhere/") })
             }
@@ -67,12 +68,13 @@ impl Administrator {
         }
     }
 
-    /// Takes the answer to the last command. `None` if that command cannot have this answer.
+    /// Handles the answer to the last command. Returns `None` if that answer is invalid for the
+    /// command.
     pub(super) fn answered(&mut self, own: &mut Own, now: Time, answer: &Outcome) -> Option<()> {
         let returned = forms::returned(answer)?;
         own.revision = own.revision.max(returned.revision);
         self.setup.pop();
-        if self.bans && own.history.bans.last().is_none_or(|ban| ban.until != NEVER) {
+        if self.is_removing_permission && own.history.bans.last().is_none_or(|ban| ban.until != NEVER) {
             own.history.bans.push(Ban { user: GUEST, from: now, until: NEVER });
         }
         matches!(returned.result, Ok(_) | Err(Error::NoSuchUser)).then_some(())

@@ -83,7 +83,7 @@ pub(super) fn write(session: InSession, command: Command) -> Request {
     Request::Write { session, act: message::Act::Apply(command) }
 }
 
-/// The request that does `act`. One that goes through the log asks `session` for its number.
+/// Builds the request for `act`. For a write, calls `session` to get its operation ID.
 pub(super) fn request(act: &Act, user: Option<User>, session: impl FnOnce() -> InSession) -> Request {
     let query = |read| Query::Read(Arc::new((caller(user), read)));
     let request = match act {
@@ -137,7 +137,7 @@ pub(super) fn returned(answer: &Answered) -> Option<&Returned> {
     }
 }
 
-/// What `answer` says of `act`. `None` if it is no answer to that.
+/// Converts `answer` to the outcome of `act`. Returns `None` if it is invalid for `act`.
 pub(super) fn outcome(act: &Act, answer: &Answered) -> Option<Outcome> {
     use mvcc::Response as Result;
     let Returned { revision, result, .. } = returned(answer)?;

@@ -14,11 +14,20 @@ pub(crate) const TOO_LATE: &str = "renewals of a lease that has expired";
 
 const LEASES_MAX: usize = 8;
 
+/// Planned renewals sort by their time.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct PlannedRenewal {
+    at: Time,
+    lease: LeaseId,
+    /// When the lease's grant or last renewal was answered.
+    renewed: Time,
+}
+
 #[derive(Default)]
 pub(super) struct Keeper {
-    /// When each lease is due, the lease, and when its last renewal was answered.
-    due: BTreeSet<(Time, LeaseId, Time)>,
-    /// The last of these times for the lease that is being renewed.
+    /// The planned renewals, earliest first.
+    due: BTreeSet<PlannedRenewal>,
+    /// When the lease that is being renewed was last granted or renewed.
     renewed: Time,
 }
 
@@ -39,7 +48,8 @@ impl Keeper {
             Some((Act::Renew(_), Outcome::NoLease, _)) => record.count(TOO_LATE),
             _ => {}
         }
-        if let Some((_, lease, renewed)) = self.due.first().copied().filter(|(at, ..)| *at <= own.now) {
+        if let Some(PlannedRenewal { lease, renewed, .. }) = self.due.first().copied().filter(|next| next.at <= own.now)
+        {
             self.due.pop_first();
             self.renewed = renewed;
             return Step::Ask(if own.random.percent(85) { Act::Renew(lease) } else { Act::Revoke(lease) });
@@ -47,7 +57,7 @@ impl Keeper {
         match own.random.below(3) {
             0 if self.due.len() < LEASES_MAX => own.grant(),
             1 => own.look_at_a_lease().unwrap_or(Step::Sleep(0)),
-            _ => Step::Sleep(self.due.first().map_or(Time::MAX, |(at, ..)| at - own.now).min(50 * MS)),
+            _ => Step::Sleep(self.due.first().map_or(Time::MAX, |next| next.at - own.now).min(50 * MS)),
         }
     }
 
@@ -58,6 +68,6 @@ impl Keeper {
             3..9 => TTL + own.random.below(150 * MS),
             _ => return,
         };
-        self.due.insert((renewed + wait, lease, renewed));
+        self.due.insert(PlannedRenewal { at: renewed + wait, lease, renewed });
     }
 }

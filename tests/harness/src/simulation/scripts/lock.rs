@@ -20,7 +20,7 @@ pub(crate) const PAUSED_TOGETHER: &str = "leaders paused with the holder of the 
 
 const LOCK: &str = "r/lock";
 const COUNTER: &str = "r/counter";
-/// A value of the counter has the count above this many bits, which make the value unique.
+/// The low bits of the counter's value make the value unique. The remaining bits hold the count.
 const UNIQUE_BITS: u32 = 40;
 
 /// What a holder has last done.
@@ -110,7 +110,7 @@ impl Holder {
 }
 
 /// Checks that the counter in the `last` state has every increment that was done, once.
-pub(super) fn judge(history: &History, last: &Mvcc) -> Result<(), String> {
+pub(super) fn check_counter(history: &History, last: &Mvcc) -> Result<(), String> {
     let mut answered = 0;
     let mut unknown = 0;
     for request in &history.requests {

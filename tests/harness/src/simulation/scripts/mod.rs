@@ -108,7 +108,7 @@ pub(crate) struct Script {
 }
 
 impl Script {
-    /// The scripts of a life, for the clients from number `first` on.
+    /// Creates the scripts of a run. Their clients are numbered from `first`.
     pub(super) fn all(plan: &Revisions, first: u64, seed: u64) -> Vec<Script> {
         let mut roles =
             vec![(Role::Administrator(Administrator::new(plan)), None), (Role::Keeper(Keeper::default()), None)];
@@ -128,15 +128,15 @@ impl Script {
 
     /// Records how `task` has ended. Returns an error if the answer is invalid for the request.
     pub(super) fn ends(&mut self, task: &Task, now: Time, answer: Option<&Answered>) -> Result<(), String> {
-        let strange = || format!("every answer is one to what was asked: {:?} and {answer:?}", task.request);
+        let mismatch = || format!("every answer matches its request: {:?} and {answer:?}", task.request);
         let Some(act) = self.asked.take() else {
             if let (Role::Administrator(administrator), Some(answer)) = (&mut self.role, answer) {
-                administrator.answered(&mut self.own, now, answer).ok_or_else(strange)?;
+                administrator.answered(&mut self.own, now, answer).ok_or_else(mismatch)?;
             }
             return Ok(());
         };
         let outcome = match answer {
-            Some(answer) => forms::outcome(&act, answer).ok_or_else(strange)?,
+            Some(answer) => forms::outcome(&act, answer).ok_or_else(mismatch)?,
             None if task.maybe && matches!(task.request, super::Request::Write { .. }) => Outcome::Unknown,
             None => Outcome::Refused,
         };
@@ -234,7 +234,7 @@ impl Life {
         false
     }
 
-    /// Judges what the scripts have seen.
+    /// Checks the histories that the scripts have recorded.
     pub(super) fn judge_scripts(&mut self) -> Result<(), String> {
         let Some(plan) = &self.plan.revisions else { return Ok(()) };
         let mut history = History {
@@ -252,8 +252,8 @@ impl Life {
         if !plan.trims && history.requests.iter().all(|request| asked(request) < last.compacted()) {
             self.record.count(administrator::BY_SIZE);
         }
-        let (mut verdicts, exercised) = revisions::judge(&history);
-        verdicts.push(("the counter under the lock is exact", lock::judge(&history, &last)));
+        let (mut verdicts, exercised) = revisions::check_history(&history);
+        verdicts.push(("the counter under the lock is exact", lock::check_counter(&history, &last)));
         for (what, count) in exercised {
             *self.record.counts.entry(what).or_default() += count as u64;
         }

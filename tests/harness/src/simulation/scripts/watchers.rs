@@ -1,12 +1,14 @@
-//! The script that watches keys and resumes at one node after the other, and the auditor, whose
-//! watch gives the judge the order of all changes.
+//! The watcher script, which watches keys and resumes at different nodes, and the auditor, whose
+//! watch gives the checker the order of all changes.
 //!
 //! A watch begins with a linearizable read, as in a real node. Then the model's dispatcher
 //! serves it.
 
 use super::transactions::some_keys;
 use super::{Own, PREFIX, Step, count_if, forms};
-use crate::judge::revisions::history::{Act, Batch, History, Keys, Op, Outcome, Request, Revision, Txn, Watch};
+use crate::judge::revisions::history::{
+    Act, Batch, CompactedNotice, History, Keys, Op, Outcome, Request, Revision, Txn, Watch,
+};
 use crate::simulation::Time;
 use crate::simulation::node::Node;
 use crate::simulation::plan::MS;
@@ -97,7 +99,7 @@ impl Watcher {
             Ok(batch) => batch,
             Err(Error::Compacted(oldest)) => {
                 record.count(COMPACTED);
-                watch.compacted = Some((own.now, Some(oldest)));
+                watch.compacted = Some(CompactedNotice { at: own.now, oldest: Some(oldest) });
                 self.resume = Some((watch.keys.clone(), oldest));
                 return false;
             }
@@ -109,7 +111,7 @@ impl Watcher {
         let is_cut = batch.cursor.next <= store.revision();
         count_if(record, is_cut, CUT);
         count_if(record, cursor.next > store.revision() + 1, AHEAD);
-        // A client resumes after the progress that it was told.
+        // A client resumes after the revision of the progress notification.
         let next = batch.progress.map_or(batch.cursor.next, |progress| progress + 1);
         watch.batches.push(Batch { at: own.now, events: forms::events(&batch), next });
         self.resume = Some((watch.keys.clone(), next));
@@ -153,7 +155,7 @@ impl Auditor {
         match store.poll(&forms::root(), &cursor, usize::MAX) {
             Ok(batch) => watch.batches.push(Batch { at: now, events: forms::events(&batch), next: batch.cursor.next }),
             Err(Error::Compacted(oldest)) => {
-                watch.compacted = Some((now, Some(oldest)));
+                watch.compacted = Some(CompactedNotice { at: now, oldest: Some(oldest) });
                 self.history.requests.push(forms::read_all(store, node, now, Act::Local));
             }
             Err(error) => panic!("the administrator may watch all keys: {error}"),

@@ -4,7 +4,7 @@ use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn persistent(limit: Instant) -> Waiter {
+fn sliding_until(limit: Instant) -> Waiter {
     Waiter::Sliding(crate::node::SlidingDeadline { timeout: 5 * SECOND, limit, waited: Duration::ZERO })
 }
 
@@ -37,7 +37,7 @@ fn each_request_is_answered_once_and_the_counts_return_to_zero() {
         (clients.insert(Waiter::FixedDeadline, now, Some(now), 1).err(), clients.waiting()),
         (Some(Overloaded), 0)
     );
-    let table = clients.0.lock();
+    let table = clients.table.lock();
     assert_eq!((table.queued_bytes, table.admitted_bytes, table.due.len(), table.waiting.len()), (0, 0, 0, 0));
 }
 
@@ -58,7 +58,7 @@ fn a_write_waits_for_half_its_time_and_less_under_overload() {
 }
 
 #[test]
-fn a_growing_queue_is_cut_long_before_its_deadlines_and_a_burst_is_not() {
+fn a_growing_queue_is_refused_long_before_its_deadlines_and_a_burst_is_not() {
     // One write is admitted in each second.
     let first_refusal = |(burst, per_second, round): (u32, u32, u32)| {
         let clients = PendingRequests::<Kv>::default();
@@ -83,9 +83,9 @@ fn a_default_deadline_is_extended_once_and_a_detached_write_is_not_abandoned() {
     let begin = |waiter| clients.insert(waiter, now + 4 * SECOND, Some(now), 1).unwrap();
     let detached = begin(Waiter::Detached).0;
     assert!(clients.admit(detached, now + SECOND).is_some());
-    let [punctual, patient] = [Waiter::FixedDeadline, Waiter::ExtendableDeadline].map(begin);
+    let [fixed, extendable] = [Waiter::FixedDeadline, Waiter::ExtendableDeadline].map(begin);
     assert_eq!(
-        [punctual.0, patient.0, patient.0].map(|it| clients.extend(it, now, Some(9 * SECOND)).is_some()),
+        [fixed.0, extendable.0, extendable.0].map(|it| clients.extend(it, now, Some(9 * SECOND)).is_some()),
         [false, true, false]
     );
     clients.end_overdue(now + 8 * SECOND);
@@ -97,7 +97,7 @@ fn a_sliding_deadline_moves_with_each_advance_up_to_its_limit() {
     let ends_at = |last_advance: u32| {
         let clients = PendingRequests::<Kv>::default();
         let start = Instant::now();
-        let _write = clients.insert(persistent(start + 60 * SECOND), start + 5 * SECOND, Some(start), 1).unwrap();
+        let _write = clients.insert(sliding_until(start + 60 * SECOND), start + 5 * SECOND, Some(start), 1).unwrap();
         (1..100).find(|second| {
             let now = start + *second * SECOND;
             clients.tick(Timeouts::default(), &WriteQueues::default(), *second <= last_advance, now);
@@ -113,7 +113,7 @@ fn a_write_with_a_sliding_deadline_is_admitted_as_long_as_it_can_finish() {
     let clients = PendingRequests::<Kv>::default();
     let start = Instant::now();
     let end = start + 10 * SECOND;
-    let writes = [7, 8, 9].map(|second| (second, clients.insert(persistent(end), end, Some(start), 1).unwrap()));
+    let writes = [7, 8, 9].map(|second| (second, clients.insert(sliding_until(end), end, Some(start), 1).unwrap()));
     let admitted = writes.each_ref().map(|(second, write)| clients.admit(write.0, start + *second * SECOND).is_some());
     assert_eq!(admitted, [true, true, false]);
 }
@@ -129,13 +129,13 @@ fn waiting_requests_are_bounded_in_bytes() {
     assert!(clients.admits(|_| true));
     clients.admit(large, Instant::now()).expect("there is time");
     assert!(!clients.admits(|_| true));
-    let (small, _answer) = clients.insert(Waiter::FixedDeadline, at, Some(at), 1).expect("there is room in the queue");
+    let (small, _answer) = clients.insert(Waiter::FixedDeadline, at, Some(at), 1).expect("there is space in the queue");
     // `small` times out while admission is paused. So it stays in the loop's queue, and its
     // bytes still count towards the queue's limit.
     clients.end_overdue(at);
     assert_eq!(clients.insert(Waiter::FixedDeadline, at, Some(at), QUEUED_BYTES).err(), Some(Overloaded));
     assert_eq!(clients.admit(small, Instant::now()), None);
-    clients.insert(Waiter::FixedDeadline, at, Some(at), QUEUED_BYTES).expect("there is room again");
+    clients.insert(Waiter::FixedDeadline, at, Some(at), QUEUED_BYTES).expect("there is space again");
     clients.answer(large, ClientAnswer::Full);
     assert!(clients.admits(|_| true));
 }

@@ -46,7 +46,8 @@ impl<M: Specified> Schedule<'_, M> {
             });
             return FairFlow { route: None, voter };
         }
-        let leader_of = |id| self.node(id).following.map(|ballot| ballot.node).filter(|leader| self.links.both(id, *leader));
+        let leader_of =
+            |id| self.node(id).following.map(|ballot| ballot.node).filter(|leader| self.links.both(id, *leader));
         let relays = |peer: &Id| {
             members.latest().1.members.contains_key(peer) && leader_of(*peer).is_some_and(|leader| leader != id)
         };

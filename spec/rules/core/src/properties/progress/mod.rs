@@ -76,7 +76,8 @@ pub fn tell<M: Specified>(
     links: &Links,
     first: usize,
 ) -> Option<String> {
-    Timeouts::with_first(first, memo.replicas().len()).find_map(|timeouts| describe_failure(memo, frozen, links, timeouts))
+    Timeouts::with_first(first, memo.replicas().len())
+        .find_map(|timeouts| describe_failure(memo, frozen, links, timeouts))
 }
 
 fn describe_failure<M: Specified>(

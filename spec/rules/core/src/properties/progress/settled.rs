@@ -56,7 +56,8 @@ impl<M: Specified> Schedule<'_, M> {
             writes.chain(reads).map(move |client| (id, client.id, client.number))
         });
         self.earlier = waiting.collect();
-        if (!self.earlier.is_empty() || self.unfinished_change().is_some()) && self.settle(watch)? == Settled::FromCache {
+        if (!self.earlier.is_empty() || self.unfinished_change().is_some()) && self.settle(watch)? == Settled::FromCache
+        {
             return Ok(());
         }
         self.probed = true;
@@ -94,7 +95,8 @@ impl<M: Specified> Schedule<'_, M> {
     /// which it began: the schedule is deterministic, so it would repeat this cycle forever. Slow
     /// links get more rounds for both, and the whole wait, because their timeouts shrink during it.
     fn settle(&mut self, watch: &mut impl FnMut(&Self)) -> Result<Settled, String> {
-        let stretch = if self.links.is_slow { 3 * DELAY } else { 1 }; let stable_rounds = if self.links.is_slow { (DELAY + 1) * STABLE_ROUNDS } else { STABLE_ROUNDS };
+        let stretch = if self.links.is_slow { 3 * DELAY } else { 1 };
+        let stable_rounds = if self.links.is_slow { (DELAY + 1) * STABLE_ROUNDS } else { STABLE_ROUNDS };
         let answered_by = self.round + stretch * self.timeouts.rounds_to_answer(self.memo.replicas().len());
         let mut first_to_serve: Option<(Id, Ballot)> = None;
         let mut stable: Option<Stable> = None;
@@ -133,7 +135,9 @@ impl<M: Specified> Schedule<'_, M> {
                 }
             }
             let settled = |leader: &Id| {
-                self.unserved(*leader).is_none() && self.not_following(*leader).is_none() && self.unfinished_change().is_none()
+                self.unserved(*leader).is_none()
+                    && self.not_following(*leader).is_none()
+                    && self.unfinished_change().is_none()
             };
             let served = self.leader().filter(settled);
             let Some(leader) = served else {

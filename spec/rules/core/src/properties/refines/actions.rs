@@ -1,6 +1,6 @@
 //! Finds the actions of the abstract protocol that a step of a replica consists of.
 
-use super::known::{Known, Value, decision, is_decided, leader, leads_in, memory_before, describe_value};
+use super::known::{Known, Value, decision, describe_value, is_decided, leader, leads_in, memory_before};
 use crate::properties::founding;
 use crate::properties::judged::Judged;
 use crate::properties::seen::Seen;

@@ -49,7 +49,7 @@ pub(crate) use outcome::remembers;
 #[doc(hidden)]
 pub use outcome::{has_come_about, is_sent};
 pub(crate) use premises::premises;
-pub(super) use premises::{add_stored_facts, add_message_facts};
+pub(super) use premises::{add_message_facts, add_stored_facts};
 
 /// Describes how a step departs from the abstract protocol, if it does.
 pub fn broken<S: Judged>(configuration: &Configuration, seen: &Seen<'_, S>, extent: Extent) -> Option<String> {

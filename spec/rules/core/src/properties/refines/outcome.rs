@@ -1,7 +1,7 @@
 //! Compares the replica after a step with the abstract state after the step's actions: everything
 //! that the replica stores, sends and knows must be true there.
 
-use super::known::{Known, Value, own_ballot, is_decided, leader, leads_in, memory_before, describe_value};
+use super::known::{Known, Value, describe_value, is_decided, leader, leads_in, memory_before, own_ballot};
 use super::premises::reports;
 use super::reads;
 use crate::display;
@@ -139,7 +139,10 @@ pub fn is_sent<S: Judged>(
 /// time in this step. A leader must not return to phase 1 in the same ballot.
 fn is_begun_once<S: Judged>(
     node: Id,
-    before: Option<&State<S>>, stored_before: &Durable<S>, after: &State<S>, stored: &Durable<S>,
+    before: Option<&State<S>>,
+    stored_before: &Durable<S>,
+    after: &State<S>,
+    stored: &Durable<S>,
 ) -> Result<(), String> {
     let Some(ballot) = own_ballot(after) else { return Ok(()) };
     let goes_on = before.and_then(own_ballot) == Some(ballot);
@@ -228,7 +231,9 @@ fn is_known<S: Judged>(domain: &Domain, known: &Known<S>, node: Id, after: &Stat
                 let remembered = remembered.map(|(ballot, entry)| (*ballot, Some(entry.clone())));
                 if remembered.as_ref() != top {
                     let [remembered_text, top] = display::contrast([&remembered.as_ref(), &top], |cast| vote(*cast));
-                    return Err(format!("remembers {remembered_text} as the highest vote in slot {slot}, but {top} was reported"));
+                    return Err(format!(
+                        "remembers {remembered_text} as the highest vote in slot {slot}, but {top} was reported"
+                    ));
                 }
             }
             Ok(())

@@ -105,8 +105,7 @@ impl<S: Judged> Reads<'_, S> {
                 .chain(led.rounds.values().flat_map(|(_, reads)| reads))
                 .any(|other| *other == (*src, *read))
         };
-        let arrives_now =
-            matches!(self.delivered, Some((sender, Message::ReadIndex { read: other, .. })) if (sender, other) == (*src, read));
+        let arrives_now = matches!(self.delivered, Some((sender, Message::ReadIndex { read: other, .. })) if (sender, other) == (*src, read));
         self.led.is_some_and(known) || arrives_now || *src == self.seen.node && self.is_own(read)
     }
 
@@ -125,7 +124,9 @@ impl<S: Judged> Reads<'_, S> {
             return Err("counts its rounds of reads from the beginning again".into());
         }
         if after.incarnation != before.and_then(|before| before.incarnation)
-            && after.incarnation.is_some_and(|incarnation| incarnation <= stored_or_empty(self.seen.stored_before).incarnation)
+            && after
+                .incarnation
+                .is_some_and(|incarnation| incarnation <= stored_or_empty(self.seen.stored_before).incarnation)
         {
             return Err("asks for reads in an incarnation that is not new".into());
         }
@@ -161,8 +162,11 @@ impl<S: Judged> Reads<'_, S> {
         // before this step. A node that became leader in this step had no such slot, so use its
         // `next` after the step. That slot lies above those in which the new leader proposed values
         // of earlier ballots again.
-        let before = led.map_or(0, |led| led.round); let next = led.map_or(leads.next, |led| led.next);
-        let is_valid_round = |round: u64, slot: Slot, reads: &[(Id, ReadId)]| match led.and_then(|led| led.rounds.get(&round)) {
+        let before = led.map_or(0, |led| led.round);
+        let next = led.map_or(leads.next, |led| led.next);
+        let is_valid_round = |round: u64, slot: Slot, reads: &[(Id, ReadId)]| match led
+            .and_then(|led| led.rounds.get(&round))
+        {
             Some((begun_at, asked)) => slot == *begun_at && reads == asked.as_slice(),
             None => {
                 before < round && round <= leads.round && slot >= next && reads.iter().all(|read| self.was_asked(read))
@@ -286,9 +290,9 @@ impl<S: Judged> Reads<'_, S> {
         for (dst, message) in self.seen.sends {
             let Message::Reply { number, outcome: Outcome::Answer { applied, .. } } = message else { continue };
             let is_match = |read: &PendingRead<S>| (read.client.id, read.client.number) == (*dst, *number);
-            let waited = self
-                .before()
-                .is_some_and(|before| before.reads.values().any(|read| is_match(read) && is_served(read.stage, *applied)));
+            let waited = self.before().is_some_and(|before| {
+                before.reads.values().any(|read| is_match(read) && is_served(read.stage, *applied))
+            });
             let is_local = matches!(self.seen.delivered(),
                 Some((src, Message::Request { number: asked, request: Request::LocalRead(_), .. })) if (src, asked) == (*dst, number));
             if !(waited || is_local && was_current) {

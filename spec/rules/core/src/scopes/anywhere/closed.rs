@@ -108,7 +108,10 @@ impl Closed {
             }
         }
         let durable = Arc::new(votes_and_decisions(&state.durable));
-        salted(0, &(State { durable, role, following: state.following, ..self.begun.clone() }, votes_and_decisions(stored)))
+        salted(
+            0,
+            &(State { durable, role, following: state.following, ..self.begun.clone() }, votes_and_decisions(stored)),
+        )
     }
 
     /// Whether a state exceeds the bounds, and so need not be among the enumerated states. It does
@@ -130,7 +133,9 @@ impl Closed {
                 || leader.proposals.values().any(|proposal| self.is_unlisted_value(&proposal.entry))
                 || leader.proposals.range(state.durable.decided + 1..).any(|(_, p)| p.votes.contains(&self.node))
         };
-        durables.iter().any(|durable| self.is_unlisted_ballot(durable.promised) || durable.decided > self.bounds.first + SLOTS)
+        durables
+            .iter()
+            .any(|durable| self.is_unlisted_ballot(durable.promised) || durable.decided > self.bounds.first + SLOTS)
             || logged.any(|(slot, entry)| *slot >= votes || self.is_unlisted_value(entry))
             || matches!(&state.role, Role::Leading(leader) if is_far(leader))
     }

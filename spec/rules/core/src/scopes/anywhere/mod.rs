@@ -80,7 +80,8 @@ pub const SCOPE_OF_TWO_SLOTS: Alone = Alone {
     description: "As one-step-from-anywhere, with votes in two slots, values whose operations have the same names, and snapshots.",
     bounds: "as in one-step-from-anywhere, and also with two ballots of one replica and one of another",
     explore: || {
-        let [wide, narrow] = at_rest(); let snapshots = Variant { options: Options { snapshot_every: 1, tail: 0, ..wide.options }, ..wide };
+        let [wide, narrow] = at_rest();
+        let snapshots = Variant { options: Options { snapshot_every: 1, tail: 0, ..wide.options }, ..wide };
         explore(&[OF_TWO, OF_ALL].map(|ballots| Bounds::of_two_slots(&ballots)), &[snapshots, narrow])
     },
     ..SCOPE
@@ -123,9 +124,11 @@ pub const OF_ALL: Ballots = [(1, 1), (1, 2), (2, 0)];
 const OF_TWO: Ballots = [(1, 0), (2, 0), (2, 1)];
 
 /// One variant of the replica to check.
-struct Variant { options: Options,
-/// Whether the replica has work in progress that the invariant does not mention.
-is_at_work: bool }
+struct Variant {
+    options: Options,
+    /// Whether the replica has work in progress that the invariant does not mention.
+    is_at_work: bool,
+}
 
 /// The two sets of options under which an idle replica is checked. Neither takes snapshots.
 ///
@@ -184,13 +187,19 @@ fn explore(all: &[Bounds], variants: &[Variant]) -> Found {
     /// A prime, so that the sample does not follow the pattern in which the states are listed.
     const SAMPLE: usize = 53;
     let of_nodes = all.iter().flat_map(|bounds| (0..NODES).map(move |node| (bounds, node.into())));
-    let parts: Arc<[Part]> =
-        of_nodes.flat_map(|(bounds, node)| variants.iter().map(move |variant| Part::new(bounds, node, variant))).collect();
+    let parts: Arc<[Part]> = of_nodes
+        .flat_map(|(bounds, node)| variants.iter().map(move |variant| Part::new(bounds, node, variant)))
+        .collect();
     let search = |stride| {
-        SpaceModel::new(AllSteps { parts: parts.clone(), stride }, SCOPE.property, vec![(Vec::new(), Ok(Selection::Start))])
-            .found()
+        SpaceModel::new(
+            AllSteps { parts: parts.clone(), stride },
+            SCOPE.property,
+            vec![(Vec::new(), Ok(Selection::Start))],
+        )
+        .found()
     };
-    let sampled = search(SAMPLE); if sampled.broken.is_some() { sampled } else { search(1) }
+    let sampled = search(SAMPLE);
+    if sampled.broken.is_some() { sampled } else { search(1) }
 }
 
 /// The states and inputs of one node, within some bounds and with one set of options.
@@ -240,9 +249,10 @@ impl Space for AllSteps {
     fn actions(&self, selection: &Selection) -> Vec<Selection> {
         match *selection {
             Selection::Start => (0..self.parts.len()).map(Selection::Part).collect(),
-            Selection::Part(part) => {
-                (0..self.parts[part].states.len()).step_by(self.stride).map(|state| Selection::State(part, state)).collect()
-            }
+            Selection::Part(part) => (0..self.parts[part].states.len())
+                .step_by(self.stride)
+                .map(|state| Selection::State(part, state))
+                .collect(),
             Selection::State(part, state) => {
                 (0..self.parts[part].inputs.len()).map(|input| Selection::Input(part, state, input)).collect()
             }

@@ -80,7 +80,8 @@ fn after_requests(
     replica: &Replica<Audit>,
     node: Id,
     other: Id,
-    state: &State<Audit>, stored: &Durable<Audit>,
+    state: &State<Audit>,
+    stored: &Durable<Audit>,
 ) -> Vec<Local> {
     let deliver = |src, msg| Input::Deliver { src, msg };
     let asks = requests().map(|request| deliver(CLIENT.into(), request)).to_vec();

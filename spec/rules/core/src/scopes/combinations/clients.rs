@@ -2,7 +2,7 @@
 //! change.
 
 use super::Draw;
-use super::cluster::{Cluster, DEADLINE, Checked};
+use super::cluster::{Checked, Cluster, DEADLINE};
 use super::workload::Workload;
 use crate::properties::audit::Tagged;
 use crate::properties::participants::{ATTEMPTS, ItemOf, WantOf};

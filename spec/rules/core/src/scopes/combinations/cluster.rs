@@ -119,7 +119,9 @@ impl<M: Workload> Cluster<M> {
         let before = self.now.seats[node].clone();
         let Seat { state, stored, timers } = &mut self.now.seats[node];
         let mut set = Vec::new();
-        let on_set = |timer: &Timer| set.push(timer.clone()); let cluster::Advanced { sends, has_saved: saved, has_changed: changed } = cluster::advance(&self.parties[node], node, state, stored, timers, &input, on_set);
+        let on_set = |timer: &Timer| set.push(timer.clone());
+        let cluster::Advanced { sends, has_saved: saved, has_changed: changed } =
+            cluster::advance(&self.parties[node], node, state, stored, timers, &input, on_set);
         set.into_iter().for_each(|timer| self.set(node, timer));
         self.due.retain(|(node, timer), _| self.now.seats[*node].timers.contains(timer));
         // Clients find their answers in the record.
@@ -192,7 +194,8 @@ impl<M: Workload> Cluster<M> {
     /// Checks all properties of states. `progress` is checked as if only `nodes` were running.
     pub(super) fn check_progress(&self, nodes: &[usize]) -> Checked {
         let mut scope = self.scope.clone();
-        scope.scope.progress = vec![Links::among(nodes)]; scope.recovers = true;
+        scope.scope.progress = vec![Links::among(nodes)];
+        scope.recovers = true;
         self.check_state_in(system(scope, &self.checker), &[])
     }
 

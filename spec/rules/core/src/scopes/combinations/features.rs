@@ -76,7 +76,16 @@ impl<M: Workload> Features<M> {
             drawn = Features::draw(random);
         }
         let scope = ScopeInMode { level: NEWEST_LEVEL, ..drawn.scope.scope.in_mode(Mode::CURRENT) };
-        Features { scope, raises_level: true, changes_members: true, changes_settings: true, restarts: true, wipes: true, varies: true, ..drawn }
+        Features {
+            scope,
+            raises_level: true,
+            changes_members: true,
+            changes_settings: true,
+            restarts: true,
+            wipes: true,
+            varies: true,
+            ..drawn
+        }
     }
 }
 
@@ -118,6 +127,9 @@ impl<M: Workload> fmt::Display for Features<M> {
         if !older.is_empty() {
             write!(f, "an older mode at nodes {older:?}, ")?;
         }
-        write!(f, "{voters} voters, {learners} learners, {initial_members} founders, sessions {sessions:?}, {options:?}")
+        write!(
+            f,
+            "{voters} voters, {learners} learners, {initial_members} founders, sessions {sessions:?}, {options:?}"
+        )
     }
 }

@@ -2,7 +2,7 @@
 //! growing. As in the scopes, the operations arrive as `Forward` messages in a session.
 
 use super::clients::{Client, OPERATIONS_MAX};
-use super::cluster::{Cluster, Checked};
+use super::cluster::{Checked, Cluster};
 use super::features::{Features, NODES};
 use super::workload::Workload;
 use super::{CHANGED, CHANGED_AS_SHIPPED, CHANGED_AT_NEWEST, CHANGED_TWICE, Draw, REGISTERED, SETTINGS_CHANGED};
@@ -81,7 +81,9 @@ impl<M: Workload> Operator<M> {
             (settings.window != cluster.checker.options.window, SETTINGS_CHANGED),
             (!settings.registered.is_empty(), REGISTERED),
         ];
-        cluster.witnessed.extend(witnesses.into_iter().filter_map(|(is_reached, witness)| is_reached.then_some(witness)));
+        cluster
+            .witnessed
+            .extend(witnesses.into_iter().filter_map(|(is_reached, witness)| is_reached.then_some(witness)));
     }
 
     /// How many node numbers were given out.

@@ -5,7 +5,7 @@
 //! a calm period, because it allows too few rounds for the backlog that faults leave here.
 
 use super::clients::Clients;
-use super::cluster::{Cluster, Envelope, Checked};
+use super::cluster::{Checked, Cluster, Envelope};
 use super::features::{Features, NODES};
 use super::operator::Operator;
 use super::workload::Workload;

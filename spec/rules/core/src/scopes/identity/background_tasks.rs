@@ -4,8 +4,8 @@
 //! registers its own disk ID. A leader also promotes learners. The task that repairs a damaged node
 //! is in `repair.rs`.
 
-use super::transport::Transport;
 use super::recovery::EVERY_MEMBER_VOTES;
+use super::transport::Transport;
 use super::world::{ActOf, change_of_members};
 use paxos_model::identity::{Step, StoreNumber};
 use paxos_model::replica::configuration::Role as MemberRole;
@@ -50,7 +50,8 @@ impl Transport<'_> {
     }
 
     fn admit(&mut self, host: usize) -> bool {
-        let waiting: Vec<_> = self.waiting.iter().filter(|peer| peer.host == host).copied().collect(); waiting.into_iter().any(|peer| self.replace(host, peer.node, peer.store))
+        let waiting: Vec<_> = self.waiting.iter().filter(|peer| peer.host == host).copied().collect();
+        waiting.into_iter().any(|peer| self.replace(host, peer.node, peer.store))
     }
 
     fn replace(&mut self, host: usize, peer: Id, store: StoreNumber) -> bool {

@@ -7,11 +7,11 @@ use super::action::Action::{
     Remove, Replace, Restart, Restore, Run, Stop, Upgrade, Write, WriteAndBreak,
 };
 use super::action::Founding::{self, Implicit, Init, RequireInit};
-use super::safety::{
-    COPY_FENCED, FOREIGN_HANDSHAKE, NEW_STORE_FENCED, NEW_STORE_VOTES, REMOVED_FENCED, SECOND_CLUSTER_FENCED, UNDETECTABLE,
-    WRITE_ANSWERED,
-};
 use super::replace_scopes::{self, replaced_store_returns};
+use super::safety::{
+    COPY_FENCED, FOREIGN_HANDSHAKE, NEW_STORE_FENCED, NEW_STORE_VOTES, REMOVED_FENCED, SECOND_CLUSTER_FENCED,
+    UNDETECTABLE, WRITE_ANSWERED,
+};
 use super::serving::PAUSED;
 use super::world::Seat;
 
@@ -43,7 +43,11 @@ pub fn scopes() -> Vec<IdentityScope> {
         foreign_cluster(),
         beside_a_release(),
         replaced_before_an_upgrade(),
-        in_any_group("any-group-at-level-0", "As replaced-at-level-0, with every group.", &bootstrapped("012", Implicit)),
+        in_any_group(
+            "any-group-at-level-0",
+            "As replaced-at-level-0, with every group.",
+            &bootstrapped("012", Implicit),
+        ),
         in_any_group("any-group-at-level-1", "As replaced-at-level-1, with every group.", &raised("012")),
         longer("lost-without-witness-longer", "As lost-without-witness, with two more steps.", lost_without_witness()),
         longer(
@@ -113,7 +117,8 @@ pub(super) fn joined(group: &str) -> Vec<Action> {
 
 fn lost_after_growth() -> IdentityScope {
     let description = "A cluster has grown from one node to three, and the first node or another loses its disk.";
-    let script: [&[Action]; 4] = [&bootstrapped("0", Implicit), &[Chores(hosts_in("0"))], &joined("01"), &joined("012")];
+    let script: [&[Action]; 4] =
+        [&bootstrapped("0", Implicit), &[Chores(hosts_in("0"))], &joined("01"), &joined("012")];
     IdentityScope {
         moves: vec![
             (1, vec![Empty(0, Implicit), Empty(0, RequireInit), Empty(1, Implicit)]),
@@ -147,7 +152,12 @@ fn second_cluster_raised() -> IdentityScope {
         ],
         witnesses: vec![FOREIGN_HANDSHAKE],
         default: false,
-        ..scope("second-cluster-raised", description, Seat::cluster(3, 3, false), &[&bootstrapped("012", Init), &second])
+        ..scope(
+            "second-cluster-raised",
+            description,
+            Seat::cluster(3, 3, false),
+            &[&bootstrapped("012", Init), &second],
+        )
     }
 }
 
@@ -168,7 +178,10 @@ fn second_cluster_replaced() -> IdentityScope {
     let second = [Empty(0, Implicit), Listen, write("0"), Empty(0, Implicit), Replace(1, 0)];
     let script = [&raised("0")[..], &joined("01"), &second];
     IdentityScope {
-        moves: vec![(1, vec![Restore(0, 0)]), (3, vec![Call(1, 0), Meet(hosts_in("01")), Chores(hosts_in("10")), write("0")])],
+        moves: vec![
+            (1, vec![Restore(0, 0)]),
+            (3, vec![Call(1, 0), Meet(hosts_in("01")), Chores(hosts_in("10")), write("0")]),
+        ],
         witnesses: vec![SECOND_CLUSTER_FENCED],
         ..scope("second-cluster-replaced", description, Seat::cluster(2, 1, false), &script)
     }
@@ -250,9 +263,13 @@ fn copies_of_all() -> IdentityScope {
     let copies = [(0, [2, 1]), (1, [2, 3]), (1, [0, 4])];
     seats.extend(copies.map(|(node, addresses)| Seat { addresses: addresses.into(), ..seats[node].clone() }));
     let imaged = [Chores(hosts_in("01")), Stop(0), Stop(1), Image(0), Image(1), Restart(0), Restart(1), write("01")];
-    let script: [&[Action]; 3] = [&bootstrapped("01", Implicit), &imaged, &[Restore(0, 2), Restore(1, 3), Restore(1, 4)]];
+    let script: [&[Action]; 3] =
+        [&bootstrapped("01", Implicit), &imaged, &[Restore(0, 2), Restore(1, 3), Restore(1, 4)]];
     IdentityScope {
-        moves: vec![(3, vec![write("23"), write("21"), write("10"), read("0123"), Restore(0, 0), Meet(hosts_in("04"))])],
+        moves: vec![(
+            3,
+            vec![write("23"), write("21"), write("10"), read("0123"), Restore(0, 0), Meet(hosts_in("04"))],
+        )],
         witnesses: vec![COPY_FENCED, WRITE_ANSWERED],
         ..scope("all-disks-copied", description, seats, &script)
     }
@@ -307,7 +324,12 @@ fn removed_from_a_pair() -> IdentityScope {
         moves: vec![(2, vec![write("10"), write("0"), Restart(0), Restart(1), Empty(1, Implicit)])],
         recovering: hosts_in("0"),
         witnesses: vec![REMOVED_FENCED],
-        ..scope("removed-from-a-pair", description, Seat::cluster(2, 2, false), &[&raised("01"), &[Remove(1, hosts_in("01"))]])
+        ..scope(
+            "removed-from-a-pair",
+            description,
+            Seat::cluster(2, 2, false),
+            &[&raised("01"), &[Remove(1, hosts_in("01"))]],
+        )
     }
 }
 
@@ -317,7 +339,12 @@ fn removed_nodes_found() -> IdentityScope {
     IdentityScope {
         moves: vec![(4, vec![Listen, write("12"), Call(1, 0), read("012")])],
         witnesses: vec![REMOVED_FENCED, FOREIGN_HANDSHAKE],
-        ..scope("removed-nodes-found", description, Seat::cluster(3, 3, true), &[&bootstrapped("012", Implicit), &removed])
+        ..scope(
+            "removed-nodes-found",
+            description,
+            Seat::cluster(3, 3, true),
+            &[&bootstrapped("012", Implicit), &removed],
+        )
     }
 }
 
@@ -340,7 +367,8 @@ fn foreign_cluster() -> IdentityScope {
     let of_three = Seat::cluster(3, 3, true);
     let seats = hosts.map(|(site, node, to)| Seat { site, addresses: to.into(), ..of_three[node].clone() });
     let first = [Empty(0, Init), Empty(1, Implicit), Listen, write("01"), Empty(3, Implicit)];
-    let actions = vec![write("01"), write("412"), write("234"), Remove(3, hosts_in("24")), Meet(hosts_in("043")), read("14")];
+    let actions =
+        vec![write("01"), write("412"), write("234"), Remove(3, hosts_in("24")), Meet(hosts_in("043")), read("14")];
     IdentityScope {
         moves: vec![(3, actions)],
         witnesses: vec![FOREIGN_HANDSHAKE, WRITE_ANSWERED],
@@ -376,8 +404,10 @@ fn replaced_before_an_upgrade() -> IdentityScope {
 
 fn in_any_group(name: &'static str, description: &'static str, beginning: &[Action]) -> IdentityScope {
     let lost = [WriteAndBreak(hosts_in("01")), Hold(hosts_in("1")), Empty(1, RequireInit), Replace(2, 1)];
-    let runs = ["01", "10", "02", "20", "12", "21"].into_iter().flat_map(|pair| [WriteAndBreak(hosts_in(pair)), read(pair)]);
-    let others = [Restart(0), Restart(1), Restart(2), Replace(0, 1), Meet(hosts_in("012")), Empty(1, RequireInit), Arrive];
+    let runs =
+        ["01", "10", "02", "20", "12", "21"].into_iter().flat_map(|pair| [WriteAndBreak(hosts_in(pair)), read(pair)]);
+    let others =
+        [Restart(0), Restart(1), Restart(2), Replace(0, 1), Meet(hosts_in("012")), Empty(1, RequireInit), Arrive];
     IdentityScope {
         default: false,
         moves: vec![(4, vec![Chore(hosts_in("021"))]), (3, runs.chain(others).collect())],

@@ -93,6 +93,11 @@ fn restored_twice() -> IdentityScope {
     IdentityScope {
         moves: vec![(5, vec![Meet(hosts_in("012")), Listen, write("01"), Restart(0)])],
         witnesses: vec![PAUSED, FOREIGN_HANDSHAKE],
-        ..scope("restored-twice", description, Seat::cluster(3, 3, true), &[&bootstrapped("012", Founding::Restore), &again])
+        ..scope(
+            "restored-twice",
+            description,
+            Seat::cluster(3, 3, true),
+            &[&bootstrapped("012", Founding::Restore), &again],
+        )
     }
 }

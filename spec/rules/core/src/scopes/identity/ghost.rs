@@ -107,22 +107,26 @@ pub(super) struct DiskHistory {
 
 /// The store and the incarnation of a peer at the time of its admission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct AdmittedPeer { pub(super) store: u64,
-/// `None` if either side runs a legacy release.
-pub(super) run: Option<u64> }
+pub(super) struct AdmittedPeer {
+    pub(super) store: u64,
+    /// `None` if either side runs a legacy release.
+    pub(super) run: Option<u64>,
+}
 
 /// The demotion of a voter to a learner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Demotion {
-/// The store that was registered for the node at that time.
-pub(super) store: u64,
-/// The first slot in which the node is no voter.
-pub(super) effective_from: Slot }
+    /// The store that was registered for the node at that time.
+    pub(super) store: u64,
+    /// The first slot in which the node is no voter.
+    pub(super) effective_from: Slot,
+}
 
 impl DiskHistory {
     /// Whether this disk is an old copy of `admitted`: it is the same store, but has never run in
     /// that incarnation.
-    pub(super) fn lacks_run(&self, admitted: AdmittedPeer) -> bool { admitted.store == self.store && admitted.run.is_some_and(|run| !self.runs.contains(&run))
+    pub(super) fn lacks_run(&self, admitted: AdmittedPeer) -> bool {
+        admitted.store == self.store && admitted.run.is_some_and(|run| !self.runs.contains(&run))
     }
 }
 
@@ -212,7 +216,9 @@ impl World {
     /// assumptions hold there.
     pub(super) fn is_checked(&self, host: usize) -> bool {
         let history = self.history(host);
-        history.lineage == Some(Lineage::Site(self.seat(host).site)) && !history.is_old_copy && !self.site(host).is_given_up
+        history.lineage == Some(Lineage::Site(self.seat(host).site))
+            && !history.is_old_copy
+            && !self.site(host).is_given_up
     }
 
     pub(super) fn note_new_store(&mut self, host: usize, founding: Founding) -> DiskHistory {
@@ -296,7 +302,8 @@ impl World {
         self.history_mut(host).latest_store_at_declaration.insert(lost, latest);
         let history = self.history(host);
         let decided = self.hosts[host].disk().durable.decided;
-        let is_unaware = !history.is_admitted && !history.has_evidence && history.founding != Some(Founding::RequireInit);
+        let is_unaware =
+            !history.is_admitted && !history.has_evidence && history.founding != Some(Founding::RequireInit);
         let looks_whole = at_once && history.is_successor && (is_unaware || !history.has_voted && decided > 0);
         let is_replaced = at_once && self.site(host).stores[&self.node(host)] != history.store;
         let site = self.site_mut(host);
@@ -340,14 +347,16 @@ impl World {
     /// its log, and does not know the store of `peer`.
     pub(super) fn knows_other_store(&self, host: usize, peer: usize) -> bool {
         let node = self.node(peer);
-        let known = [self.history(host).last_admitted.get(&node).map(|admitted| admitted.store), self.registered(host, node)];
+        let known =
+            [self.history(host).last_admitted.get(&node).map(|admitted| admitted.store), self.registered(host, node)];
         known != [None, None] && !known.contains(&Some(self.history(peer).store))
     }
 
     /// Records that `caller` dialed the node of host `meant`, but reached `callee`.
     pub(super) fn note_stray_call(&mut self, caller: usize, callee: usize, meant: usize) {
         let knows_meant_node = self.history(caller).last_admitted.contains_key(&self.node(meant));
-        let is_witness = knows_meant_node && !self.has_empty_store(caller) && !self.is_fenced(caller) && !self.is_immune(callee);
+        let is_witness =
+            knows_meant_node && !self.has_empty_store(caller) && !self.is_fenced(caller) && !self.is_immune(callee);
         let history = self.history_mut(callee);
         history.has_evidence |= is_witness && history.founding == Some(Founding::Implicit);
     }
@@ -363,15 +372,19 @@ impl World {
         let other = self.history(peer);
         let is_release = self.hosts[peer].is_release;
         let is_declared_lost = other.awaited_successors.contains_key(&node);
-        let is_witness =
-            self.knows_other_store(peer, host) && !is_declared_lost && !self.has_empty_store(peer) && !self.is_fenced(peer);
+        let is_witness = self.knows_other_store(peer, host)
+            && !is_declared_lost
+            && !self.has_empty_store(peer)
+            && !self.is_fenced(peer);
         // A store that has voted honours only evidence about its address, and only at level 0. A
         // node of a legacy release gives evidence only by its verdict, and only to an empty store.
         let is_heard = match (is_release, self.has_empty_store(host)) {
             (true, is_empty) => is_empty && verdict.is_some(),
             (false, true) => own.founding != Some(Founding::Restore),
             (false, false) if self.is_immune(host) => false,
-            (false, false) => self.seat(peer).addresses.get(usize::from(node)) == Some(&host) && !own.is_admitted_by_legacy,
+            (false, false) => {
+                self.seat(peer).addresses.get(usize::from(node)) == Some(&host) && !own.is_admitted_by_legacy
+            }
         };
         let is_second = matches!(other.lineage, Some(Lineage::Second(_)));
         let hears = is_witness && is_heard && !is_second && own.is_successor && own.founding != Some(Founding::Init);
@@ -382,17 +395,20 @@ impl World {
         let is_claimed = if has_removed { other.store < own.store } else { is_witness && is_heard };
         let is_contested = is_claimed && is_foreign && !knows_better && !self.is_immune(host);
         let is_outvoted = has_removed || self.registered(peer, node).is_some_and(|store| store > own.store);
-        let can_detect_copy = own.last_admitted.get(&self.node(peer)).is_some_and(|last_admitted| other.lacks_run(*last_admitted));
+        let can_detect_copy =
+            own.last_admitted.get(&self.node(peer)).is_some_and(|last_admitted| other.lacks_run(*last_admitted));
         let is_outvoted_by_copy = other.is_old_copy && is_outvoted && !can_detect_copy;
         let is_misled = is_release && other.is_successor && verdict == Some(Ok(()));
         // An empty node has no cluster to admit a store into, so it lifts no fence.
         let is_forced = other.awaited_successors.get(&node) == Some(&true);
-        let is_awaited = is_declared_lost && (is_release || !self.has_empty_store(peer) || is_forced && !own.has_evidence);
+        let is_awaited =
+            is_declared_lost && (is_release || !self.has_empty_store(peer) || is_forced && !own.has_evidence);
         let is_let_in = is_awaited || self.registered(peer, node) == Some(own.store) && !is_second;
         let is_admitted = is_let_in && own.is_successor && own.founding != Some(Founding::Init);
         let is_wrongly_admitted =
             self.would_admit_wrongly(peer, host) && (is_awaited || self.registered(peer, node) == Some(own.store));
-        let is_detected_copy = !is_forced && other.last_admitted.get(&node).is_some_and(|last_admitted| own.lacks_run(*last_admitted));
+        let is_detected_copy =
+            !is_forced && other.last_admitted.get(&node).is_some_and(|last_admitted| own.lacks_run(*last_admitted));
         let history = self.history_mut(host);
         history.is_wrongly_admitted |= is_wrongly_admitted;
         history.is_detected_copy |= is_detected_copy && history.is_forced_copy;

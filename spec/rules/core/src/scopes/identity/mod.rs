@@ -26,11 +26,11 @@
 //! | `replacement/` | scopes in which the same hosts exchange single messages |
 
 mod action;
-mod catalogue;
 mod background_tasks;
-mod safety;
-mod transport;
+mod catalogue;
+mod foreign_node_scopes;
 mod ghost;
+mod observation;
 mod recovery;
 mod repair;
 mod repair_scopes;
@@ -39,16 +39,16 @@ mod replace_scopes;
 pub mod replacement;
 #[doc(hidden)]
 pub mod restart;
-mod observation;
+mod safety;
 mod serving;
-mod foreign_node_scopes;
+mod transport;
 mod world;
 
 pub use action::{Action, Founding};
 pub use catalogue::{find, scopes};
+pub use observation::{Event, Seen};
 pub use safety::Findings;
 pub(super) use safety::{NEW_STORE_VOTES, SAFETY};
-pub use observation::{Event, Seen};
 pub use world::{Seat, World};
 
 pub(super) use super::coarse::story;

@@ -38,7 +38,8 @@ impl World {
         // Keep one host as the leader. An election would make the others save, which could hide a
         // stuck replacement.
         let mut group = hosts.to_vec();
-        let is_awaited = |peer| hosts.iter().any(|host| world.history(*host).awaited_successors.contains_key(&world.node(peer)));
+        let is_awaited =
+            |peer| hosts.iter().any(|host| world.history(*host).awaited_successors.contains_key(&world.node(peer)));
         // A store that was declared lost in error goes on leading.
         let leads = |host: usize| matches!(world.hosts[host].state().role, Role::Leading(_));
         group.sort_by_key(|host| match is_awaited(*host) {
@@ -69,7 +70,10 @@ impl World {
     }
 
     fn has_admitted(&self, host: usize, peer: usize) -> bool {
-        self.history(host).last_admitted.get(&self.node(peer)).is_some_and(|admitted| admitted.store == self.history(peer).store)
+        self.history(host)
+            .last_admitted
+            .get(&self.node(peer))
+            .is_some_and(|admitted| admitted.store == self.history(peer).store)
     }
 
     /// Whether the operator must still run `node replace` for `peer` at `host`. An earlier

@@ -3,8 +3,8 @@
 //! Any report of damage may be a false alarm: the disk is not changed, and a restart uses it again.
 
 use super::action::Founding;
-use super::transport::Transport;
 use super::ghost::registered_store;
+use super::transport::Transport;
 use super::world::{Disk, Process, World};
 use crate::collections::VecMap;
 use paxos_model::identity::repair::{Damage, Request};
@@ -93,7 +93,10 @@ impl Transport<'_> {
             (!is_at_its_address, "at another address than the member's"),
             (world.hosts[peer].disk().record.fence.is_some(), "that is fenced"),
             (asker.has_files_aside, "that has files aside"),
-            (last_admitted.is_some_and(|peer| peer.run.is_some_and(|run| !asker.runs.contains(&run))), "that it knows to be old"),
+            (
+                last_admitted.is_some_and(|peer| peer.run.is_some_and(|run| !asker.runs.contains(&run))),
+                "that it knows to be old",
+            ),
         ];
         let objection = objections.into_iter().find(|(applies, _)| *applies).map(|(_, what)| what);
         let dialed_at = world.view(host).settings.map_or(0, |settings| settings.since);

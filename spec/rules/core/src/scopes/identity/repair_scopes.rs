@@ -5,8 +5,8 @@ use super::action::Action::{
     self, Call, Chore, ChoreAndBreak, Chores, Damage, Image, Meet, RaiseAgain, Remove, Restart, Restore, Stop,
 };
 use super::catalogue::{hosts_in, raised, read, scope, with_second_host_1, write};
-use super::safety::NEW_STORE_VOTES;
 use super::repair::{DAMAGED_FENCED, FILES_SET_ASIDE};
+use super::safety::NEW_STORE_VOTES;
 use super::world::Seat;
 
 pub(super) fn scopes() -> Vec<IdentityScope> {
@@ -39,7 +39,10 @@ fn interrupted() -> IdentityScope {
     let description = "A damaged node crashes during its repair and asks again, while a peer holds its old request.";
     let script = [Damage(1), Chore(hosts_in("021")), Chore(hosts_in("021")), Call(2, 1)];
     IdentityScope {
-        moves: vec![(4, vec![Damage(1), Call(0, 1), Chore(hosts_in("02")), Chores(hosts_in("021"))]), (1, vec![Restart(1)])],
+        moves: vec![
+            (4, vec![Damage(1), Call(0, 1), Chore(hosts_in("02")), Chores(hosts_in("021"))]),
+            (1, vec![Restart(1)]),
+        ],
         witnesses: vec![FILES_SET_ASIDE, NEW_STORE_VOTES],
         ..of_three("repair-interrupted", description, &script)
     }
@@ -48,7 +51,10 @@ fn interrupted() -> IdentityScope {
 fn false_alarms() -> IdentityScope {
     let description = "Up to all three nodes call their disks damaged at once, and then start on them again.";
     IdentityScope {
-        moves: vec![(4, vec![Damage(0), Damage(2), Restart(0), Restart(2)]), (1, vec![Chores(hosts_in("201")), read("201")])],
+        moves: vec![
+            (4, vec![Damage(0), Damage(2), Restart(0), Restart(2)]),
+            (1, vec![Chores(hosts_in("201")), read("201")]),
+        ],
         witnesses: vec![DAMAGED_FENCED, FILES_SET_ASIDE],
         ..of_three("false-alarms", description, &[write("01"), Damage(1)])
     }

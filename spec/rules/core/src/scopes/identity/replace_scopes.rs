@@ -43,10 +43,20 @@ pub(super) fn scopes() -> Vec<IdentityScope> {
 
 fn replaced_under_a_leader() -> IdentityScope {
     let description = "At level 0, a leader has a high ballot that only a lost disk has promised.";
-    let ballots = [Run(hosts_in("2")), Restart(2), Run(hosts_in("2")), Restart(2), Run(hosts_in("21")), Empty(1, RequireInit)];
+    let ballots =
+        [Run(hosts_in("2")), Restart(2), Run(hosts_in("2")), Restart(2), Run(hosts_in("21")), Empty(1, RequireInit)];
     let script: [&[Action]; 3] = [&bootstrapped("012", Implicit), &ballots, &[Replace(0, 1), Run(hosts_in("20"))]];
     IdentityScope {
-        moves: vec![(4, vec![Chore(hosts_in("201")), Read(1, hosts_in("201")), WriteAndBreak(hosts_in("10")), write("20"), Restart(0)])],
+        moves: vec![(
+            4,
+            vec![
+                Chore(hosts_in("201")),
+                Read(1, hosts_in("201")),
+                WriteAndBreak(hosts_in("10")),
+                write("20"),
+                Restart(0),
+            ],
+        )],
         witnesses: vec![NEW_STORE_VOTES],
         ..scope("replaced-under-a-leader", description, Seat::cluster(3, 3, false), &script)
     }
@@ -87,9 +97,17 @@ fn replaced_during_demotion() -> IdentityScope {
     let description = "With the shipped horizon, connections break while a lost store's demotion is not complete.";
     let lost = [Chores(hosts_in("012")), Empty(1, Implicit), Replace(0, 1), Chore(hosts_in("021"))];
     IdentityScope {
-        moves: vec![(3, vec![ChoreAndBreak(hosts_in("021"))]), (1, vec![Run(hosts_in("021")), Chores(hosts_in("021"))])],
+        moves: vec![
+            (3, vec![ChoreAndBreak(hosts_in("021"))]),
+            (1, vec![Run(hosts_in("021")), Chores(hosts_in("021"))]),
+        ],
         witnesses: vec![NEW_STORE_VOTES],
-        ..scope("replaced-during-demotion", description, Seat::cluster(3, 3, true), &[&bootstrapped("012", Implicit), &lost])
+        ..scope(
+            "replaced-during-demotion",
+            description,
+            Seat::cluster(3, 3, true),
+            &[&bootstrapped("012", Implicit), &lost],
+        )
     }
 }
 
@@ -114,7 +132,12 @@ fn replaced_at_level_0() -> IdentityScope {
         ],
         recovering: hosts_in("012"),
         witnesses: vec![NEW_STORE_VOTES],
-        ..scope("replaced-at-level-0", description, Seat::cluster(3, 3, false), &[&bootstrapped("012", Implicit), &script])
+        ..scope(
+            "replaced-at-level-0",
+            description,
+            Seat::cluster(3, 3, false),
+            &[&bootstrapped("012", Implicit), &script],
+        )
     }
 }
 
@@ -201,7 +224,8 @@ fn both_of_a_pair_lost() -> IdentityScope {
 
 /// The new store of host 1 catches up in an idle cluster. After `last`, host 0 loses its disk.
 fn pair_lost_in_turn(name: &'static str, description: &'static str, last: Action) -> IdentityScope {
-    let script = [Run(hosts_in("10")), Empty(1, RequireInit), Replace(0, 1), Run(hosts_in("01")), last, Empty(0, RequireInit)];
+    let script =
+        [Run(hosts_in("10")), Empty(1, RequireInit), Replace(0, 1), Run(hosts_in("01")), last, Empty(0, RequireInit)];
     IdentityScope {
         moves: vec![(2, vec![Restart(1), Call(1, 0), Replace(1, 0), write("10")])],
         recovering: hosts_in("10"),

@@ -15,7 +15,8 @@ pub fn lost_in_restart(node: Id, saved: &Record, view: &View) -> Option<String> 
     let mut opened = saved.clone();
     opened.adopt(saved.store, Opened::of(&Durable::<Audit>::default(), view.file == 0), u64::MAX);
     // A node with a full disk starts without a new incarnation.
-    let without_run = Identity::start(node, opened.clone(), None); let mut with_run = Identity::start(node, opened, Some(u64::MAX));
+    let without_run = Identity::start(node, opened.clone(), None);
+    let mut with_run = Identity::start(node, opened, Some(u64::MAX));
     let mut restarted = with_run.record().clone();
     let run = std::mem::replace(&mut restarted.runs, saved.runs.clone()).latest();
     if let Some(other) = [without_run.record(), &restarted].into_iter().find(|record| *record != saved) {

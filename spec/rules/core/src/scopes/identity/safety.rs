@@ -5,10 +5,10 @@
 //! and fences. All other checks continue.
 
 use super::action::Founding;
-use super::ghost::{AdmittedPeer, Demotion, Lineage, DiskHistory, registered_store};
+use super::ghost::{AdmittedPeer, Demotion, DiskHistory, Lineage, registered_store};
+use super::observation::Event;
 use super::repair::DAMAGED_FENCED;
 use super::restart::{RESTART_KEEPS, lost_in_restart};
-use super::observation::Event;
 use super::serving::{PAUSED, QUORUM_SERVES};
 use super::world::World;
 use crate::properties::participants::Msg;
@@ -77,7 +77,8 @@ impl World {
         }
         // An empty copy of a disk is admitted again, just as its original was.
         let is_readmitted = self.history(peer).is_old_copy && self.site(host).declared_lost.contains(&node);
-        let takes_place = self.has_empty_store(peer) && (self.history(peer).is_admitted && !self.has_empty_store(host) || is_readmitted);
+        let takes_place = self.has_empty_store(peer)
+            && (self.history(peer).is_admitted && !self.has_empty_store(host) || is_readmitted);
         self.history_mut(peer).is_replacement |= takes_place;
         let own = self.history(host);
         let other = self.history(peer);
@@ -87,12 +88,14 @@ impl World {
             other.lacks_run(admitted) || store == other.store && run.is_some() && peers.iter().any(is_original)
         });
         let in_log = self.site(host).registered(node);
-        let is_later_than_known = last_admitted.is_none_or(|admitted| admitted.store < other.store); let is_newer = other.is_admitted && (is_later_than_known || in_log == Some(other.store));
+        let is_later_than_known = last_admitted.is_none_or(|admitted| admitted.store < other.store);
+        let is_newer = other.is_admitted && (is_later_than_known || in_log == Some(other.store));
         let is_replaced = !other.is_admitted && self.registered(host, node).is_some_and(|store| store > other.store);
         let applied = self.hosts[host].state().executor.settings.as_ref().map_or(0, |settings| settings.since);
         let is_taken_back = self.site(host).taken_back.get(&other.store).is_some_and(|slot| applied < *slot);
-        let is_unknown =
-            declared_at_once.is_none() && !is_taken_back && (is_replaced || !is_newer && self.knows_other_store(host, peer));
+        let is_unknown = declared_at_once.is_none()
+            && !is_taken_back
+            && (is_replaced || !is_newer && self.knows_other_store(host, peer));
         let is_copy = other.is_old_copy && !own.is_old_copy;
         let is_checked = self.is_checked(host);
         let has_runs = !self.hosts[host].is_release && !self.hosts[peer].is_release;
@@ -136,12 +139,15 @@ impl World {
         let takes_copy = at_once && other.is_old_copy;
         let still_leads = brings_log && is_empty && self.is_leading(peer);
         // At level 0, the log does not record which of two replacement disks is the later one.
-        let was_admitted = own.last_admitted.get(&self.node(peer)).is_some_and(|admitted| admitted.store == other.store);
+        let was_admitted =
+            own.last_admitted.get(&self.node(peer)).is_some_and(|admitted| admitted.store == other.store);
         let runs_again = !at_once && site.settings.is_none() && other.is_admitted && other.is_old_copy && was_admitted;
         self.findings.require(ONE_CLUSTER_SERVES, holds, || {
             format!("host {host} admits host {peer} in the place of a lost store, with a second cluster's log")
         });
-        let is_forced_by_old_store = at_once && has_come_back; let takes_lone_copy = takes_copy && self.is_quorum_alone(peer); if is_forced_by_old_store || takes_lone_copy || still_leads || runs_again || looks_admitted {
+        let is_forced_by_old_store = at_once && has_come_back;
+        let takes_lone_copy = takes_copy && self.is_quorum_alone(peer);
+        if is_forced_by_old_store || takes_lone_copy || still_leads || runs_again || looks_admitted {
             self.site_mut(host).is_given_up = true;
             self.findings.seen.insert(UNDETECTABLE);
         }
@@ -153,7 +159,8 @@ impl World {
         }
         if takes_copy {
             // By forcing the replacement, the operator has made this copy the valid disk.
-            history.is_old_copy = false; history.is_forced_copy = true;
+            history.is_old_copy = false;
+            history.is_forced_copy = true;
             self.ghost.latest_runs[history.store as usize - 1] = history.runs.last().copied();
         }
     }
@@ -199,7 +206,9 @@ impl World {
         let node = self.node(host);
         let site = self.site(host);
         let needs_demotion = self.is_checked(host) && !site.forced.contains(&node);
-        if let Some(&Demotion { store: lost, effective_from: ruling }) = site.demoted.get(&node).filter(|_| needs_demotion) {
+        if let Some(&Demotion { store: lost, effective_from: ruling }) =
+            site.demoted.get(&node).filter(|_| needs_demotion)
+        {
             let holds = self.history(host).store <= lost || slot >= ruling;
             self.findings.require(LOST_VOTER_STAYS_OUT, holds, || {
                 format!(
@@ -455,8 +464,9 @@ impl World {
         let site = self.site(host);
         let is_latest = site.stores[&node] == history.store;
         let may_be_lost_disk = history.founding != Some(Founding::Init) && self.has_empty_store(host);
-        let is_overtaken =
-            history.founding.is_none() && !history.has_voted && site.registered(node).is_some_and(|store| store != history.store);
+        let is_overtaken = history.founding.is_none()
+            && !history.has_voted
+            && site.registered(node).is_some_and(|store| store != history.store);
         if self.hosts[host].process().repairs.successor.is_some() {
             Some(DAMAGED_FENCED)
         } else if history.is_old_copy || history.is_detected_copy {

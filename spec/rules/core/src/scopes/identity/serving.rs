@@ -10,8 +10,8 @@
 //! both the shortest and the longest duration. The other is `node recover`, which is not modelled.
 
 use super::action::{Action, Founding};
-use super::transport::Transport;
 use super::observation::Event;
+use super::transport::Transport;
 use super::world::World;
 use paxos_model::identity::Participation;
 use paxos_model::replica::ballot::Slot;
@@ -47,7 +47,10 @@ impl World {
             // A cluster can also be stopped without a fence, so try a write after each handshake
             // with a foreign node.
             let is_foreign = |peer: usize| self.is_up(peer) && self.history(peer).lineage != self.history(host).lineage;
-            let is_foreign_handshake = |event: &Event| { let Event::Handshake([caller, callee], _) = *event else { return false }; caller == host && is_foreign(callee) || callee == host && is_foreign(caller) };
+            let is_foreign_handshake = |event: &Event| {
+                let Event::Handshake([caller, callee], _) = *event else { return false };
+                caller == host && is_foreign(callee) || callee == host && is_foreign(caller)
+            };
             if self.findings.events.iter().any(is_foreign_handshake) {
                 let is_answered = Transport::connected(&mut self.clone(), &quorum).write(host);
                 self.findings.require(QUORUM_SERVES, is_answered, || {
@@ -87,23 +90,19 @@ impl World {
 
     /// Records that `caller` reports to `host` what it knows about node `meant`, which may make
     /// `host` pause. `peers` are the hosts that `caller` is connected to.
-    pub(super) fn note_claim(
-        &mut self,
-        caller: usize, peers: &[usize],
-        host: usize,
-        meant: Id,
-        is_at_address: bool,
-    ) {
+    pub(super) fn note_claim(&mut self, caller: usize, peers: &[usize], host: usize, meant: Id, is_at_address: bool) {
         let own = self.history(host);
         let other = self.history(caller);
         let known = self.registered(caller, meant).or(other.last_admitted.get(&meant).map(|admitted| admitted.store));
         let is_denied = other.awaited_successors.contains_key(&meant) || known.is_some_and(|store| store != own.store);
-        let is_witness = is_denied && !self.has_empty_store(caller) && self.participation(caller) != Participation::Excluded;
+        let is_witness =
+            is_denied && !self.has_empty_store(caller) && self.participation(caller) != Participation::Excluded;
         let members =
             self.hosts[caller].state().executor.configurations(&self.seats[caller].replica.configurations).latest().1;
         let nodes = peers.iter().chain([&caller]).map(|peer| self.node(*peer)).chain([meant]).collect();
         let is_missed = is_at_address && members.members.contains_key(&meant) && members.is_quorum(&nodes);
-        let settings = self.hosts[host].state().executor.settings.as_ref(); let is_alone = settings.map_or(self.seat(host).file, |settings| settings.next_number) == 1;
+        let settings = self.hosts[host].state().executor.settings.as_ref();
+        let is_alone = settings.map_or(self.seat(host).file, |settings| settings.next_number) == 1;
         let pauses = match own.founding {
             Some(Founding::Restore) => self.has_empty_store(host),
             Some(Founding::Implicit) => is_alone && is_missed && self.is_immune(host) && own.lineage != other.lineage,

@@ -48,7 +48,10 @@ pub(super) struct RecordedStep {
     /// The host that sent the input, if it came from a host.
     pub(super) sender: Option<usize>,
     pub(super) input: Input<Msg, Timer>,
-    pub(super) before: State<Audit>, pub(super) stored_before: Option<Stored>, pub(super) after: State<Audit>, pub(super) stored_after: Option<Stored>,
+    pub(super) before: State<Audit>,
+    pub(super) stored_before: Option<Stored>,
+    pub(super) after: State<Audit>,
+    pub(super) stored_after: Option<Stored>,
     pub(super) sends: Vec<(Id, Msg)>,
 }
 
@@ -57,14 +60,22 @@ struct ConnectionEnd {
     host: usize,
     /// The handshake message from the other end.
     greeting: Greeting,
-    contact: Contact, }
+    contact: Contact,
+}
 
 /// An open connection between two hosts.
-struct Connection { caller: ConnectionEnd, callee: ConnectionEnd }
+struct Connection {
+    caller: ConnectionEnd,
+    callee: ConnectionEnd,
+}
 
 /// A peer that `host` has not admitted yet.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct WaitingPeer { pub(super) host: usize, pub(super) node: Id, pub(super) store: StoreNumber }
+pub(super) struct WaitingPeer {
+    pub(super) host: usize,
+    pub(super) node: Id,
+    pub(super) store: StoreNumber,
+}
 
 /// The connections between hosts, and the messages in flight, during one action.
 pub(super) struct Transport<'a> {
@@ -209,7 +220,8 @@ impl<'a> Transport<'a> {
     fn end(&self, host: usize, peer: usize) -> ConnectionEnd {
         let world = &*self.world;
         let contact_at_peer = Contact::new(self.is_at_its_address(peer, host), false);
-        let mut greeting = world.hosts[peer].process().identity.greet(world.node(host), contact_at_peer, &world.view(peer));
+        let mut greeting =
+            world.hosts[peer].process().identity.greet(world.node(host), contact_at_peer, &world.view(peer));
         greeting.lacks_quorum = self.lacks_quorum(peer, host);
         if world.hosts[host].is_release || world.hosts[peer].is_release {
             greeting.testimony = None;
@@ -223,7 +235,12 @@ impl<'a> Transport<'a> {
 
     /// Lets the host at `end` handle the handshake message of `peer`, and returns its verdict. If
     /// that host dialed, `verdict` is the answer of `peer`.
-    fn handle_handshake(&mut self, end: &ConnectionEnd, peer: usize, verdict: Option<Result<(), Refusal>>) -> Result<(), Refusal> {
+    fn handle_handshake(
+        &mut self,
+        end: &ConnectionEnd,
+        peer: usize,
+        verdict: Option<Result<(), Refusal>>,
+    ) -> Result<(), Refusal> {
         let ConnectionEnd { host, ref greeting, contact } = *end;
         let view = self.world.view(host);
         let peers = self.answering(host).collect::<Vec<_>>();
@@ -253,7 +270,9 @@ impl<'a> Transport<'a> {
                 }
                 self.world.check_admission(host, peer, &peers);
             }
-            Err(Refusal::NotAdmittedYet) => _ = self.waiting.insert(WaitingPeer { host, node: greeting.node, store: greeting.store }),
+            Err(Refusal::NotAdmittedYet) => {
+                _ = self.waiting.insert(WaitingPeer { host, node: greeting.node, store: greeting.store })
+            }
             Err(_) => {}
         }
         own
@@ -326,7 +345,10 @@ impl<'a> Transport<'a> {
         self.network.flushes.extend(will_flush.then_some(host));
         sends.into_iter().for_each(|(dst, message)| self.send(host, dst, message));
         saved.into_iter().for_each(|durable| self.world.hosts[host].disk_mut().durable = durable);
-        if let (Some((input, (before, stored_before), sends)), Some(all)) = (noted, &mut self.world.handled) { let (after, stored_after) = copy(&self.world.hosts[host]); all.push(RecordedStep { host, sender, input, before, stored_before, after, stored_after, sends }); }
+        if let (Some((input, (before, stored_before), sends)), Some(all)) = (noted, &mut self.world.handled) {
+            let (after, stored_after) = copy(&self.world.hosts[host]);
+            all.push(RecordedStep { host, sender, input, before, stored_before, after, stored_after, sends });
+        }
         let view = self.world.view(host);
         if view != before {
             self.world.check_decisions(host, before.applied);
@@ -505,7 +527,11 @@ impl<'a> Transport<'a> {
     }
 
     fn hold_message(&mut self, from: usize, to: usize, message: Msg) {
-        let link = self.links.iter().find(|link| link.caller.host == from && link.callee.host == to); let Some(Connection { callee: end, .. }) = link else { return }; let is_duplicate = |held: &DelayedMessage| held.to == to && held.greeting == end.greeting && held.message == message; if !self.world.held.iter().any(is_duplicate) {
+        let link = self.links.iter().find(|link| link.caller.host == from && link.callee.host == to);
+        let Some(Connection { callee: end, .. }) = link else { return };
+        let is_duplicate =
+            |held: &DelayedMessage| held.to == to && held.greeting == end.greeting && held.message == message;
+        if !self.world.held.iter().any(is_duplicate) {
             self.world.check_delivery(from, to, &message);
             let greeting = end.greeting.clone();
             let is_at_its_address = end.contact.is_at_its_address;

@@ -1,10 +1,10 @@
 //! The hosts with their disks and processes, and what the operator and the hardware do to them.
 
 use super::action::{Action, Founding};
-use super::safety::Findings;
-use super::transport::{RecordedStep, DelayedMessage, Transport};
-use super::ghost::{GhostState, DiskHistory, disk_id, scrambled};
+use super::ghost::{DiskHistory, GhostState, disk_id, scrambled};
 use super::repair::Repairs;
+use super::safety::Findings;
+use super::transport::{DelayedMessage, RecordedStep, Transport};
 use crate::collections::{VecMap, collect};
 use crate::properties::audit::{Audit, Tagged};
 use crate::scopes::cluster::current_replica;
@@ -99,7 +99,10 @@ pub(super) struct Host {
 
 /// The parts of a host that no action changes.
 #[derive(Clone, Debug)]
-pub(super) struct HostSetup { pub(super) seat: Seat, pub(super) replica: Replica<Audit> }
+pub(super) struct HostSetup {
+    pub(super) seat: Seat,
+    pub(super) replica: Replica<Audit>,
+}
 
 impl Host {
     pub(super) fn disk(&self) -> &Disk {
@@ -277,7 +280,8 @@ impl World {
         let (addresses, abandoned) = Default::default();
         let at = &mut self.hosts[host];
         at.stop();
-        if let Some(lost) = at.disk.replace(Disk { durable: Arc::new(durable), record, addresses, abandoned, history }) {
+        if let Some(lost) = at.disk.replace(Disk { durable: Arc::new(durable), record, addresses, abandoned, history })
+        {
             at.image = Some(Arc::new(lost));
         }
         self.start(host);
@@ -392,7 +396,10 @@ impl World {
     }
 
     fn add(&mut self, node: Id, group: &[usize]) {
-        let is_added = self.change(group, |settings| { change_of_members(settings, node, Some(Role::Learner)).filter(|_| !settings.has_had(node)) }); if is_added {
+        let is_added = self.change(group, |settings| {
+            change_of_members(settings, node, Some(Role::Learner)).filter(|_| !settings.has_had(node))
+        });
+        if is_added {
             let registration = Arc::new(Registration { promotion: Promotion::Votes, ..Registration::default() });
             self.change(group, |settings| Some(Act::Register { based_on: settings.since, node, registration }));
         }

@@ -95,7 +95,8 @@ impl<'a, M: Specified> ScriptRunner<'a, M> {
     ) -> Result<Self, Box<Broken<M>>> {
         let record = RecordOf::new(checker.collapse);
         let now = Beginning { seats: Vec::new(), record, network: Vec::new(), steps: Vec::new() };
-        let mut runner = ScriptRunner { parties, checker, sought, now, cut: Vec::new(), unheard: Vec::new(), late: Vec::new() };
+        let mut runner =
+            ScriptRunner { parties, checker, sought, now, cut: Vec::new(), unheard: Vec::new(), late: Vec::new() };
         for index in 0..parties.len() {
             runner.start(index)?;
         }

@@ -163,7 +163,8 @@ impl Host {
     pub(super) fn open(&mut self, result: Outcome) {
         if self.store.is_none() {
             let uses_seed = matches!(result, Outcome::Seeded { .. });
-            let is_alone = result == Outcome::Seeded { is_alone: true } || self.seed.is_some_and(|seed| !seed.has_peers);
+            let is_alone =
+                result == Outcome::Seeded { is_alone: true } || self.seed.is_some_and(|seed| !seed.has_peers);
             self.store = Some(Disk { has_peers: !is_alone, uses_seed, ..self.new_disk() });
         }
     }

@@ -60,7 +60,9 @@ fn reordered(now: &StateView<'_>, _: &Scope) -> bool {
     reading(now).any(|node| {
         let is_late = |message: &_| matches!(message, Message::Accept { entry, .. } if has(entry, FIRST));
         let has_voted = |tag| slots(node.stored, tag).next().is_some();
-        has_voted(SECOND) && !has_voted(FIRST) && now.messages().any(|envelope| envelope.dst == node.id && is_late(&envelope.msg))
+        has_voted(SECOND)
+            && !has_voted(FIRST)
+            && now.messages().any(|envelope| envelope.dst == node.id && is_late(&envelope.msg))
     })
 }
 
@@ -117,7 +119,8 @@ fn nodes<'a>(now: &StateView<'a>) -> impl Iterator<Item = ReplicaView<'a>> {
 
 /// Whether `node` has fetched `slot`. A `Fetch` stays in the network, so this can be seen later.
 fn has_fetched(now: &StateView<'_>, node: Id, slot: Slot) -> bool {
-    now.messages().any(|envelope| envelope.src == node && matches!(envelope.msg, Message::Fetch { from, .. } if from <= slot))
+    now.messages()
+        .any(|envelope| envelope.src == node && matches!(envelope.msg, Message::Fetch { from, .. } if from <= slot))
 }
 
 /// The nodes at which a read waits.
@@ -144,5 +147,7 @@ fn slots(durable: &Durable<Machine>, tag: u8) -> impl Iterator<Item = Slot> {
 }
 
 fn has(entry: &EntryOf<RaisedStore>, tag: u8) -> bool {
-    entry.operations().iter().any(|operation| { matches!(operation, Operation::InSession { act: Act::Apply(command), .. } if command.tag == tag) })
+    entry.operations().iter().any(
+        |operation| matches!(operation, Operation::InSession { act: Act::Apply(command), .. } if command.tag == tag),
+    )
 }

@@ -13,7 +13,7 @@ use super::action::Ask::{
 use super::action::Others::{CutOff, Paused};
 use super::action::{Group, Loss, hosts};
 use super::checker::{
-    ANSWERED_BEHIND, EXPIRED, EXPIRY_VOID, FOLLOWER_EXPIRES, BOOTSTRAPPED_AT, INHERITED, OUTCOME_IGNORED, OVERLAPPED,
+    ANSWERED_BEHIND, BOOTSTRAPPED_AT, EXPIRED, EXPIRY_VOID, FOLLOWER_EXPIRES, INHERITED, OUTCOME_IGNORED, OVERLAPPED,
     RAISE_OVERTAKEN, RAISE_REFUSED, RAISED, READ_DENIED, RENEWED_TWICE, REPLY_KEPT, REPLY_WITHHELD, REPORTED,
     SENT_AGAIN, SET_BACK, SNAPSHOT_INSTALLED, WATCH_AHEAD, WATCH_COMPACTED, WATCH_CUT, WATCH_DENIED, WATCH_WOKEN,
     WRITE_DENIED,
@@ -40,7 +40,12 @@ pub fn scopes() -> Vec<Level2Scope> {
         bootstrap("founded-at-level-2", "Three new stores found a cluster at level 2.", [2, 2, 2], &[2]),
         bootstrap("founded-beside-level-2", "One of three new stores is of a release of level 2.", [3, 3, 2], &[2, 3]),
         bootstrap("founded-beside-level-3", "One of three new stores is of a release of level 3.", [4, 4, 3], &[3, 4]),
-        bootstrap("founded-with-mixed-marks", "One of three new stores is of a release of level 1.", [3, 3, 1], &[1, 3]),
+        bootstrap(
+            "founded-with-mixed-marks",
+            "One of three new stores is of a release of level 1.",
+            [3, 3, 1],
+            &[1, 3],
+        ),
         bootstrap("founded-beside-no-mark", "Two new stores meet one without a mark.", [3, 3, 0], &[0, 3]),
         longer("transactions-longer", "As transactions, with one more step of the first set.", transactions()),
         longer("watches-longer", "As watches, with one more step of the first set.", watches()),

@@ -1,7 +1,7 @@
 //! The names of the properties and witnesses, and the checks of proposals and applied states.
 
 use super::leases::LEASE;
-use super::serial::{Row, SerialStore, ClientResult, row, describe_rows};
+use super::serial::{ClientResult, Row, SerialStore, describe_rows, row};
 use super::world::{VOTERS, World};
 use crate::collections::{VecMap, VecSet};
 use paxos_model::mvcc::{Command, KeyRange, Maintenance, Request, Revision};
@@ -94,16 +94,26 @@ pub(super) struct Checker {
     pub(super) now: u64,
     /// The slot of the last grant or renewal of the lease.
     pub(super) renewed_in: Slot,
-/// The latest time at which an applied grant or renewal was sent.
-pub(super) renewal_sent_at: u64,
+    /// The latest time at which an applied grant or renewal was sent.
+    pub(super) renewal_sent_at: u64,
 }
 
 impl Checker {
     pub(super) fn new() -> Checker {
         let members = (0..VOTERS).map(|host| (host.into(), Role::Voter)).collect();
-        
+
         let history = vec![Arc::new((SerialStore::new(), members))];
-        Checker { history, proposed: VecMap::new(), promises: VecSet::new(), first_entries: VecSet::new(), done: VecMap::new(), outdated: VecMap::new(), now: 0, renewed_in: 0, renewal_sent_at: 0 }
+        Checker {
+            history,
+            proposed: VecMap::new(),
+            promises: VecSet::new(),
+            first_entries: VecSet::new(),
+            done: VecMap::new(),
+            outdated: VecMap::new(),
+            now: 0,
+            renewed_in: 0,
+            renewal_sent_at: 0,
+        }
     }
 
     /// The first slot that no host has applied.
@@ -197,8 +207,9 @@ impl World {
             let level = if *is_raised { "at" } else { "below" };
             format!("{} and {lease} lease at revision {revision}, {level} level 2", describe_rows(rows))
         };
-        let why =
-            || format!("before slot {slot}, host {host} has {}; it should have {}", describe(&found), describe(&expected));
+        let why = || {
+            format!("before slot {slot}, host {host} has {}; it should have {}", describe(&found), describe(&expected))
+        };
         // A store without any write does not exercise the property, so do not count it as checked.
         if found != expected || serial.revision > 1 || property != SERIALIZABLE {
             self.findings.require(property, found == expected, why);
@@ -222,9 +233,12 @@ impl World {
         if slot == 0 {
             let level = self.settings(host).0;
             let asked = level_asked(&entry);
-            self.findings.require(BOOTSTRAPPED, level == asked, || format!("founding at level {asked} gives level {level}"));
+            self.findings
+                .require(BOOTSTRAPPED, level == asked, || format!("founding at level {asked} gives level {level}"));
             self.witness(BOOTSTRAPPED_AT[asked as usize], true);
-            serial.level = asked; self.checker.promises = VecSet::new(); self.checker.first_entries = VecSet::new();
+            serial.level = asked;
+            self.checker.promises = VecSet::new();
+            self.checker.first_entries = VecSet::new();
         } else if let Some((sequence, act)) = acts(&entry).next() {
             match act {
                 Act::Apply(command) if !self.checker.done.contains_key(&sequence) => {
@@ -234,7 +248,8 @@ impl World {
                     let level = self.settings(host).0;
                     let is_raised = std::mem::replace(&mut serial.level, level) < level;
                     self.witness(RAISE_REFUSED, level < settings.level);
-                    let is_overtaken = is_raised && !settings.latest().members.clone().into_iter().eq(members.clone()); self.witness(RAISE_OVERTAKEN, is_overtaken);
+                    let is_overtaken = is_raised && !settings.latest().members.clone().into_iter().eq(members.clone());
+                    self.witness(RAISE_OVERTAKEN, is_overtaken);
                     if is_raised && level > 1 {
                         self.check_raise(host, &members);
                     }
@@ -259,7 +274,13 @@ impl World {
         }
     }
 
-    fn decide_command(&mut self, host: usize, sequence: u64, command: &Command, serial: &mut SerialStore) -> &'static str {
+    fn decide_command(
+        &mut self,
+        host: usize,
+        sequence: u64,
+        command: &Command,
+        serial: &mut SerialStore,
+    ) -> &'static str {
         let had_lease = serial.has_lease;
         if had_lease && matches!(command, Command::Maintain(work) if matches!(**work, Maintenance::Expire(_))) {
             self.check_expiry(host, serial);

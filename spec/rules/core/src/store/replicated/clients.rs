@@ -57,8 +57,8 @@ struct Pending {
     awaited: Awaited,
     /// The first slot that no host had applied when the request began.
     began: Slot,
-/// The first slot that its own host had not applied when the request began.
-began_at_host: Slot,
+    /// The first slot that its own host had not applied when the request began.
+    began_at_host: Slot,
     /// The lowest revision that the answer may show.
     floor: Revision,
 }
@@ -81,9 +81,11 @@ pub(super) struct Clients {
 }
 
 #[derive(Clone, Debug, Hash)]
-pub(super) struct SentCommand { pub(super) command: Command,
-/// The time of the first attempt, on the checker's clock.
-pub(super) sent_at_ms: u64 }
+pub(super) struct SentCommand {
+    pub(super) command: Command,
+    /// The time of the first attempt, on the checker's clock.
+    pub(super) sent_at_ms: u64,
+}
 
 impl Clients {
     pub(super) fn disconnect(&mut self, host: usize) {
@@ -100,7 +102,10 @@ impl Clients {
 
     /// Whether `host` waits for the reply to an expiry.
     pub(super) fn is_expiring(&self, host: usize) -> bool {
-        let is_expiry = |sequence| match &self.command(sequence).command { Command::Maintain(maintenance) => matches!(**maintenance, Maintenance::Expire(_)), _ => false, };
+        let is_expiry = |sequence| match &self.command(sequence).command {
+            Command::Maintain(maintenance) => matches!(**maintenance, Maintenance::Expire(_)),
+            _ => false,
+        };
         let mut of_host = self.pending.values().filter(|pending| pending.host == host);
         of_host.any(|pending| matches!(pending.awaited, Awaited::Reply(sequence) if is_expiry(sequence)))
     }
@@ -240,7 +245,9 @@ impl World {
     }
 
     fn send(&mut self, host: usize, awaited: Awaited, floor: Revision, request: Request<Command, Query>) {
-        let began = self.checker.decided(); let began_at_host = self.applied(host); self.send_pending(Pending { host, awaited, began, began_at_host, floor }, request);
+        let began = self.checker.decided();
+        let began_at_host = self.applied(host);
+        self.send_pending(Pending { host, awaited, began, began_at_host, floor }, request);
     }
 
     /// Sends a request. Deadlines never expire: a request ends with its answer, or with a crash of
@@ -271,7 +278,11 @@ impl World {
             (Awaited::Confirmation(sequence, cached), Outcome::Answer { .. }) => {
                 let may_show = self.store(pending.host).may_show(&user(), &cached).is_ok();
                 self.witness(if may_show { REPLY_KEPT } else { REPLY_WITHHELD }, cached.result.is_ok());
-                self.check_reply(&pending, sequence, &if may_show { ClientResult::of(&cached) } else { ClientResult::Denied });
+                self.check_reply(
+                    &pending,
+                    sequence,
+                    &if may_show { ClientResult::of(&cached) } else { ClientResult::Denied },
+                );
             }
             (Awaited::Watch, Outcome::Answer { .. }) => {
                 self.resume(pending.host);
@@ -299,7 +310,8 @@ impl World {
                 || format!("host {host} calls command {sequence} outdated, and has applied no such attempt since");
             self.findings.require(OUTDATED, is_news, why);
         } else {
-            let is_withheld = *shown == ClientResult::Denied && self.checker.since(pending.began).any(|then| !then.is_allowed);
+            let is_withheld =
+                *shown == ClientResult::Denied && self.checker.since(pending.began).any(|then| !then.is_allowed);
             let result = || done.as_ref().map_or("none so far".into(), ClientResult::to_string);
             let why = || format!("host {host} answers {shown} to command {sequence}, whose result is {}", result());
             self.findings.require(SERIALIZABLE, is_withheld || done.as_ref() == Some(shown), why);

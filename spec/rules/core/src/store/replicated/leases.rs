@@ -127,7 +127,8 @@ impl World {
 
     /// Records that the command with this sequence number has granted or renewed the lease.
     pub(super) fn note_renewal(&mut self, sequence: u64) {
-        self.checker.renewed_in = self.checker.decided(); self.checker.renewal_sent_at = self.checker.renewal_sent_at.max(self.clients.command(sequence).sent_at_ms);
+        self.checker.renewed_in = self.checker.decided();
+        self.checker.renewal_sent_at = self.checker.renewal_sent_at.max(self.clients.command(sequence).sent_at_ms);
         self.hosts.iter_mut().for_each(|host| host.clock.served_ms = 0);
     }
 

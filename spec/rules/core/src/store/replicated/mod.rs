@@ -23,9 +23,9 @@
 
 mod action;
 mod catalogue;
+mod checker;
 mod clients;
 mod delegation;
-mod checker;
 mod leases;
 mod serial;
 mod watches;

@@ -11,7 +11,11 @@ use std::fmt;
 
 /// A key, its value, and the revision that wrote it. A deletion has the empty value.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Row { pub(super) key: Bytes, value: Bytes, pub(super) revision: Revision }
+pub(super) struct Row {
+    pub(super) key: Bytes,
+    value: Bytes,
+    pub(super) revision: Revision,
+}
 
 pub(super) fn row(record: &Record) -> Row {
     Row { key: record.key.clone(), value: record.value.clone(), revision: record.mod_revision }
@@ -121,7 +125,8 @@ impl SerialStore {
             Command::Write { .. } if self.level > 1 => return ClientResult::Outdated,
             Command::Write { puts, .. } => {
                 for put in puts {
-                    let row = Row { key: put.key.clone().into(), value: put.val.clone().into(), revision: 1 }; self.keys.insert(put.key.clone().into(), (row, 0));
+                    let row = Row { key: put.key.clone().into(), value: put.val.clone().into(), revision: 1 };
+                    self.keys.insert(put.key.clone().into(), (row, 0));
                 }
                 return ClientResult::Written;
             }
@@ -168,8 +173,12 @@ impl SerialStore {
             match operation {
                 Operation::Range(_) => read.extend(self.rows()),
                 Operation::Put(put) if put.lease != 0 && !self.has_lease => return false,
-                Operation::Put(put) => self.change(Row { key: put.key.clone(), value: put.value.clone(), revision }, put.lease),
-                Operation::Delete(delete) => self.change(Row { key: delete.keys.key.clone(), value: Bytes::default(), revision }, 0),
+                Operation::Put(put) => {
+                    self.change(Row { key: put.key.clone(), value: put.value.clone(), revision }, put.lease)
+                }
+                Operation::Delete(delete) => {
+                    self.change(Row { key: delete.keys.key.clone(), value: Bytes::default(), revision }, 0)
+                }
                 other => unreachable!("no scope sends {other:?}"),
             }
         }

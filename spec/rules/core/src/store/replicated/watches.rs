@@ -1,8 +1,8 @@
 //! Two watchers that the model's dispatcher serves, and the checks of their events.
 
-use super::clients::user;
 use super::checker::{WATCH_AHEAD, WATCH_COMPACTED, WATCH_CUT, WATCH_DENIED, WATCH_PROGRESS, WATCH_WOKEN, WATCHES};
-use super::serial::{Row, row, describe_rows};
+use super::clients::user;
+use super::serial::{Row, describe_rows, row};
 use super::world::World;
 use paxos_model::mvcc::dispatcher::Poll;
 use paxos_model::mvcc::{Batch, Cursor, Error, KeyRange, Revision};
@@ -62,7 +62,8 @@ impl World {
             };
             if waits && !all && !woken.contains(&(number as u64)) {
                 let missed = self.events(number, next..state.machine.revision() + 1);
-                let why = || format!("watcher {number} waits at host {host}, which has {} for it", describe_rows(&missed));
+                let why =
+                    || format!("watcher {number} waits at host {host}, which has {} for it", describe_rows(&missed));
                 self.findings.require(WATCHES, missed.is_empty(), why);
                 continue;
             }
@@ -107,7 +108,9 @@ impl World {
                 || format!("watcher {number} has the events below revision {next}, and is told progress {progress}");
             self.findings.require(WATCH_PROGRESS, is_true, why);
         }
-        self.findings.answers.push(format!("watcher {number} gets {}, and goes on at revision {next}", describe_rows(&shown)));
+        self.findings
+            .answers
+            .push(format!("watcher {number} gets {}, and goes on at revision {next}", describe_rows(&shown)));
         self.witness(WATCH_CUT, next <= poll.state.machine.revision());
         let waits = self.hosts[host].dispatcher.wait(number as u64, poll, &cursor);
         (self.watchers[number].next, self.watchers[number].cursor) = (next, Some((cursor, waits)));

@@ -1,9 +1,9 @@
 //! The hosts with their replicas, and the exchange of messages within a group.
 
 use super::action::{Action, Group, Loss, hosts};
+use super::checker::{Checker, PROPERTIES, SET_BACK, SNAPSHOT_INSTALLED};
 use super::clients::Clients;
 use super::delegation::Delegated;
-use super::checker::{Checker, PROPERTIES, SET_BACK, SNAPSHOT_INSTALLED};
 use super::leases::Clock;
 use super::watches::Watcher;
 use crate::scopes::cluster::current_replica;
@@ -260,7 +260,11 @@ impl World {
     }
 
     fn resend(&mut self, host: usize, group: Group, loss: Loss) {
-        self.handle_among(host, &|peer| hosts(group).any(|member| peer == member.into()), Input::Timeout(Timer::Resend));
+        self.handle_among(
+            host,
+            &|peer| hosts(group).any(|member| peer == member.into()),
+            Input::Timeout(Timer::Resend),
+        );
         self.deliver(group, loss);
     }
 

@@ -68,7 +68,8 @@ impl LockWorld {
 
     /// The keys of the contenders, the oldest first.
     fn queue(&self) -> Vec<Record> {
-        let mut all = Vec::from_iter(self.store.records(&KeyRange::all()).filter(|action| action.key.starts_with(b"l/")));
+        let mut all =
+            Vec::from_iter(self.store.records(&KeyRange::all()).filter(|action| action.key.starts_with(b"l/")));
         all.sort_by_key(|record| record.create_revision);
         all
     }
@@ -101,7 +102,11 @@ impl LockWorld {
                 // etcd's clients name their keys in this way.
                 let key = Bytes::from(format!("l/{lease}").replace("26", "1a").as_str());
                 let wanted = self.store.lease(lease).map(|_| (key, Bytes::from("v"), lease));
-                same!(own.clone().map(|record| (record.key, record.value, record.lease)), wanted, "the key, its value and its lease");
+                same!(
+                    own.clone().map(|record| (record.key, record.value, record.lease)),
+                    wanted,
+                    "the key, its value and its lease"
+                );
                 self.calls[number].1 = own.map_or(CallStage::Failed, CallStage::Contending);
             }
             (LockAction::Look, CallStage::Contending(own)) => self.calls[number].1 = self.look(lease, own)?,
@@ -113,7 +118,8 @@ impl LockWorld {
             }
             (LockAction::Proclaim, CallStage::Won(own)) => {
                 let done = self.transact(lock::proclaim(&own.key, own.create_revision, lease, "new".into()));
-                let found = [done.is_some_and(|response| response.succeeded), *self.store.get(&own.key).value == *b"new"];
+                let found =
+                    [done.is_some_and(|response| response.succeeded), *self.store.get(&own.key).value == *b"new"];
                 let holds = self.holders.contains(&(lease, own.create_revision));
                 same!(found, [holds; 2], "whether a write with its token succeeds, and takes effect");
             }
@@ -137,7 +143,9 @@ impl LockWorld {
         ensure!(self.holders.len() <= 1, "these leases hold the lock, with their tokens: {:?}", self.holders);
         let Some(holder) = self.holders.first() else { return Ok(()) };
         let shown = match self.store.read(&Caller::Anonymous, &Read::Range(lock::holder(NAME))).result {
-            Ok(Response::Range(found)) => Vec::from_iter(found.records.iter().map(|record| (record.lease, record.create_revision))),
+            Ok(Response::Range(found)) => {
+                Vec::from_iter(found.records.iter().map(|record| (record.lease, record.create_revision)))
+            }
             _ => Vec::new(),
         };
         same!(shown, [*holder], "the lease and the token of the holder");
@@ -160,11 +168,14 @@ fn explore(property: fn(&LockWorld) -> Check) -> Found {
         let world = LockWorld { store, calls, holders: VecSet::new(), tokens: Vec::new() };
         (vec![format!("three calls have the leases {leases:?}")], Ok(world))
     };
-    let by_each = |actions: &[LockAction]| actions.iter().flat_map(|action| [0, 1, 2].map(|number| (number, *action))).collect();
-    let steps = by_each(&[LockAction::Enter, LockAction::Look, LockAction::GiveUp, LockAction::Resign, LockAction::Expire]);
+    let by_each =
+        |actions: &[LockAction]| actions.iter().flat_map(|action| [0, 1, 2].map(|number| (number, *action))).collect();
+    let steps =
+        by_each(&[LockAction::Enter, LockAction::Look, LockAction::GiveUp, LockAction::Resign, LockAction::Expire]);
     let commands = Commands { steps, depth: usize::MAX, last: by_each(&[LockAction::Proclaim]) };
-    commands
-        .search([[1, 1, 1], [1, 1, 26], [1, -1, 26]].map(start).into(), LockWorld::apply, move |_, world| property(world))
+    commands.search([[1, 1, 1], [1, 1, 26], [1, -1, 26]].map(start).into(), LockWorld::apply, move |_, world| {
+        property(world)
+    })
 }
 
 pub fn one_holder() -> Found {

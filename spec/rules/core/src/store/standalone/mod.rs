@@ -86,7 +86,8 @@ pub fn differs(what: Arguments<'_>, found: &impl Serialize, wanted: &impl Serial
     json_differs(what, serde_json::to_string(found), serde_json::to_string(wanted))
 }
 
-fn json_differs(what: Arguments<'_>, found: serde_json::Result<String>, wanted: serde_json::Result<String>) -> String { let [found, wanted] = crate::display::contrast([&parse(found), &parse(wanted)], brief_json);
+fn json_differs(what: Arguments<'_>, found: serde_json::Result<String>, wanted: serde_json::Result<String>) -> String {
+    let [found, wanted] = crate::display::contrast([&parse(found), &parse(wanted)], brief_json);
     format!("{what}: the machine has `{found}` instead of `{wanted}`")
 }
 
@@ -110,7 +111,8 @@ pub type Case = (&'static str, fn() -> Check);
 pub fn run_cases(cases: &[Case]) -> Found {
     let mut found = Found { depth: 1, ..Found::default() };
     for (story, check) in cases.iter().take_while(|_| !time_is_up()) {
-        found.unique += 1; found.generated += 1;
+        found.unique += 1;
+        found.generated += 1;
         let panicked = |payload: Box<_>| Err(format!("it panics: {}", crate::engine::panic_text(&*payload)));
         if let Err(why) = std::panic::catch_unwind(check).unwrap_or_else(panicked) {
             return Found { broken: Some((vec![(*story).into()], why)), ..found };

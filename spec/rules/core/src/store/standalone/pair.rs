@@ -125,7 +125,11 @@ impl Pair {
         raised_twice.raise_level(mvcc::LEVEL);
         ensure!(raised_twice == machine, "a second raise changes the machine");
         raised_twice.seed(u64::MAX);
-        same!(raised_twice.last_serial(), if level < 4 { 0 } else { (1 << 46) - 1 }, "the serial number after the seed");
+        same!(
+            raised_twice.last_serial(),
+            if level < 4 { 0 } else { (1 << 46) - 1 },
+            "the serial number after the seed"
+        );
         let mut at_level_3 = (level > mvcc::LEVEL_3).then_some(before);
         at_level_3.iter_mut().for_each(|older| older.raise_level(mvcc::LEVEL_3));
         Ok(Pair { machine, reference, at_level_3: Shadow(at_level_3) })
@@ -189,7 +193,10 @@ impl Pair {
             same!(reply, wanted, "the reply");
         }
         // Legacy replies have only an estimated size.
-        snapshot::check_round_trip(&reply, if reply.released().is_some() { usize::MAX } else { Mvcc::reply_size(&reply) })?;
+        snapshot::check_round_trip(
+            &reply,
+            if reply.released().is_some() { usize::MAX } else { Mvcc::reply_size(&reply) },
+        )?;
         same!(Mvcc::is_final(&reply), reply != Reply::Outdated, "whether a session keeps the reply");
         ensure!(is_done || self.machine == before, "a request that was not done has changed the machine");
         self.reference.adopt(&self.machine, users != self.reference.users || before.users() != self.machine.users())?;
@@ -369,7 +376,7 @@ impl Pair {
 
     /// Checks that a batch which is read in pages of one event has the events of whole revisions.
     fn compare_pages(&self, caller: &Caller, cursor: &Cursor) -> Check {
-        let Ok(mut batch) = self.machine.poll_page(caller, cursor, (usize::MAX, 1)) else { return Ok(()) };
+        let Ok(mut batch) = self.machine.poll_page(caller, cursor, usize::MAX, 1) else { return Ok(()) };
         let mut events = batch.events.clone();
         ensure!(events.len() <= 1, "a page of one event has {}", events.len());
         while batch.rest.is_some() {
@@ -426,7 +433,8 @@ impl Pair {
         waiting.advance(before);
         ensure!(waiting.insert(1, before.watch(keys.clone(), 0)).is_ok(), "a watch that is up to date cannot wait");
         let woken = waiting.advance(&self.machine).pop().map(|(_, cursor)| cursor.next);
-        let is_due = first < self.reference.compacted || self.reference.events(first).any(|(record, _)| has(keys, &record.key));
+        let is_due =
+            first < self.reference.compacted || self.reference.events(first).any(|(record, _)| has(keys, &record.key));
         let found = (woken, waiting.remove(1).map(|cursor| cursor.next));
         let wanted = if is_due { (Some(first), None) } else { (None, Some(self.reference.revision + 1)) };
         same!(found, wanted, "where a watch of {keys} is woken, or waits");
@@ -449,11 +457,14 @@ impl Pair {
         let present = reference.keys.values().map(weight).sum::<u64>();
         same!(bytes + present, stored.sum::<u64>(), "the size of all records");
         let present = Vec::from_iter(machine.items(None).filter_map(|item| match item {
-            (_, Item::Table(TableItem::Record(record))) if reference.keys.get(&record.key) == Some(&record) => Some(record),
+            (_, Item::Table(TableItem::Record(record))) if reference.keys.get(&record.key) == Some(&record) => {
+                Some(record)
+            }
             _ => None,
         }));
         let of_keys: usize = present.iter().map(|record| 6 * (record.key.len().max(32) - 32)).sum();
-        let memory = present.iter().map(|record| weight(record)).sum::<u64>() * 5 / 4 + 448 * reference.leases.len() as u64;
+        let memory =
+            present.iter().map(|record| weight(record)).sum::<u64>() * 5 / 4 + 448 * reference.leases.len() as u64;
         same!(machine.data_bytes(), memory, "the memory of the data");
         same!(machine.footprint().deletion, (of_keys + 448 * present.len()) as u64, "the memory of its deletion");
         if !machine.needs_sweep() {

@@ -61,7 +61,8 @@ fn run(seed: u64, is_wide: bool, commands: &mut Vec<Command>, result_kinds: &mut
         };
         commands.push(command.clone());
         if let Reply::Returned(returned) = pair.apply(&command)? {
-            let text = returned.result.as_ref().map_or_else(|error| format!("{error:?}"), |response| format!("{response:?}"));
+            let text =
+                returned.result.as_ref().map_or_else(|error| format!("{error:?}"), |response| format!("{response:?}"));
             result_kinds.extend(text.split(['(', ' ']).next().map(String::from));
             result_kinds.extend(returned.repeated.then(|| "repeated".into()));
         }
@@ -95,7 +96,8 @@ fn runs(seeds: std::ops::Range<u64>, is_wide: bool) -> Found {
         }
         let mut commands = Vec::new();
         let result = run(seed, is_wide, &mut commands, &mut result_kinds);
-        found.unique += commands.len() + 1; found.generated += commands.len();
+        found.unique += commands.len() + 1;
+        found.generated += commands.len();
         if let Err(why) = result {
             let restarts =
                 if is_wide { format!("; a restart follows every {RESTART_EVERY} commands") } else { "".into() };

@@ -1,7 +1,7 @@
 //! Checks that below feature level 2 the store is byte for byte the legacy store. Old and new nodes
 //! compare digests of their states, and a node whose state differs stops for good.
 
-use super::requests::{call, put, legacy_write, txn};
+use super::requests::{call, legacy_write, put, txn};
 use super::{Check, Commands, Found, snapshot};
 use paxos_model::kv::{self, FLOOR_MAX, Kv, VERSION_MAX};
 use paxos_model::machine::{StateMachine, Value};

@@ -111,5 +111,8 @@ pub(super) fn credentials(store: &Mvcc, name: &str) -> Caller {
     let certificate = Caller::Certificate(name.into());
     let token = users.user_of(&certificate).and_then(|user| user.tokens.last().cloned());
     let holder = users.roles().holder(name).filter(|holder| holder.password.is_some());
-    token.map(Caller::Token).or(holder.map(|login| Caller::Login(login.name.clone(), login.serial))).unwrap_or(certificate)
+    token
+        .map(Caller::Token)
+        .or(holder.map(|login| Caller::Login(login.name.clone(), login.serial)))
+        .unwrap_or(certificate)
 }

@@ -104,7 +104,8 @@ impl Search {
     }
 
     pub fn run_after(self, cases: &[Case]) -> Found {
-        let found = run_cases(cases); if found.broken.is_some() { found } else { self.run() }
+        let found = run_cases(cases);
+        if found.broken.is_some() { found } else { self.run() }
     }
 
     fn start(&self, script: &[Command], stage: Stage) -> Start<SearchState> {
@@ -141,9 +142,12 @@ impl Search {
 }
 
 /// A state of the search.
-pub struct SearchState { pair: Pair, stage: Stage,
-/// The machine after a restart. All commands in this state share it.
-restarted: OnceLock<Mvcc> }
+pub struct SearchState {
+    pair: Pair,
+    stage: Stage,
+    /// The machine after a restart. All commands in this state share it.
+    restarted: OnceLock<Mvcc>,
+}
 
 impl Space for Search {
     type State = SearchState;
@@ -153,7 +157,8 @@ impl Space for Search {
 
     fn actions(&self, SearchState { pair: Pair { machine, .. }, stage, .. }: &SearchState) -> Vec<Self::Action> {
         let [single, both] = self.distances;
-        let generated = |distance| self.generate(machine, self.callers(), distance).into_iter().map(|(command, _)| (command, None));
+        let generated =
+            |distance| self.generate(machine, self.callers(), distance).into_iter().map(|(command, _)| (command, None));
         match *stage {
             Stage::Steps(taken) => {
                 let steps = self.steps.iter().filter(|_| taken < self.depth);
@@ -180,7 +185,12 @@ impl Space for Search {
         Ok(stage.map_or(Next::End, |stage| Next::To(SearchState { pair, stage, restarted: OnceLock::new() })))
     }
 
-    fn inspect(&self, SearchState { pair: before, .. }: &SearchState, SearchState { pair, stage, .. }: &SearchState, _: &mut Findings) -> Check {
+    fn inspect(
+        &self,
+        SearchState { pair: before, .. }: &SearchState,
+        SearchState { pair, stage, .. }: &SearchState,
+        _: &mut Findings,
+    ) -> Check {
         let distance = match stage {
             Stage::Steps(_) => return pair.inspect(before, &self.questions),
             Stage::Populated => self.distances[0].min(2),

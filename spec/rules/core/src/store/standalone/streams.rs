@@ -45,7 +45,9 @@ enum StreamAction {
 impl Step for StreamAction {
     fn tell(&self) -> String {
         match self {
-            StreamAction::Advance(slot) => format!("the node has slot {slot}, at revision {}", REVISIONS[*slot as usize]),
+            StreamAction::Advance(slot) => {
+                format!("the node has slot {slot}, at revision {}", REVISIONS[*slot as usize])
+            }
             StreamAction::Resume(number) => format!("watch {number} resumes"),
             StreamAction::Run => "the resumed watch polls one revision, and offers it to the others".into(),
             StreamAction::Report(count) => format!("the client asks for progress, and up to {count} watches poll"),
@@ -220,5 +222,9 @@ pub fn explore() -> Found {
     let mut steps = Vec::from_iter((1..=COMPACTED).map(StreamAction::Advance).chain((0..3).map(StreamAction::Resume)));
     steps.extend([StreamAction::Run, StreamAction::Report(1), StreamAction::Report(3)]);
     let commands = Commands { steps, depth: usize::MAX, last: Vec::new() };
-    commands.search(starts.map(start).into(), move |stream, action| stream.apply(action, &states), |_, stream| stream.inspect())
+    commands.search(
+        starts.map(start).into(),
+        move |stream, action| stream.apply(action, &states),
+        |_, stream| stream.inspect(),
+    )
 }

@@ -1,4 +1,5 @@
-//! The rules for space and memory, for every short list of a few values of their inputs.
+//! Checks the rules for disk space and memory on generated inputs: every short list of a few
+//! values.
 
 use super::{Broken, Cases, Node, one, report, stored, value, write};
 use crate::scopes::sequences::lists;
@@ -66,12 +67,12 @@ fn noted_sizes(c: &Cases<'_>) -> Result<(), Broken> {
     Ok(())
 }
 
-/// Large votes stay within 24 MiB, but for the one in the first undecided slot.
+/// Checks that large votes total less than 24 MiB, except for the vote in the first undecided slot.
 fn large_votes(c: &Cases<'_>) -> Result<(), Broken> {
     let entries = [7, 13].map(|mib: usize| (mib, Entry::Batch([write(1, &"v".repeat(mib << 20))].into())));
     for slots in [[2, 3, 4], [3, 2, 4], [5, 4, 3], [3, 4, 2]] {
         for proposed in lists(&entries, 3) {
-            let mut node = Node::of(stored(0, 2));
+            let mut node = Node::start(stored(0, 2));
             let ballot = Ballot { round: 1, node: 1.into() };
             let mut held = 0;
             for (slot, (mib, entry)) in slots.into_iter().zip(proposed) {
@@ -93,18 +94,18 @@ fn retained(c: &Cases<'_>) -> Result<(), Broken> {
     for served in lists(&[3, 4, 5], 3) {
         let mut retained = Retained::default();
         for decided in &served {
-            let mut state = Node::of(stored(0, *decided)).state;
+            let mut state = Node::start(stored(0, *decided)).state;
             state.gateway.current = true;
             retained.keep(&state);
         }
-        let shown = retained.latest_state(&Node::of(stored(0, 2)).state).applied;
+        let shown = retained.latest_state(&Node::start(stored(0, 2)).state).applied;
         c.expect(&format!("what is shown after restarts at {served:?}"), Some(&shown), served.iter().max())?;
     }
     Ok(())
 }
 
 fn recovered_votes(c: &Cases<'_>) -> Result<(), Broken> {
-    let replica = Node::of(Durable::default()).replica;
+    let replica = Node::start(Durable::default()).replica;
     for has_voted in lists(&[false, true], 4) {
         let mut voted = stored(0, 2);
         let mut end = 2;
@@ -122,7 +123,8 @@ fn recovered_votes(c: &Cases<'_>) -> Result<(), Broken> {
     Ok(())
 }
 
-/// Any difference in the arriving snapshot is one to which the log does not lead.
+/// Checks that any change to the arriving snapshot counts as a skip, because the log cannot
+/// reproduce it.
 fn skips(c: &Cases<'_>) -> Result<(), Broken> {
     let with = |progress: Option<(u64, u64)>| {
         let arriving = progress.map(|(applied, slot)| Arriving::<Kv> {

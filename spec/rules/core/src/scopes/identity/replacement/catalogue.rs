@@ -5,7 +5,7 @@
 use super::ReplacementScope;
 use super::refinement::{
     BELOW_FLOOR, LOST_PROMISE_DROPPED, LOST_PROMISE_TAKEN, LOST_STORE_COUNTS, READ_CONFIRMED, SNAPSHOT_AT_CANDIDATE,
-    SUCCESSOR_COUNTS, SUCCESSOR_LEADS, SUCCESSOR_HEARS_OLD_BALLOT,
+    SUCCESSOR_COUNTS, SUCCESSOR_HEARS_OLD_BALLOT, SUCCESSOR_LEADS,
 };
 use super::step::Step::{self, Coarse, Deliver, Fire, Raise, Read, Write};
 use crate::scopes::identity::Action::{self, Chore, Chores, Empty, Listen, Replace, Restart, Run};
@@ -53,7 +53,8 @@ fn open(hosts: &str, slots: u64) -> [Step; 1] {
 /// The steps by which the hosts start, raise the feature level, and register their disk IDs. Host 0
 /// leads.
 fn raised(group: &str, horizon: u64, snapshot_every: u64) -> Vec<Step> {
-    let bootstrapped = hosts_in(group).into_iter().map(|host| Empty(host, Implicit)).chain([Listen, Run(hosts_in(group))]).map(Coarse);
+    let bootstrapped =
+        hosts_in(group).into_iter().map(|host| Empty(host, Implicit)).chain([Listen, Run(hosts_in(group))]).map(Coarse);
     bootstrapped.chain([Raise { horizon, snapshot_every }, Coarse(Chores(hosts_in(group)))]).collect()
 }
 
@@ -78,7 +79,13 @@ fn catching_up() -> ReplacementScope {
 
 fn during_promotion() -> ReplacementScope {
     let description = "The successor has caught up, and is promoted.";
-    let admitted = coarse([Chore(hosts_in("023")), Chore(hosts_in("023")), Chore(hosts_in("023")), Chore(hosts_in("023")), Run(hosts_in("023"))]);
+    let admitted = coarse([
+        Chore(hosts_in("023")),
+        Chore(hosts_in("023")),
+        Chore(hosts_in("023")),
+        Chore(hosts_in("023")),
+        Run(hosts_in("023")),
+    ]);
     let script: [&[Step]; 4] = [&raised("012", 1, 0), &declared(3), &admitted, &open("023", 2)];
     ReplacementScope { witnesses: vec![SUCCESSOR_COUNTS], ..scope("replacement-promotion", description, 3, &script) }
 }
@@ -125,7 +132,8 @@ fn old_leader(name: &'static str, description: &'static str, tasks: usize) -> Re
 
 fn lost_store_runs() -> ReplacementScope {
     let description = "The lost store still runs after its replacement, and it or another node tries to lead.";
-    let script: [&[Step]; 4] = [&raised("012", 1, 0), &declared(3), &coarse([Chores(hosts_in("023"))]), &open("123", 1)];
+    let script: [&[Step]; 4] =
+        [&raised("012", 1, 0), &declared(3), &coarse([Chores(hosts_in("023"))]), &open("123", 1)];
     ReplacementScope {
         moves: vec![(1, vec![Fire(1, Election), Fire(2, Election)]), (1, vec![Read(2)])],
         witnesses: vec![SUCCESSOR_COUNTS, READ_CONFIRMED],
@@ -143,7 +151,8 @@ fn lost_store_votes() -> ReplacementScope {
 fn successor_leads() -> ReplacementScope {
     let description = "The lost store has led, and its successor tries to lead.";
     let led = coarse([write("102")]);
-    let script: [&[Step]; 5] = [&raised("012", 1, 0), &led, &declared(3), &coarse([Chores(hosts_in("023"))]), &open("23", 1)];
+    let script: [&[Step]; 5] =
+        [&raised("012", 1, 0), &led, &declared(3), &coarse([Chores(hosts_in("023"))]), &open("23", 1)];
     ReplacementScope {
         moves: vec![(2, vec![Fire(3, Election), Coarse(Restart(3))])],
         witnesses: vec![SUCCESSOR_LEADS],

@@ -1,7 +1,7 @@
 //! The hosts of a [`World`] with a network of single messages between them.
 
-use super::network::{Key, Network, HashedMessage, is_answer, is_counted, is_outdated};
-use super::refinement::{PromiseLedger, BELOW_FLOOR, PROPERTIES};
+use super::network::{HashedMessage, Key, Network, is_answer, is_counted, is_outdated};
+use super::refinement::{BELOW_FLOOR, PROPERTIES, PromiseLedger};
 use super::step::Step;
 use crate::display::listed;
 use crate::properties::audit::{Audit, Tagged};
@@ -52,7 +52,10 @@ pub struct Cluster {
 }
 
 /// The result of a handshake. Each array has the caller's value first, then the callee's.
-struct HandshakeResult { identities: [Identity; 2], verdicts: [Result<(), Refusal>; 2] }
+struct HandshakeResult {
+    identities: [Identity; 2],
+    verdicts: [Result<(), Refusal>; 2],
+}
 
 impl Coarse for Cluster {
     type Seat = Seat;
@@ -68,7 +71,9 @@ impl Coarse for Cluster {
         world.handled = Some(Vec::new());
         for HostSetup { replica, .. } in Arc::make_mut(&mut world.seats) {
             // A snapshot truncates the whole log, and transfers count few ticks.
-            replica.options.tail = 0; replica.options.patience = 1; replica.options.source_patience = 1;
+            replica.options.tail = 0;
+            replica.options.patience = 1;
+            replica.options.source_patience = 1;
         }
         let (network, ledger, active) = Default::default();
         Cluster { world, network, ledger, active, end: 0, digests: vec![0; seats.len()] }
@@ -263,9 +268,13 @@ impl Cluster {
 
     /// Computes the result of a handshake, without changing the cluster.
     fn handshake(&self, caller: usize, callee: usize) -> HandshakeResult {
-        let mut at_caller = self.identity(caller).clone(); let mut at_callee = self.identity(callee).clone(); let caller_view = self.world.view(caller); let callee_view = self.world.view(callee);
+        let mut at_caller = self.identity(caller).clone();
+        let mut at_callee = self.identity(callee).clone();
+        let caller_view = self.world.view(caller);
+        let callee_view = self.world.view(callee);
         let contact = Contact::new(true, false);
-        let callee_verdict = at_callee.meet(&at_caller.greet(self.world.node(callee), contact, &caller_view), contact, &callee_view);
+        let callee_verdict =
+            at_callee.meet(&at_caller.greet(self.world.node(callee), contact, &caller_view), contact, &callee_view);
         let answer = at_callee.greet(self.world.node(caller), contact, &callee_view);
         let caller_verdict = at_caller.answered((&answer, callee_verdict), contact, &caller_view);
         HandshakeResult { identities: [at_caller, at_callee], verdicts: [caller_verdict, callee_verdict] }

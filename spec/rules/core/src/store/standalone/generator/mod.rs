@@ -7,7 +7,7 @@ mod choices;
 
 pub(super) use choices::Choices;
 
-use super::requests::{credentials, password, legacy_write};
+use super::requests::{credentials, legacy_write, password};
 use crate::properties::effect::digest;
 use choices::variants;
 use paxos_model::kv::{Entry, FLOOR_MAX, VERSION_MAX};
@@ -199,7 +199,8 @@ impl<'a> Generator<'a> {
             true => self.choose.any(&[[0, 0, 0], [2, 0, 0], [1, 1, 1], [1, 0, 2]]),
             false => [[0, 1, 0], [0, 2, 0], [1, 0, 1]][self.choose.below(3, 1)],
         };
-        let success = self.repeat(success_count, |this| this.operation(depth)); let failure = self.repeat(failure_count, |this| this.operation(depth));
+        let success = self.repeat(success_count, |this| this.operation(depth));
+        let failure = self.repeat(failure_count, |this| this.operation(depth));
         Txn { compares: self.repeat(compare_count, Self::compare), success, failure }
     }
 
@@ -245,7 +246,8 @@ impl<'a> Generator<'a> {
 
     fn permissions(&mut self) -> Vec<Permission> {
         self.list(|this| {
-            let text = this.pick(&["write:b", "read:a", "admin", "write:a"], &["health", "read:", "write:", "write:a1"]);
+            let text =
+                this.pick(&["write:b", "read:a", "admin", "write:a"], &["health", "read:", "write:", "write:a1"]);
             text.parse().expect("a permission")
         })
     }
@@ -317,7 +319,8 @@ impl<'a> Generator<'a> {
             })),
             kind @ ("Users" | "Roles") => {
                 let accounts = self.list(|this| {
-                    let permissions = if this.choose.sometimes() { this.permissions() } else { vec![Permission::Admin] };
+                    let permissions =
+                        if this.choose.sometimes() { this.permissions() } else { vec![Permission::Admin] };
                     let tokens = if this.choose.sometimes() { this.list(Self::token) } else { Vec::new() };
                     Account { name: this.user(), permissions, tokens }
                 });
@@ -385,7 +388,9 @@ impl<'a> Generator<'a> {
                 let enforce = self.choose.sometimes();
                 Maintenance::FirstToken(FirstToken { node, number, name, hash, secret, enforce })
             }
-            "Ages" => Maintenance::Ages(self.list(|this| Age { serial: this.unsigned(&[newest, 1]), ms: this.high_bit() })),
+            "Ages" => {
+                Maintenance::Ages(self.list(|this| Age { serial: this.unsigned(&[newest, 1]), ms: this.high_bit() }))
+            }
             "Declare" => {
                 let memory_bytes = self.near(&[Some(9), Some(5), None]);
                 let request_bytes = self.near(&[Some(9), None]);
@@ -415,7 +420,8 @@ impl<'a> Generator<'a> {
             "SetHistory" => Request::SetHistory(self.unsigned(&[500, 3000])),
             "Restore" => Request::Restore(self.restore()),
             "LimitRequests" => {
-                let operations = self.pick(&[9, 1], &[0]); let bytes = self.pick(&[9, 1], &[0]);
+                let operations = self.pick(&[9, 1], &[0]);
+                let bytes = self.pick(&[9, 1], &[0]);
                 Request::LimitRequests(RequestLimits { operations, bytes })
             }
             "Alarm" => {
@@ -424,7 +430,8 @@ impl<'a> Generator<'a> {
                 Request::Alarm { alarm, is_raised: self.near(&[true, false]) }
             }
             "Roles" => {
-                let takes_certificates = self.choose.sometimes(); let is_open = self.choose.sometimes();
+                let takes_certificates = self.choose.sometimes();
+                let is_open = self.choose.sometimes();
                 Request::Roles { change: self.role_change(), takes_certificates, is_open, secret: self.secret() }
             }
             _ => return self.maintenance(kind).into(),

@@ -13,19 +13,23 @@ impl Reference {
             Vec::from_iter(self.leases.keys().flat_map(|id| [Required::Lease(*id), Required::ReadLease(*id)]));
         if are_users_new {
             let ranges = ["\0", "a", "b", "c"].map(|key| ["", "\0", "b", "c", "d"].map(|end| keys(key, end)));
-            all.extend(ranges.into_iter().flatten().flat_map(|range| [Required::Read(range.clone()), Required::Write(range)]));
+            all.extend(
+                ranges.into_iter().flatten().flat_map(|range| [Required::Read(range.clone()), Required::Write(range)]),
+            );
             let (version, record) = machine.permissions();
             let users = Users::parse(version, &record);
             let logins = self.users.logins.iter().cloned();
             same!(users, **machine.users(), "the users that the node reads");
             ensure!(self.users.has_roles() || !record.contains('\n'), "no release reads these users without roles");
             for (found, own) in users.roles().holders.iter().zip(self.users.holders.values()) {
-                let found = found.password.as_ref().map(|hash| hash.reveal()); let wanted = own.password.as_ref().map(|hash| hash.reveal());
+                let found = found.password.as_ref().map(|hash| hash.reveal());
+                let wanted = own.password.as_ref().map(|hash| hash.reveal());
                 same!(found, wanted, "the password of {} that the node reads", own.name);
             }
             let shown = format!("{:?} {}", users.roles(), serde_json::to_string(users.roles()).unwrap_or_default());
             ensure!(!shown.contains(HASH), "a log or a trace would show the hash of a password");
-            let tokens = self.users.accounts.values().flat_map(|(user, _)| user.tokens.iter().cloned().map(Caller::Token));
+            let tokens =
+                self.users.accounts.values().flat_map(|(user, _)| user.tokens.iter().cloned().map(Caller::Token));
             let others = logins.map(|(name, serial)| Caller::Login(name, serial)).chain(tokens);
             for caller in others.chain([Caller::Anonymous, Caller::Node]).chain(names.clone()) {
                 self.compare_visibility(&users, &caller)?;
@@ -54,7 +58,8 @@ impl Reference {
             same!(users.may_show_hashes(caller, is_open).is_ok(), wanted, "whether {caller:?} sees the hashes");
         }
         for other in ["root", "u", "r", "s"] {
-            let roles = table.accounts.get(other).map(|_| table.holders.get(other).map_or(&[][..], |holder| &holder.roles));
+            let roles =
+                table.accounts.get(other).map(|_| table.holders.get(other).map_or(&[][..], |holder| &holder.roles));
             let wanted = roles.filter(|_| administers || name == Some(other));
             same!(users.roles_of(caller, other).ok(), wanted, "what {caller:?} sees of user {other}");
             let wanted =

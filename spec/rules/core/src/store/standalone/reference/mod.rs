@@ -114,7 +114,9 @@ impl Reference {
         for (place, item) in base.items(None) {
             match place {
                 StoreKey::Floor => store.floor = item.ver,
-                StoreKey::Key(key) if key.is_empty() => store.users = users::Table::from_legacy_record(&item.val).into(),
+                StoreKey::Key(key) if key.is_empty() => {
+                    store.users = users::Table::from_legacy_record(&item.val).into()
+                }
                 StoreKey::Key(key) if item.val.is_empty() => drop(store.deleted.insert(key.into(), item.ver)),
                 StoreKey::Key(key) => store.set(&key.into(), Some(item.val.into()), 0, item.ver),
             }
@@ -126,7 +128,8 @@ impl Reference {
 
     fn begin_revision(&mut self, revision: Revision) {
         self.revision = revision;
-        self.past.insert(revision, Arc::new(RevisionState { keys: self.keys.clone(), ..std::mem::take(&mut self.pending) }));
+        self.past
+            .insert(revision, Arc::new(RevisionState { keys: self.keys.clone(), ..std::mem::take(&mut self.pending) }));
     }
 
     /// Gives the pending writes their revision, if there are any.
@@ -268,7 +271,8 @@ impl Reference {
             Command::Collect { keep } => return Reply::Collected(self.collect(*keep)),
             Command::Call(call) => {
                 let required = self.required(&call.caller, &call.request);
-                let allowed = self.refuse_late_bootstrap_restore(call).and_then(|()| self.authorize(&call.caller, &required));
+                let allowed =
+                    self.refuse_late_bootstrap_restore(call).and_then(|()| self.authorize(&call.caller, &required));
                 let allowed = allowed.and_then(|()| match call.request {
                     Request::Restore(_)
                     | Request::Users { .. }
@@ -332,8 +336,7 @@ impl Reference {
                 return self.grant(*id, *ttl).map(|id| Response::Granted { id, ttl: self.leases[&id].ttl });
             }
             Request::Renew(ids) => {
-                let renew =
-                    |id: &_| self.leases.get(id).map(|lease| lease.ttl).inspect(|_| self.restart_lease(*id));
+                let renew = |id: &_| self.leases.get(id).map(|lease| lease.ttl).inspect(|_| self.restart_lease(*id));
                 return Ok(Response::Renewed(ids.iter().map(renew).collect()));
             }
             Request::Users { change, takes_certificates } => {
@@ -458,7 +461,9 @@ impl Reference {
             Maintenance::FirstToken(token) => Arc::make_mut(&mut self.users).first_token(token)?,
             _ if self.level < 3 => return Err(Error::LevelTooLow),
             Maintenance::Declare(node, declaration) => _ = self.declared.insert(*node, *declaration),
-            Maintenance::Label(all) => self.labels.extend(all.iter().map(|label| ((label.node, label.kind), label.text.clone()))),
+            Maintenance::Label(all) => {
+                self.labels.extend(all.iter().map(|label| ((label.node, label.kind), label.text.clone())))
+            }
             Maintenance::Ages(_) => self.last_serial += 1,
             other => unknown(other),
         }

@@ -24,11 +24,15 @@ impl Reference {
         let mut puts = Vec::<(LeaseId, Bytes)>::new();
         match request {
             Request::Write(Write { key, lease: WithLease::Existing(id), .. }) => puts.push((*id, key.clone())),
-            Request::Txn(txn) => puts.extend(keys::operations(txn).into_iter().filter_map(|operation| match operation {
-                Operation::Put(put) => Some((put.lease, put.key.clone())),
-                _ => None,
-            })),
-            Request::Restore(Restore::Records(all)) => puts.extend(all.iter().map(|record| (record.lease, record.key.clone()))),
+            Request::Txn(txn) => {
+                puts.extend(keys::operations(txn).into_iter().filter_map(|operation| match operation {
+                    Operation::Put(put) => Some((put.lease, put.key.clone())),
+                    _ => None,
+                }))
+            }
+            Request::Restore(Restore::Records(all)) => {
+                puts.extend(all.iter().map(|record| (record.lease, record.key.clone())))
+            }
             Request::Revoke(id) => {
                 if let Some([name, _]) = self.borrows(caller, *id) {
                     refuse_if(self.owners[id].1 || self.keys_of(*id).is_empty(), Error::LeaseOfAnotherUser(name, *id))?;
@@ -75,8 +79,13 @@ impl Reference {
                 (ItemKey::Remembered(serial), _) => remembered.push(serial),
                 (ItemKey::Ownership(id), Item::Table(TableItem::Ownership(ownership))) => {
                     let fields = postcard::to_stdvec(&ownership).and_then(|bytes| postcard::from_bytes(&bytes));
-                    let (serial, is_lent, origin): (Option<u64>, bool, u8) = fields.map_err(|error| error.to_string())?;
-                    owners.push((id, serial.and_then(|serial| Some((*self.users.serials.get(&serial)?, is_lent))), origin));
+                    let (serial, is_lent, origin): (Option<u64>, bool, u8) =
+                        fields.map_err(|error| error.to_string())?;
+                    owners.push((
+                        id,
+                        serial.and_then(|serial| Some((*self.users.serials.get(&serial)?, is_lent))),
+                        origin,
+                    ));
                 }
                 _ => {}
             }

@@ -26,7 +26,8 @@ pub(super) fn validate(part: &Restore) -> Result<(), Error> {
         Restore::Records(records) => {
             fits(records.len(), RESTORE_BATCH_MAX)?;
             records.iter().any(|record| {
-                let is_value = record.version > 0 && 0 < record.create_revision && record.create_revision <= record.mod_revision;
+                let is_value =
+                    record.version > 0 && 0 < record.create_revision && record.create_revision <= record.mod_revision;
                 let is_deletion = record.version == 0 && record.value.is_empty() && record.lease == 0;
                 let is_twice = records.iter().filter(|other| other.key == record.key).count() > 1;
                 is_bad(&record.key, record.ver) || is_twice || !(is_value || is_deletion)

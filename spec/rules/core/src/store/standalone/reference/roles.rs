@@ -106,7 +106,9 @@ impl Table {
         for Role { name, grants } in &backup.roles {
             if !self.roles.contains_key(name) {
                 self.change_roles(&RoleChange::AddRole(name.clone()))?;
-                grants.iter().try_for_each(|grant| self.change_roles(&RoleChange::Grant(name.clone(), grant.clone())))?;
+                grants
+                    .iter()
+                    .try_for_each(|grant| self.change_roles(&RoleChange::Grant(name.clone(), grant.clone())))?;
             }
         }
         for account @ Account { name, .. } in accounts {

@@ -50,7 +50,9 @@ fn role_change(change: &RoleChange) -> usize {
 
 fn roles(Roles { roles, holders }: &Roles) -> usize {
     sum(roles, |role| 6 + role.name.len() + sum(&role.grants, |grant| range(&grant.keys)))
-        + sum(holders, |holder| 16 + holder.name.len() + password(&holder.password) + sum(&holder.roles, |name| 6 + name.len()))
+        + sum(holders, |holder| {
+            16 + holder.name.len() + password(&holder.password) + sum(&holder.roles, |name| 6 + name.len())
+        })
 }
 
 pub(super) fn txn(txn: &Txn) -> usize {
@@ -69,7 +71,9 @@ pub(super) fn txn(txn: &Txn) -> usize {
 pub(in super::super) fn request(request: &Request) -> usize {
     let listed = |versions: &Option<Versions>| if let Some(Versions::Listed(all)) = versions { all.len() } else { 0 };
     96 + match request {
-        Request::Write(write) => write.key.len() + write.value.len() + 16 * (listed(&write.one_of) + listed(&write.none_of)),
+        Request::Write(write) => {
+            write.key.len() + write.value.len() + 16 * (listed(&write.one_of) + listed(&write.none_of))
+        }
         Request::Txn(inner) => txn(inner),
         Request::Renew(ids) => 16 * ids.len(),
         Request::Users { change: UserChange::Set { name, permissions, token }, .. } => {
@@ -104,9 +108,10 @@ fn txn_response(txn: &TxnResponse) -> usize {
 
 pub(in super::super) fn response(response: &Response) -> usize {
     24 + match response {
-        Response::Written(entry) | Response::Conflict(entry) | Response::ConditionFailed(entry) | Response::Record(entry) => {
-            record(entry)
-        }
+        Response::Written(entry)
+        | Response::Conflict(entry)
+        | Response::ConditionFailed(entry)
+        | Response::Record(entry) => record(entry),
         Response::Txn(txn) => txn_response(txn),
         Response::Renewed(ttls) => 16 * ttls.len(),
         Response::User(user) => account(user),

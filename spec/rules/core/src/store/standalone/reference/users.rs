@@ -42,8 +42,7 @@ fn find<'a>(accounts: &'a Accounts, caller: &Caller) -> Option<&'a (Account, usi
 
 /// Refuses a prefix that no message can carry.
 pub(super) fn validate_permissions(permissions: &[Permission]) -> Result<(), Error> {
-    let is_long =
-        |permission: &Permission| matches!(permission, Permission::Read(prefix) | Permission::Write(prefix) if prefix.len() > 511);
+    let is_long = |permission: &Permission| matches!(permission, Permission::Read(prefix) | Permission::Write(prefix) if prefix.len() > 511);
     refuse_if(permissions.iter().any(is_long), Error::InvalidUser)
 }
 
@@ -93,7 +92,10 @@ impl Table {
 
     pub(super) fn find(&self, caller: &Caller) -> Option<&(Account, usize)> {
         let Caller::Login(name, serial) = caller else { return find(&self.accounts, caller) };
-        self.holders.get(name).filter(|holder| holder.password.is_some() && holder.serial == *serial).and(self.accounts.get(name))
+        self.holders
+            .get(name)
+            .filter(|holder| holder.password.is_some() && holder.serial == *serial)
+            .and(self.accounts.get(name))
     }
 
     /// The account of `caller`, if etcd's API has made or changed it.

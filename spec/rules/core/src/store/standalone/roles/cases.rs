@@ -54,8 +54,9 @@ fn limits() -> Check {
     let hashes = [96, 97].map(|length| PasswordHash::new(&vec![b'h'; length]));
     same!(hashes.each_ref().map(Option::is_some), [true, false], "whether hashes of 96 and 97 bytes are taken");
     let message = postcard::to_stdvec(&hashes[0]).unwrap_or_default();
-    let back =
-        |bytes: &[u8]| postcard::from_bytes::<Option<PasswordHash>>(bytes).ok().flatten().map(|hash| hash.reveal().len());
+    let back = |bytes: &[u8]| {
+        postcard::from_bytes::<Option<PasswordHash>>(bytes).ok().flatten().map(|hash| hash.reveal().len())
+    };
     let damaged = [&message[..message.len() - 1], b"g"].concat();
     same!([back(&message), back(&damaged)], [Some(96), None], "the length of a hash from a message, and a damaged one");
     ensure!(password("a") != password("b"), "two hashes are equal");
