@@ -26,7 +26,7 @@ type Inline = [u8; size_of::<usize>() - 1];
 
 /// Packs an inline string into an integer that sorts in the same order as the string.
 #[inline]
-fn as_number(length: u8, bytes: &Inline) -> usize {
+fn inline_sort_key(length: u8, bytes: &Inline) -> usize {
     let mut number = [length; size_of::<usize>()];
     number[..bytes.len()].copy_from_slice(bytes);
     usize::from_be_bytes(number)
@@ -86,7 +86,7 @@ impl Ord for Bytes {
             // Inline strings are padded with zeros, so one integer comparison can replace a call to
             // compare the slices.
             (BytesRepr::Inline(length, bytes), BytesRepr::Inline(other_length, others)) => {
-                as_number(*length, bytes).cmp(&as_number(*other_length, others))
+                inline_sort_key(*length, bytes).cmp(&inline_sort_key(*other_length, others))
             }
             _ => (**self).cmp(&**other),
         }

@@ -53,7 +53,7 @@ impl Dispatcher {
         let mut woken = self.waiting.advance(&state.machine);
         // A change of the users may have revoked a watcher's permission, so every watch must poll
         // again.
-        if self.has_other_users_than(state) {
+        if self.users_differ_from(state) {
             woken.extend(self.waiting.remove_all());
         }
         self.newest = Some(state.clone());
@@ -71,7 +71,7 @@ impl Dispatcher {
     /// Puts a watch to sleep after `poll` has advanced it to `cursor`. Returns false if the watch
     /// must poll again instead, because the data or the users have changed.
     pub fn wait(&mut self, number: u64, poll: &Poll, cursor: &Cursor) -> bool {
-        !self.has_other_users_than(&poll.state) && self.waiting.insert(number, cursor.clone()).is_ok()
+        !self.users_differ_from(&poll.state) && self.waiting.insert(number, cursor.clone()).is_ok()
     }
 
     /// Removes a watch. If it has waited since it last resumed, returns its next revision.
@@ -79,7 +79,7 @@ impl Dispatcher {
         self.waiting.remove(number).map(|cursor| cursor.next).or(self.woken.remove(&number))
     }
 
-    fn has_other_users_than(&self, state: &State) -> bool {
+    fn users_differ_from(&self, state: &State) -> bool {
         self.newest.as_ref().is_some_and(|newest| newest.machine.users().version() != state.machine.users().version())
     }
 }

@@ -26,7 +26,7 @@ const PAGE_RECORDS: usize = 32;
 
 /// A record in the history.
 #[derive(Clone, Debug, Eq)]
-pub(super) struct Version {
+pub(super) struct RecordVersion {
     pub(super) record: Record,
     /// The index of the write within its revision.
     pub(super) index: u32,
@@ -37,27 +37,27 @@ pub(super) struct Version {
 
 /// A record shared between the history and the key index. `triomphe::Arc` has no weak count, which
 /// keeps the allocation at 96 bytes. The allocator would round anything larger up to 112 bytes.
-pub(super) type Shared = triomphe::Arc<Version>;
+pub(super) type SharedVersion = triomphe::Arc<RecordVersion>;
 
-impl Version {
+impl RecordVersion {
     pub(super) fn position(&self) -> Position {
         Position { revision: self.record.mod_revision, index: self.index }
     }
 
-    /// Whether `linked`, the record at [`Version::previous`], really is the one that this record
+    /// Whether `linked`, the record at [`RecordVersion::previous`], really is the one that this record
     /// replaced. A restore may have reused a freed position for another key.
-    pub(super) fn is_successor_of(&self, linked: &Version) -> bool {
+    pub(super) fn is_successor_of(&self, linked: &RecordVersion) -> bool {
         self.previous < self.position() && linked.record.key == self.record.key
     }
 }
 
-impl PartialEq for Version {
-    fn eq(&self, other: &Version) -> bool {
+impl PartialEq for RecordVersion {
+    fn eq(&self, other: &RecordVersion) -> bool {
         (self.index, &self.record) == (other.index, &other.record)
     }
 }
 
-type Page = Arc<Vec<Shared>>;
+type Page = Arc<Vec<SharedVersion>>;
 
 /// An ordered map from positions to records. Clones share their memory.
 #[derive(Clone, Default, Eq)]
@@ -66,7 +66,7 @@ pub(super) struct History {
     len: usize,
 }
 
-fn search(page: &[Shared], position: Position) -> Result<usize, usize> {
+fn search(page: &[SharedVersion], position: Position) -> Result<usize, usize> {
     // Most searches are for the end of the history.
     if page.last().is_none_or(|last| last.position() < position) {
         return Err(page.len());
@@ -85,13 +85,13 @@ impl History {
         last.or_else(|| self.pages.get_prev(&position)).map(|(key, page)| (*key, page))
     }
 
-    pub(super) fn get(&self, position: Position) -> Option<&Shared> {
+    pub(super) fn get(&self, position: Position) -> Option<&SharedVersion> {
         let (_, page) = self.page(position)?;
         page.get(search(page, position).ok()?)
     }
 
     /// Returns the records at and after position `first`, in order.
-    pub(super) fn since(&self, first: Position) -> impl Iterator<Item = &Shared> {
+    pub(super) fn since(&self, first: Position) -> impl Iterator<Item = &SharedVersion> {
         let in_page = self.page(first).map(|(_, page)| &page[search(page, first).unwrap_or_else(|index| index)..]);
         // Search for the later pages lazily, because most callers stop within the first page.
         let later = std::iter::once_with(move || self.pages.range((Excluded(first), Unbounded))).flatten();
@@ -99,7 +99,7 @@ impl History {
     }
 
     /// Returns the last record at or before position `last`.
-    pub(super) fn last_until(&self, last: Position) -> Option<&Shared> {
+    pub(super) fn last_at_or_before(&self, last: Position) -> Option<&SharedVersion> {
         self.pages
             .range(..=last)
             .rev()
@@ -108,7 +108,7 @@ impl History {
     }
 
     /// Inserts `version`, replacing any record at the same position.
-    pub(super) fn insert(&mut self, version: Shared) {
+    pub(super) fn insert(&mut self, version: SharedVersion) {
         let position = version.position();
         let key = self.page(position).map(|(key, _)| key);
         let is_last = key == self.pages.get_max().map(|(last, _)| *last);
@@ -139,7 +139,11 @@ impl History {
         self.pages.insert(next[0].position(), Arc::new(next));
     }
 
-    pub(super) fn remove_if(&mut self, position: Position, predicate: impl FnOnce(&Version) -> bool) -> Option<Shared> {
+    pub(super) fn remove_if(
+        &mut self,
+        position: Position,
+        predicate: impl FnOnce(&RecordVersion) -> bool,
+    ) -> Option<SharedVersion> {
         let (key, page) = self.page(position)?;
         let index = search(page, position).ok().filter(|index| predicate(&page[*index]))?;
         let page = Arc::make_mut(self.pages.get_mut(&key)?);
@@ -170,7 +174,10 @@ impl History {
 
     /// Returns the positions whose records differ from `before`, in order, each with its new record
     /// or `None` if it was removed. Skips the pages that both histories share.
-    pub(super) fn changes<'a>(&'a self, before: &'a History) -> impl Iterator<Item = (Position, Option<&'a Shared>)> {
+    pub(super) fn changes<'a>(
+        &'a self,
+        before: &'a History,
+    ) -> impl Iterator<Item = (Position, Option<&'a SharedVersion>)> {
         let pages = || {
             before.pages.diff(&self.pages).map(|change| match change {
                 DiffItem::Add(_, new) => (None, Some(new)),
@@ -183,7 +190,7 @@ impl History {
         std::iter::from_fn(move || {
             loop {
                 let order = match (old.peek(), new.peek()) {
-                    (Some(old), Some(new)) if Shared::ptr_eq(old, new) => Ordering::Equal,
+                    (Some(old), Some(new)) if SharedVersion::ptr_eq(old, new) => Ordering::Equal,
                     (Some(old), Some(new)) => old.position().cmp(&new.position()),
                     (Some(_), None) => Ordering::Less,
                     (None, _) => Ordering::Greater,
@@ -199,7 +206,7 @@ impl History {
         })
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = &Shared> {
+    pub(super) fn all(&self) -> impl Iterator<Item = &SharedVersion> {
         self.pages.values().flat_map(|page| page.iter())
     }
 }
@@ -232,12 +239,12 @@ mod tests {
         Position { revision: (number / 3) as i64, index: (number % 3) as u32 }
     }
 
-    fn version(position: Position, ver: u64) -> Shared {
+    fn version(position: Position, ver: u64) -> SharedVersion {
         let record = Record { ver, mod_revision: position.revision, ..Record::default() };
-        Shared::new(Version { record, index: position.index, previous: Position::LOWEST })
+        SharedVersion::new(RecordVersion { record, index: position.index, previous: Position::LOWEST })
     }
 
-    fn history_of(versions: impl Iterator<Item = Shared>) -> History {
+    fn history_of(versions: impl Iterator<Item = SharedVersion>) -> History {
         let mut history = History::default();
         versions.for_each(|version| history.insert(version));
         history
@@ -271,7 +278,7 @@ mod tests {
                 }
                 let position = nth_position(random_below(end + 2));
                 assert_eq!(history.get(position), map.get(&position));
-                assert_eq!(history.last_until(position), map.range(..=position).next_back().map(|it| it.1));
+                assert_eq!(history.last_at_or_before(position), map.range(..=position).next_back().map(|it| it.1));
                 assert!(history.since(position).take(40).eq(map.range(position..).take(40).map(|it| it.1)));
             }
             assert!(history.all().eq(map.values()) && history_before.all().eq(map_before.values()));
@@ -289,7 +296,7 @@ mod tests {
 
     #[test]
     fn pages_are_full_after_writes_in_order_and_few_after_removals_in_any_order() {
-        assert_eq!(size_of::<u64>() + size_of::<Version>(), 96);
+        assert_eq!(size_of::<u64>() + size_of::<RecordVersion>(), 96);
         let full = history_of((0..3200).map(|number| version(nth_position(number), 0)));
         assert!(full.pages.values().all(|page| (page.len(), page.capacity()) == (PAGE_RECORDS, PAGE_RECORDS)));
         for stride in [1, 3199, 1237] {

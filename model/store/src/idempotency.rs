@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// The owner ID for callers who are not users. The serial numbers of users begin at 1.
-const NOBODY: u64 = 0;
+const ANONYMOUS_OWNER: u64 = 0;
 
 /// The idempotency key of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -46,14 +46,14 @@ impl Remembered {
 
 /// The remembered results of requests with idempotency keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Table {
+pub(super) struct IdempotencyTable {
     /// The results by serial number, and so oldest first.
     pub(super) requests: OrdMap<u64, Arc<Remembered>>,
     /// An index from the owner and the key's hash to the serial number.
     serials: OrdMap<(u64, (u64, u64)), u64>,
 }
 
-impl Table {
+impl IdempotencyTable {
     pub(super) fn insert(&mut self, serial: u64, request: Arc<Remembered>) {
         self.serials.insert((request.owner, request.key.name), serial);
         self.requests.insert(serial, request);
@@ -83,12 +83,12 @@ impl Mvcc {
 
     /// Returns the ID under which the idempotency keys of `caller` are stored.
     pub(super) fn owner(&self, caller: &Caller) -> u64 {
-        self.users.user_of(caller).or(self.users.former_user_of(caller)).map_or(NOBODY, |user| user.serial)
+        self.users.user_of(caller).or(self.users.former_user_of(caller)).map_or(ANONYMOUS_OWNER, |user| user.serial)
     }
 
     /// Returns the revision and the response of an earlier attempt of `request`, if one was
     /// executed.
-    pub(super) fn recall(
+    pub(super) fn find_earlier_attempt(
         &self,
         caller: &Caller,
         key: &IdempotencyKey,
@@ -100,7 +100,7 @@ impl Mvcc {
         }
         // Anonymous callers share one namespace, so a different checksum there is no error: another
         // client may have used the same key.
-        let earlier = own.or(self.remembered.get(NOBODY, key).filter(|earlier| earlier.key == *key));
+        let earlier = own.or(self.remembered.get(ANONYMOUS_OWNER, key).filter(|earlier| earlier.key == *key));
         Ok(earlier.map(|Remembered { revision, response, .. }| match (response, request) {
             (Response::Written(record), Request::Write(write)) => {
                 let record = Record { key: write.key.clone(), value: write.value.clone(), ..record.clone() };

@@ -5,9 +5,9 @@
 //! disk, and the keys on disk are short.
 
 use super::alarms::Alarm;
-use super::history::Shared;
+use super::history::SharedVersion;
 use super::idempotency::Remembered;
-use super::keyspace::{Marks, Spared};
+use super::keyspace::{HistoryCounters, Spared};
 use super::labels::{self, Label};
 use super::lease::Lease;
 use super::lease_ages::AgeReport;
@@ -124,7 +124,7 @@ pub enum TableItem {
 
 /// The level and the counters of the store.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct HeadItem(Head, Marks);
+pub struct HeadItem(Head, HistoryCounters);
 
 /// A reserved `ver` that marks an encoded item as a [`TableItem`]. The legacy encoding,
 /// [`Versioned`], is a struct and has no enum tag for this purpose. No key can have this `ver`.
@@ -250,7 +250,7 @@ fn changed_rows<'a, K: Ord + Clone, V: Clone + PartialEq>(
     })
 }
 
-fn item_of(version: &Shared) -> Item {
+fn record_item(version: &SharedVersion) -> Item {
     Item::Table(TableItem::Record(version.record.clone().into()))
 }
 
@@ -263,9 +263,9 @@ const OWNERS: RowToItem<LeaseId, Ownership> = RowToItem { place: ItemKey::Owners
 impl Mvcc {
     /// Returns the head and users items, which exist from feature level 2 on and precede the
     /// records.
-    fn single_items(&self) -> [(ItemKey, Option<Item>); 2] {
+    fn leading_items(&self) -> [(ItemKey, Option<Item>); 2] {
         let exists = self.check_level().is_ok();
-        let head = || TableItem::Head(Arc::new(HeadItem(self.head, self.keyspace.marks)));
+        let head = || TableItem::Head(Arc::new(HeadItem(self.head, self.keyspace.counters)));
         let users = || match *self.users.roles == Roles::default() {
             true => self.users.clone(),
             false => Arc::new(Users::clone(&self.users).attach_roles(Arc::default())),
@@ -277,7 +277,7 @@ impl Mvcc {
     }
 
     /// Returns the optional items of feature level 3, which come last in a snapshot.
-    fn last_items(&self) -> [(ItemKey, Option<Item>); 6] {
+    fn trailing_items(&self) -> [(ItemKey, Option<Item>); 6] {
         let quotas = (*self.quotas != Quotas::default()).then(|| self.quotas.clone());
         let roles = (*self.users.roles != Roles::default()).then(|| self.users.roles.clone());
         [
@@ -294,7 +294,7 @@ impl Mvcc {
     pub(super) fn items_after(&self, after: Option<&ItemKey>) -> impl Iterator<Item = (ItemKey, Item)> {
         let in_base = after.map_or(Some(None), |after| after.released().map(Some));
         let base = in_base.map(|after| self.keyspace.base.items_after(after)).into_iter().flatten();
-        let leading = self.single_items().into_iter().filter(move |(place, _)| Some(place) > after);
+        let leading = self.leading_items().into_iter().filter(move |(place, _)| Some(place) > after);
         let (key, lease, serial) = match after {
             Some(ItemKey::Deleted(key)) => (Some(key), None, None),
             Some(ItemKey::Lease(id)) => (None, Some(id), None),
@@ -304,9 +304,9 @@ impl Mvcc {
         let first = if let Some(ItemKey::Record(position)) = after { *position } else { Position::LOWEST };
         let records = (after <= Some(&ItemKey::Record(first))).then(|| self.keyspace.history.since(first));
         let records =
-            records.into_iter().flatten().map(|version| (ItemKey::Record(version.position()), item_of(version)));
+            records.into_iter().flatten().map(|version| (ItemKey::Record(version.position()), record_item(version)));
         let owned_lease = if let Some(ItemKey::Ownership(id)) = after { Some(id) } else { None };
-        let trailing = self.last_items().into_iter().filter(move |(place, _)| Some(place) > after);
+        let trailing = self.trailing_items().into_iter().filter(move |(place, _)| Some(place) > after);
         base.map(|(key, item)| (key.into(), Item::Released(item)))
             .chain(leading.filter_map(|(place, item)| Some((place, item?))))
             .chain(records.skip_while(move |(place, _)| Some(place) == after))
@@ -322,11 +322,11 @@ impl Mvcc {
     pub fn changes<'a>(&'a self, before: &'a Mvcc) -> impl Iterator<Item = (ItemKey, Option<Item>)> + 'a {
         let base = self.keyspace.base.changes(&before.keyspace.base);
         let records = self.keyspace.history.changes(&before.keyspace.history);
-        let leading = self.single_items().into_iter().zip(before.single_items());
-        let trailing = self.last_items().into_iter().zip(before.last_items());
+        let leading = self.leading_items().into_iter().zip(before.leading_items());
+        let trailing = self.trailing_items().into_iter().zip(before.trailing_items());
         base.map(|(key, item)| (key.into(), item.map(Item::Released)))
             .chain(leading.filter_map(|(now, before)| (now != before).then_some(now)))
-            .chain(records.map(|(position, version)| (ItemKey::Record(position), version.map(item_of))))
+            .chain(records.map(|(position, version)| (ItemKey::Record(position), version.map(record_item))))
             .chain(changed_rows(&before.keyspace.deleted, &self.keyspace.deleted, DELETED))
             .chain(changed_rows(&before.leases, &self.leases, LEASES))
             .chain(changed_rows(&before.remembered.requests, &self.remembered.requests, REMEMBERED))
@@ -342,7 +342,7 @@ impl Mvcc {
             Item::Released(item) => return place.released().map_or((), |key| self.keyspace.base.put(key, item)),
         };
         match (place, item) {
-            (ItemKey::Head, TableItem::Head(head)) => (self.head, self.keyspace.marks) = (head.0, head.1),
+            (ItemKey::Head, TableItem::Head(head)) => (self.head, self.keyspace.counters) = (head.0, head.1),
             (ItemKey::Users, TableItem::Users(users)) => {
                 self.set_users(Arc::unwrap_or_clone(users).attach_roles(self.users.roles.clone()));
             }

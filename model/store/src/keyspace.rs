@@ -11,7 +11,7 @@
 //! freed afterwards, in bounded steps: see [`Keyspace::sweep`].
 
 use super::footprint::long_key_bytes;
-use super::history::{History, Shared, Version};
+use super::history::{History, RecordVersion, SharedVersion};
 use super::record::{KeyRange, LeaseId, Position, Record, Revision};
 use super::{Bytes, limits};
 use crate::coverage::StorePoint;
@@ -25,14 +25,14 @@ use std::sync::Arc;
 
 /// The maximum number of a key's records to find by following links. For more, the caller scans the
 /// history instead.
-const FEW_RECORDS: usize = 256;
+const LINKED_RECORDS_MAX: usize = 256;
 
 /// The approximate memory that a record uses in addition to [`Record::size`], in bytes.
 const OVERHEAD_BYTES: u64 = 128;
 
 /// The current revision, the progress of compaction, and the size of the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(super) struct Marks {
+pub(super) struct HistoryCounters {
     pub(super) revision: Revision,
     /// Reads and watches below this revision are refused.
     pub(super) compacted: Revision,
@@ -45,9 +45,9 @@ pub(super) struct Marks {
     pub(super) history_bytes_max: u64,
 }
 
-impl Default for Marks {
-    fn default() -> Marks {
-        Marks {
+impl Default for HistoryCounters {
+    fn default() -> HistoryCounters {
+        HistoryCounters {
             revision: 1,
             compacted: -1,
             compacted_by_client: -1,
@@ -68,8 +68,8 @@ pub struct Spared {
 
 /// The latest record of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Latest {
-    version: Shared,
+struct LatestRecord {
+    version: SharedVersion,
     /// The record's revision, or `None` for a deletion. It lets a count skip reading the record.
     exists_since: Option<NonZero<Revision>>,
 }
@@ -78,14 +78,14 @@ struct Latest {
 /// them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Keyspace {
-    pub(super) marks: Marks,
+    pub(super) counters: HistoryCounters,
     pub(super) spared: Option<Spared>,
     pub(super) base: Kv,
     pub(super) history: History,
     /// The tombstones: the `ver` of each deleted key. Compaction does not remove them; only
     /// [`Keyspace::collect`] does.
     pub(super) deleted: OrdMap<Bytes, u64>,
-    latest: OrdMap<Bytes, Latest>,
+    latest: OrdMap<Bytes, LatestRecord>,
     deleted_by_ver: OrdSet<(u64, Bytes)>,
     leased: OrdMap<LeaseId, OrdSet<Bytes>>,
     /// Totals over the existing keys in `latest`.
@@ -97,7 +97,7 @@ pub(super) struct Keyspace {
 pub(super) struct KeyTotals {
     /// The number of keys.
     pub(super) keys: u64,
-    /// The sum of their records' [`weight`].
+    /// The sum of their records' [`record_memory_bytes`].
     pub(super) bytes: u64,
     /// The sum of their [`long_key_bytes`].
     pub(super) long_key_bytes: u64,
@@ -105,12 +105,12 @@ pub(super) struct KeyTotals {
 
 impl KeyTotals {
     pub(super) fn of_record(record: &Record) -> KeyTotals {
-        KeyTotals { keys: 1, bytes: weight(record), long_key_bytes: long_key_bytes(&record.key) }
+        KeyTotals { keys: 1, bytes: record_memory_bytes(record), long_key_bytes: long_key_bytes(&record.key) }
     }
 }
 
 /// Returns the approximate memory that `record` uses, in bytes.
-fn weight(record: &Record) -> u64 {
+fn record_memory_bytes(record: &Record) -> u64 {
     record.size() as u64 + OVERHEAD_BYTES
 }
 
@@ -155,7 +155,7 @@ pub(super) fn overlay(
 }
 
 impl Keyspace {
-    fn in_base(&self, key: &[u8]) -> Option<Record> {
+    fn base_record(&self, key: &[u8]) -> Option<Record> {
         self.base.entries().get_key_value(&BytesKey(key)).map(record_of_base)
     }
 
@@ -163,14 +163,18 @@ impl Keyspace {
     /// set.
     pub(super) fn get(&self, key: &Bytes) -> Record {
         match self.latest.get(key) {
-            Some(Latest { version, .. }) if version.record.exists() => version.record.clone(),
+            Some(LatestRecord { version, .. }) if version.record.exists() => version.record.clone(),
             _ => match self.deleted.get(key) {
                 Some(ver) => Record { key: key.clone(), ver: *ver, ..Record::default() },
                 None => {
                     // A deletion still hides the key's entry in the base after its tombstone was
                     // collected.
-                    let in_base = self.in_base(key).filter(|_| !self.latest.contains_key(key));
-                    in_base.unwrap_or_else(|| Record { key: key.clone(), ver: self.base.floor(), ..Record::default() })
+                    let base_record = self.base_record(key).filter(|_| !self.latest.contains_key(key));
+                    base_record.unwrap_or_else(|| Record {
+                        key: key.clone(),
+                        ver: self.base.floor(),
+                        ..Record::default()
+                    })
                 }
             },
         }
@@ -178,7 +182,7 @@ impl Keyspace {
 
     /// Follows the links from the record at `position`, and returns the older records of the same
     /// key, newest first.
-    fn older_records(&self, position: Position) -> impl Iterator<Item = &Shared> {
+    fn older_records(&self, position: Position) -> impl Iterator<Item = &SharedVersion> {
         let versions = std::iter::successors(self.history.get(position), |version| {
             self.history.get(version.previous).filter(|older| version.is_successor_of(older))
         });
@@ -186,13 +190,14 @@ impl Keyspace {
     }
 
     /// Returns the records of `key` at and after position `first`, oldest first. Returns `None` if
-    /// there are more than [`FEW_RECORDS`].
-    pub(super) fn records_of_key_since(&self, key: &Bytes, first: Position) -> Option<Vec<&Shared>> {
+    /// there are more than [`LINKED_RECORDS_MAX`].
+    pub(super) fn records_of_key_since(&self, key: &Bytes, first: Position) -> Option<Vec<&SharedVersion>> {
         let latest = self.latest.get(key).map(|latest| &latest.version).into_iter();
         let all = latest.flat_map(|latest| std::iter::once(latest).chain(self.older_records(latest.position())));
-        let mut found = Vec::from_iter(all.take_while(|version| version.position() >= first).take(FEW_RECORDS + 1));
+        let mut found =
+            Vec::from_iter(all.take_while(|version| version.position() >= first).take(LINKED_RECORDS_MAX + 1));
         found.reverse();
-        (found.len() <= FEW_RECORDS).then_some(found)
+        (found.len() <= LINKED_RECORDS_MAX).then_some(found)
     }
 
     /// Returns the record of `key` as of position `until`, searching backwards from the key's later
@@ -205,12 +210,12 @@ impl Keyspace {
         visit: impl Fn(),
     ) -> Record {
         let found = self.older_records(position).inspect(|_| visit()).find(|older| older.position() <= until);
-        let found = found.map(|older| older.record.clone()).or_else(|| self.in_base(key));
+        let found = found.map(|older| older.record.clone()).or_else(|| self.base_record(key));
         found.unwrap_or_else(|| Record { key: key.clone(), ..Record::default() })
     }
 
     /// Returns the record of a key as of position `until`, given the key's `latest` record.
-    fn record_as_of(&self, latest: &Latest, until: Position, visit: impl Fn()) -> Record {
+    fn record_as_of(&self, latest: &LatestRecord, until: Position, visit: impl Fn()) -> Record {
         let record = &latest.version.record;
         let position = latest.version.position();
         if position <= until {
@@ -240,7 +245,7 @@ impl Keyspace {
     ) -> impl Iterator<Item = Record> + 'a {
         let as_of = move |latest| self.record_as_of(latest, until, visit);
         let single_key =
-            range.is_one().then(|| self.latest.get(&range.key).map(as_of).or_else(|| self.in_base(&range.key)));
+            range.is_one().then(|| self.latest.get(&range.key).map(as_of).or_else(|| self.base_record(&range.key)));
         let key_range = single_key.is_none().then(|| {
             let written = self.latest.range::<_, Bytes>((Included(&range.key), Unbounded));
             let written = written.take_while(|(key, _)| range.contains(key)).map(move |(_, latest)| as_of(latest));
@@ -262,7 +267,7 @@ impl Keyspace {
             return self.scan_until(range, until, || ()).filter(Record::exists).count();
         }
         let end = if *range.end == [0] { Unbounded } else { Excluded(&range.end) };
-        let existed = |entry: &Latest| {
+        let existed = |entry: &LatestRecord| {
             entry.exists_since.is_some_and(|since| Position::last_of(since.get()) <= until)
                 || self.record_as_of(entry, until, || ()).exists()
         };
@@ -273,7 +278,8 @@ impl Keyspace {
     pub(super) fn with_deleted<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = Record> + 'a {
         // Skip the deletions in the history, because they outlive their tombstones. A deleted key
         // in the base (`mod_revision` 0) is itself a tombstone, so keep it.
-        let found = self.scan(range, self.marks.revision).filter(|record| record.exists() || record.mod_revision == 0);
+        let found =
+            self.scan(range, self.counters.revision).filter(|record| record.exists() || record.mod_revision == 0);
         let deleted = self.deleted.range::<_, Bytes>((Included(&range.key), Unbounded));
         let deleted = deleted.take_while(|(key, _)| range.contains(key));
         overlay(found, deleted.map(|(key, ver)| Record { key: key.clone(), ver: *ver, ..Record::default() }))
@@ -288,18 +294,18 @@ impl Keyspace {
     /// unchanged.
     pub(super) fn commit(&mut self, records: Vec<Record>) {
         for (index, record) in (0..).zip(records) {
-            self.marks.revision = record.mod_revision;
+            self.counters.revision = record.mod_revision;
             let key = record.key.clone();
             let ver = record.ver;
             let exists = record.exists();
             if !exists {
-                self.marks.history_bytes += weight(&record);
+                self.counters.history_bytes += record_memory_bytes(&record);
             }
             let replaced = match self.insert(Position { revision: record.mod_revision, index }, record) {
-                Some(replaced) => replaced.record.exists().then(|| weight(&replaced.record)),
-                None => self.in_base(&key).filter(Record::exists).map(|replaced| weight(&replaced)),
+                Some(replaced) => replaced.record.exists().then(|| record_memory_bytes(&replaced.record)),
+                None => self.base_record(&key).filter(Record::exists).map(|replaced| record_memory_bytes(&replaced)),
             };
-            self.marks.history_bytes += replaced.unwrap_or(0);
+            self.counters.history_bytes += replaced.unwrap_or(0);
             self.set_deleted(&key, (!exists).then_some(ver));
         }
     }
@@ -307,13 +313,13 @@ impl Keyspace {
     /// Exempts the newest write from the history limit, if the `bytes` that it added to the history
     /// exceed half of that limit.
     pub(super) fn exempt_large_write(&mut self, bytes: u64) {
-        if bytes > self.marks.history_bytes_max / 2 {
-            self.spared = Some(Spared { revision: self.marks.revision, bytes });
+        if bytes > self.counters.history_bytes_max / 2 {
+            self.spared = Some(Spared { revision: self.counters.revision, bytes });
         }
     }
 
     /// Adds `record` to the `totals` if `sign` is 1, or subtracts it if `sign` is -1.
-    fn count_present(&mut self, record: &Record, sign: i64) {
+    fn update_totals(&mut self, record: &Record, sign: i64) {
         if record.exists() {
             let change = KeyTotals::of_record(record);
             let add = |sum: &mut u64, amount: u64| *sum = sum.wrapping_add_signed(sign * amount as i64);
@@ -326,7 +332,7 @@ impl Keyspace {
     /// Adds a record to the history and the indexes. Records may arrive in any order, but
     /// `position` must have the record's revision. Returns the key's previously latest record, if
     /// this one supersedes it.
-    pub(super) fn insert(&mut self, position: Position, record: Record) -> Option<Shared> {
+    pub(super) fn insert(&mut self, position: Position, record: Record) -> Option<SharedVersion> {
         let key = record.key.clone();
         let lease = record.lease;
         let exists_since = NonZero::new(position.revision).filter(|_| record.exists());
@@ -336,16 +342,19 @@ impl Keyspace {
             self.insert_before(previous, position, record);
             return None;
         }
-        let latest = Latest { version: Shared::new(Version { record, index: position.index, previous }), exists_since };
+        let latest = LatestRecord {
+            version: SharedVersion::new(RecordVersion { record, index: position.index, previous }),
+            exists_since,
+        };
         self.history.insert(latest.version.clone());
         let version = latest.version.clone();
         let replaced = match indexed {
             Some(indexed) => Some(std::mem::replace(indexed, latest)),
             None => self.latest.insert(key.clone(), latest),
         };
-        self.count_present(&version.record, 1);
-        replaced.iter().for_each(|replaced| self.count_present(&replaced.version.record, -1));
-        self.move_key(&key, replaced.as_ref().map_or(0, |replaced| replaced.version.record.lease), lease);
+        self.update_totals(&version.record, 1);
+        replaced.iter().for_each(|replaced| self.update_totals(&replaced.version.record, -1));
+        self.move_to_lease(&key, replaced.as_ref().map_or(0, |replaced| replaced.version.record.lease), lease);
         replaced.map(|replaced| replaced.version)
     }
 
@@ -357,14 +366,14 @@ impl Keyspace {
             self.older_records(latest).map(|older| older.position()).take_while(|older| *older > position).last();
         let mut previous = Position::default();
         if let Some(mut next) = self.history.get(next.unwrap_or(latest)).cloned() {
-            previous = std::mem::replace(&mut Shared::make_mut(&mut next).previous, position);
+            previous = std::mem::replace(&mut SharedVersion::make_mut(&mut next).previous, position);
             self.history.insert(next);
         }
-        self.history.insert(Shared::new(Version { record, index: position.index, previous }));
+        self.history.insert(SharedVersion::new(RecordVersion { record, index: position.index, previous }));
     }
 
     /// Moves `key` from one lease to another in the index of leased keys.
-    fn move_key(&mut self, key: &Bytes, from: LeaseId, to: LeaseId) {
+    fn move_to_lease(&mut self, key: &Bytes, from: LeaseId, to: LeaseId) {
         if from == to {
             return;
         }
@@ -381,7 +390,7 @@ impl Keyspace {
 
     /// Sets the tombstone of `key` to `ver`, or removes the tombstone if `ver` is `None`.
     pub(super) fn set_deleted(&mut self, key: &Bytes, ver: Option<u64>) {
-        if self.base.tombstones() > 0 && self.in_base(key).is_some_and(|record| !record.exists()) {
+        if self.base.tombstones() > 0 && self.base_record(key).is_some_and(|record| !record.exists()) {
             self.remove_from_base(key);
         }
         // Look the key up first, because `remove` copies tree nodes even if the key is absent.
@@ -414,8 +423,8 @@ impl Keyspace {
     /// [`paxos_consensus::kv::Command::Collect`].
     pub(super) fn collect(&mut self, keep: u64) {
         while self.tombstones() as u64 > keep {
-            let in_base = self.base.lowest_tombstone().map(|(ver, key)| (ver, key.into()));
-            let lowest = in_base.into_iter().chain(self.deleted_by_ver.get_min().cloned()).min();
+            let base_record = self.base.lowest_tombstone().map(|(ver, key)| (ver, key.into()));
+            let lowest = base_record.into_iter().chain(self.deleted_by_ver.get_min().cloned()).min();
             let Some((ver, key)) = lowest.filter(|(ver, _)| *ver <= FLOOR_MAX) else { return };
             self.set_deleted(&key, None);
             self.base.raise_floor(ver);
@@ -425,14 +434,14 @@ impl Keyspace {
     /// Makes all revisions below `revision` unreadable. Raises the current revision to `revision`
     /// if it is lower.
     pub(super) fn compact(&mut self, revision: Revision) {
-        self.marks.compacted = self.marks.compacted.max(revision);
-        self.marks.revision = self.marks.revision.max(revision);
+        self.counters.compacted = self.counters.compacted.max(revision);
+        self.counters.revision = self.counters.revision.max(revision);
     }
 
     /// Returns the next record for the sweep to visit, if any. The sweep stops before the compacted
     /// revision, or before the current revision if the history is too large.
-    pub(super) fn next_to_sweep(&self) -> Option<Shared> {
-        let Marks { revision, compacted, swept, history_bytes, history_bytes_max, .. } = self.marks;
+    pub(super) fn next_to_sweep(&self) -> Option<SharedVersion> {
+        let HistoryCounters { revision, compacted, swept, history_bytes, history_bytes_max, .. } = self.counters;
         let spared = self.spared.filter(|spared| spared.revision >= compacted).map_or(0, |spared| spared.bytes);
         let end = if history_bytes.saturating_sub(spared) > history_bytes_max { revision } else { compacted };
         if swept.revision >= end {
@@ -450,7 +459,7 @@ impl Keyspace {
             let position = version.position();
             let record = &version.record;
             self.compact(position.revision + 1);
-            self.marks.swept = Position { index: position.index.saturating_add(1), ..position };
+            self.counters.swept = Position { index: position.index.saturating_add(1), ..position };
             self.free_before(version.clone());
             if !record.exists() {
                 self.free_last(&record.key, position);
@@ -461,7 +470,7 @@ impl Keyspace {
     /// Returns the revision up to which the sweep must run to free `bytes`, but at most `last`.
     pub(super) fn revision_that_frees(&self, bytes: u64, last: Revision) -> Revision {
         let mut freed = 0;
-        let mut next = self.history.since(self.marks.swept).take_while(|version| version.position().revision < last);
+        let mut next = self.history.since(self.counters.swept).take_while(|version| version.position().revision < last);
         let enough = next.find(|version| {
             freed += self.freed_by(version);
             freed >= bytes
@@ -470,16 +479,16 @@ impl Keyspace {
     }
 
     /// Returns the number of bytes that the sweep frees when it visits `version`.
-    fn freed_by(&self, version: &Shared) -> u64 {
+    fn freed_by(&self, version: &SharedVersion) -> u64 {
         let record = &version.record;
         let older = self.older_records(version.position()).next().map(|older| older.record.clone());
-        let replaced = older.or_else(|| self.in_base(&record.key)).filter(Record::exists);
-        replaced.as_ref().map_or(0, weight) + if record.exists() { 0 } else { weight(record) }
+        let replaced = older.or_else(|| self.base_record(&record.key)).filter(Record::exists);
+        replaced.as_ref().map_or(0, record_memory_bytes) + if record.exists() { 0 } else { record_memory_bytes(record) }
     }
 
     pub(super) fn compacted_revision_bytes(&self) -> u64 {
         StorePoint::CompactedRevisionCounted.hit();
-        let first = Position { revision: self.marks.compacted, index: 0 };
+        let first = Position { revision: self.counters.compacted, index: 0 };
         let versions = self.history.since(first).take_while(|version| version.position().revision == first.revision);
         versions.map(|version| self.freed_by(version)).sum()
     }
@@ -487,22 +496,22 @@ impl Keyspace {
     /// Frees all older records of the key of `version`, which must come from the history and not
     /// from the index. Once the history is full, this runs for every write, so it looks up each
     /// record only once.
-    fn free_before(&mut self, mut version: Shared) {
+    fn free_before(&mut self, mut version: SharedVersion) {
         while let Some(older) = self.free_if(version.previous, |older| version.is_successor_of(older)) {
             version = older;
         }
         let key = &version.record.key;
-        if let Some(hidden) = self.in_base(key) {
-            self.marks.history_bytes = self.marks.history_bytes.saturating_sub(weight(&hidden));
+        if let Some(hidden) = self.base_record(key) {
+            self.counters.history_bytes = self.counters.history_bytes.saturating_sub(record_memory_bytes(&hidden));
             self.remove_from_base(key);
         }
     }
 
     /// Frees the record at `position` if it satisfies `predicate`. It must not be the current value
     /// of its key.
-    fn free_if(&mut self, position: Position, predicate: impl FnOnce(&Version) -> bool) -> Option<Shared> {
+    fn free_if(&mut self, position: Position, predicate: impl FnOnce(&RecordVersion) -> bool) -> Option<SharedVersion> {
         let freed = self.history.remove_if(position, predicate)?;
-        self.marks.history_bytes = self.marks.history_bytes.saturating_sub(weight(&freed.record));
+        self.counters.history_bytes = self.counters.history_bytes.saturating_sub(record_memory_bytes(&freed.record));
         Some(freed)
     }
 
@@ -526,16 +535,17 @@ impl Keyspace {
             let latest = &version.record;
             self.free_before(version.clone());
             if latest.exists() {
-                self.marks.history_bytes += weight(latest);
+                self.counters.history_bytes += record_memory_bytes(latest);
             }
-            self.count_present(latest, -1);
-            self.move_key(key, latest.lease, 0);
+            self.update_totals(latest, -1);
+            self.move_to_lease(key, latest.lease, 0);
             self.free_last(key, position);
         }
         self.remove_from_base(key);
         self.set_deleted(key, (!record.exists()).then_some(record.ver));
         if record.exists() {
-            let last = self.history.last_until(Position::last_of(record.mod_revision)).map(|last| last.position());
+            let last =
+                self.history.last_at_or_before(Position::last_of(record.mod_revision)).map(|last| last.position());
             let last = last.filter(|last| last.revision == record.mod_revision);
             let index = last.map_or(0, |last| last.index.saturating_add(1));
             self.insert(Position { revision: record.mod_revision, index }, record.clone());

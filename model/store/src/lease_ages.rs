@@ -55,7 +55,7 @@ impl AgeReport {
 
 /// A node's state in the exchange of age reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Exchange {
+pub(super) struct AgeExchange {
     /// Whether the cluster has reached feature level 3, which age reports need.
     pub(super) is_enabled: bool,
     /// How much more time the node may miss before it must report. It is 0 when the node starts.
@@ -102,13 +102,13 @@ impl LeaseTimers {
         let seen = exchange.last_report_serial.unwrap_or(serial);
         exchange.last_report_serial = Some(seen.max(serial));
         if let Some(report) = report.filter(|_| serial > seen) {
-            self.adopt(report);
+            self.adopt_report(report);
         }
     }
 
     /// Advances the timers that lag behind `report`, and notes whether the report itself lags
     /// enough to need an answer.
-    fn adopt(&mut self, report: &AgeReport) {
+    fn adopt_report(&mut self, report: &AgeReport) {
         let lag_ms_max = LAG_MS_MAX.saturating_add(resolution_ms(&self.ages()));
         let mut lag_ms = 0;
         for (id, lease) in self.leases.clone() {
@@ -180,7 +180,7 @@ impl LeaseTimers {
     /// corrects it. `since_tick_ms` is the time since the last tick.
     #[doc(hidden)]
     pub fn is_catching_up(&self, since_tick_ms: u64, level: u32) -> bool {
-        let Exchange { slack_ms, answered_at, .. } = self.exchange;
+        let AgeExchange { slack_ms, answered_at, .. } = self.exchange;
         let may_have_missed =
             self.unconfirmed_ms.saturating_add(since_tick_ms) >= slack_ms.saturating_add(RESOLUTION_MS);
         level >= LEVEL_3 && (slack_ms == 0 || may_have_missed || answered_at.is_none_or(|at| self.now < at))

@@ -54,7 +54,7 @@ pub(super) enum Origin {
 
 /// The ownership of all leases.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Table {
+pub(super) struct OwnershipTable {
     /// Only the leases whose ownership differs from the default.
     pub(super) leases: OrdMap<LeaseId, Ownership>,
     /// The abandoned leases. The store assigns their IDs in rising order, so the lowest is the
@@ -62,7 +62,7 @@ pub(super) struct Table {
     abandoned: OrdSet<LeaseId>,
 }
 
-impl Table {
+impl OwnershipTable {
     fn get(&self, id: LeaseId) -> Ownership {
         self.leases.get(&id).copied().unwrap_or_default()
     }
@@ -116,26 +116,26 @@ impl Mvcc {
     /// apply to this caller.
     fn non_owner_and_owner(&self, id: LeaseId, caller: &Caller) -> Option<(&User, &User)> {
         let serial = self.owners.get(id).owner.filter(|_| self.users.are_enforced())?;
-        let is_stranger = |user: &&User| user.serial != serial && !self.users.allow(user, &Required::Admin);
-        let stranger = self.users.user_of(caller).filter(is_stranger)?;
+        let is_non_owner = |user: &&User| user.serial != serial && !self.users.allow(user, &Required::Admin);
+        let non_owner = self.users.user_of(caller).filter(is_non_owner)?;
         let owner = self.users.all().iter().find(|user| user.serial == serial)?;
-        self.users.roles().holder(&owner.name).is_none().then_some((stranger, owner))
+        self.users.roles().holder(&owner.name).is_none().then_some((non_owner, owner))
     }
 
     /// Fails if the request breaks a rule for non-owners. Otherwise returns the keys that it may
     /// attach to other users' leases, to be passed to [`Mvcc::mark_lent`] afterwards.
     pub(super) fn check_owners(&self, caller: &Caller, request: &Request) -> Result<Vec<(LeaseId, Bytes)>, Error> {
         if let Request::Revoke(id) = *request
-            && let Some((stranger, _)) = self.non_owner_and_owner(id, caller)
+            && let Some((non_owner, _)) = self.non_owner_and_owner(id, caller)
             && (self.owners.get(id).is_lent || self.keyspace.leased(id).is_empty())
         {
-            return Err(Error::LeaseOfAnotherUser(stranger.name.clone(), id));
+            return Err(Error::LeaseOfAnotherUser(non_owner.name.clone(), id));
         }
         let mut borrowed = Vec::new();
         for (id, key) in attachments(request) {
-            let Some((stranger, owner)) = self.non_owner_and_owner(id, caller) else { continue };
+            let Some((non_owner, owner)) = self.non_owner_and_owner(id, caller) else { continue };
             if !Required::Write(KeyRange::one(key.clone())).is_granted_by(&owner.permissions) {
-                return Err(Error::LeaseOfAnotherUser(stranger.name.clone(), id));
+                return Err(Error::LeaseOfAnotherUser(non_owner.name.clone(), id));
             }
             borrowed.extend((self.get(key).lease != id).then(|| (id, key.clone())));
         }
@@ -157,24 +157,24 @@ impl Mvcc {
 
     /// Updates which of the `implicit` leases are abandoned, and removes the oldest abandoned
     /// leases beyond the limit.
-    pub(super) fn note_abandoned(&mut self, implicit: Vec<LeaseId>) {
+    pub(super) fn update_abandoned(&mut self, implicit: Vec<LeaseId>) {
         for id in implicit {
             let origin = if self.keyspace.leased(id).is_empty() { Origin::Abandoned } else { Origin::Implicit };
             self.owners.set_origin(id, origin);
         }
         while self.owners.abandoned.len() > ABANDONED_MAX {
-            self.end_abandoned();
+            self.evict_abandoned();
         }
     }
 
     /// Removes the oldest abandoned lease. Returns whether there was one.
-    fn end_abandoned(&mut self) -> bool {
+    fn evict_abandoned(&mut self) -> bool {
         self.owners.abandoned.remove_min().map(|id| self.forget_lease(id)).is_some()
     }
 
     /// Returns whether another lease fits. If the store is at its limit, evicts an abandoned lease
     /// to make it fit.
     pub(super) fn make_space_for_lease(&mut self) -> bool {
-        self.leases.len() < LEASES_MAX || self.end_abandoned()
+        self.leases.len() < LEASES_MAX || self.evict_abandoned()
     }
 }

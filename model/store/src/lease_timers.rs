@@ -16,7 +16,7 @@
 
 use super::Mvcc;
 use super::lease::{Expiry, Lease};
-use super::lease_ages::Exchange;
+use super::lease_ages::AgeExchange;
 use super::limits::LEASE_BATCH_MAX;
 use super::record::LeaseId;
 use crate::coverage::StorePoint;
@@ -62,7 +62,7 @@ pub struct LeaseTimers {
     pub(super) unconfirmed_ms: u64,
     /// The first unapplied slot at the last tick.
     applied: Slot,
-    pub(super) exchange: Exchange,
+    pub(super) exchange: AgeExchange,
     /// See [`LeaseTimers::set_allowance`].
     pub(super) allowance_ms: u64,
 }

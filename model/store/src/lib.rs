@@ -158,12 +158,12 @@ pub struct Mvcc {
     head: Head,
     keyspace: Keyspace,
     leases: OrdMap<LeaseId, Lease>,
-    owners: lease_owners::Table,
+    owners: lease_owners::OwnershipTable,
     age_report: Option<Arc<AgeReport>>,
     quotas: Arc<Quotas>,
     labels: Arc<Vec<Label>>,
     alarms: Arc<Vec<Alarm>>,
-    remembered: idempotency::Table,
+    remembered: idempotency::IdempotencyTable,
     users: Arc<Users>,
     /// The cached [`Users::record`] of `users`. The node asks for it after every step.
     users_record: Arc<str>,
@@ -186,10 +186,10 @@ struct Head {
 /// indexes are skipped, because they are derived from the tables.
 impl Hash for Mvcc {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        let Keyspace { marks, spared, base, history, deleted, .. } = &self.keyspace;
+        let Keyspace { counters, spared, base, history, deleted, .. } = &self.keyspace;
         let requests = &self.remembered.requests;
         (history.len(), deleted.len(), self.leases.len(), requests.len()).hash(state);
-        (self.head, marks, base, history, deleted, &self.leases, requests, &self.users).hash(state);
+        (self.head, counters, base, history, deleted, &self.leases, requests, &self.users).hash(state);
         (self.owners.leases.len(), &self.owners.leases, &self.age_report, &self.quotas, spared).hash(state);
         (&self.labels, &self.alarms).hash(state);
     }
@@ -217,24 +217,24 @@ impl Mvcc {
 
     /// Returns the current revision.
     pub fn revision(&self) -> Revision {
-        self.keyspace.marks.revision
+        self.keyspace.counters.revision
     }
 
     /// Returns the oldest revision that can be read and watched, or -1 if nothing was compacted
     /// yet.
     pub fn compacted(&self) -> Revision {
-        self.keyspace.marks.compacted
+        self.keyspace.counters.compacted
     }
 
     /// Returns the size in bytes of the history: the records that are no key's current value.
     pub fn history_bytes(&self) -> u64 {
-        self.keyspace.marks.history_bytes
+        self.keyspace.counters.history_bytes
     }
 
     /// Returns the highest revision that a client has compacted to, or -1 if there is none.
     #[doc(hidden)]
     pub fn compacted_by_client(&self) -> Revision {
-        self.keyspace.marks.compacted_by_client
+        self.keyspace.counters.compacted_by_client
     }
 
     /// Returns the part of [`Mvcc::history_bytes`] taken by values that were replaced or deleted in
@@ -248,7 +248,7 @@ impl Mvcc {
     /// Returns the history size in bytes above which the store compacts automatically. `u64::MAX`
     /// means that the nodes propose compactions instead, based on the age of the history.
     pub fn history_bytes_max(&self) -> u64 {
-        self.keyspace.marks.history_bytes_max
+        self.keyspace.counters.history_bytes_max
     }
 
     /// Whether compacted records remain that a [`Maintenance::Sweep`] would free.
@@ -328,7 +328,7 @@ impl Mvcc {
         if self.head.level >= LEVEL_3 {
             self.keyspace.exempt_large_write(self.history_bytes() - history_bytes_before);
         }
-        self.note_abandoned(implicit_leases_touched);
+        self.update_abandoned(implicit_leases_touched);
         self.keyspace.sweep(2 * count);
     }
 
@@ -353,7 +353,7 @@ impl Mvcc {
     }
 
     fn answer(&self, caller: &Caller, read: &Read, mut draft: Draft<'_>) -> Returned {
-        let required = if self.users.are_enforced() { self.required_to_read(caller, read) } else { Vec::new() };
+        let required = if self.users.are_enforced() { self.required_for_read(caller, read) } else { Vec::new() };
         let allowed = self.check_level().and_then(|()| self.authorize_all(caller, &required));
         let allowed = allowed.and_then(|()| self.check_restored());
         let reads_keys = matches!(read, Read::Get(_) | Read::Range(_) | Read::Txn(_));
@@ -378,13 +378,13 @@ impl Mvcc {
         // A reply in a session carries its required permissions even while they are not enforced,
         // because `may_show` checks them again on a retry.
         let needs_permissions = self.users.are_enforced() || *attempt != 0;
-        let required = if needs_permissions { self.required_of(caller, request) } else { Vec::new() };
+        let required = if needs_permissions { self.required_for_request(caller, request) } else { Vec::new() };
         let allowed = self.check_level().and_then(|()| self.check_seed_caller(caller, request));
         let allowed = allowed.and_then(|()| self.authorize_all(caller, &required));
         let allowed = allowed.and_then(|()| self.check_restored_for(request));
         let valid = allowed.and_then(|()| request.validate_within(self.ceiling()));
         let earlier_attempt = valid.and_then(|()| match idempotency_key {
-            Some(key) => self.recall(caller, key, request),
+            Some(key) => self.find_earlier_attempt(caller, key, request),
             None => Ok(None),
         });
         let returned = match earlier_attempt {
@@ -431,7 +431,7 @@ impl Mvcc {
                 Ok(self.users.named(name).map_or(Response::Done, |user| Response::User(user.account.clone())))
             }
             Request::SetHistory(bytes) => {
-                self.keyspace.marks.history_bytes_max = *bytes;
+                self.keyspace.counters.history_bytes_max = *bytes;
                 Ok(Response::Done)
             }
             Request::LimitRequests(_) | Request::Alarm { .. } if self.head.level < LEVEL_3 => Err(Error::LevelTooLow),
@@ -443,7 +443,7 @@ impl Mvcc {
                     self.check_administrator(caller)?;
                 }
                 self.set_users(self.users.with_change(|users| {
-                    users.keep_secret_or(secret);
+                    users.set_secret_if_empty(secret);
                     users.change_roles(change)?;
                     if users.are_enforced() { users.check_administrator(*takes_certificates) } else { Ok(()) }
                 })?);
@@ -455,7 +455,7 @@ impl Mvcc {
                 Ok(Response::Done)
             }
             Request::Restore(part) => {
-                if part.brings_users() && !(self.head.is_restoring && self.users.all().is_empty()) {
+                if part.contains_users() && !(self.head.is_restoring && self.users.all().is_empty()) {
                     self.check_administrator(caller)?;
                 }
                 self.restore(part)
@@ -474,13 +474,13 @@ impl Mvcc {
     /// Applies a client's compaction request. It succeeds even if the store has already compacted
     /// further automatically.
     fn compact(&mut self, revision: Revision) -> Result<(), Error> {
-        if revision <= self.keyspace.marks.compacted_by_client {
+        if revision <= self.keyspace.counters.compacted_by_client {
             return Err(Error::Compacted(self.compacted()));
         }
         if revision > self.revision() {
             return Err(Error::FutureRevision);
         }
-        self.keyspace.marks.compacted_by_client = revision;
+        self.keyspace.counters.compacted_by_client = revision;
         self.keyspace.compact(revision);
         self.keyspace.sweep(SWEEP_RECORDS);
         Ok(())
@@ -496,7 +496,7 @@ impl Mvcc {
                 self.keyspace.sweep(SWEEP_RECORDS);
             }
             Maintenance::Forget(serial) => self.remembered.forget(*serial),
-            Maintenance::FirstToken(token) if self.users.has_had(token) => {}
+            Maintenance::FirstToken(token) if self.users.has_applied_token(token) => {}
             Maintenance::FirstToken(token) => {
                 self.set_users(self.users.with_change(|users| users.add_first_token(token))?)
             }
@@ -634,7 +634,7 @@ impl StateMachine for Mvcc {
             self.head.is_restoring = false;
             Arc::make_mut(&mut self.quotas).is_upgraded = self.revision() > 1 || self.keyspace.key_count() > 0;
             if self.history_bytes_max() == limits::HISTORY_BYTES {
-                self.keyspace.marks.history_bytes_max = BY_AGE;
+                self.keyspace.counters.history_bytes_max = BY_AGE;
             }
         }
         if level >= LEVEL_4 {

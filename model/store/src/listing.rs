@@ -24,12 +24,12 @@ pub struct Listing {
     /// The records, if they are in memory. The last `left` of them remain to be read.
     listed: Option<Arc<Vec<Record>>>,
     /// Where to find the records, if they are still in the store.
-    stored: Option<Box<Stored>>,
+    stored: Option<Box<PendingScan>>,
 }
 
 /// An unfinished scan of a clone of the keyspace.
 #[derive(Clone, Debug)]
-struct Stored {
+struct PendingScan {
     keyspace: Keyspace,
     /// The remaining range, which begins with the next key to read.
     range: Range,
@@ -79,7 +79,7 @@ impl Listing {
     }
 }
 
-impl Stored {
+impl PendingScan {
     /// Returns the next page of at most `records_max` records, and whether it is the last page.
     fn next_page(&mut self, visits: usize, records_max: usize) -> Option<(Vec<Record>, bool)> {
         let keys = self.range.keys.clone();
@@ -136,7 +136,7 @@ impl Expansion<'_> {
     }
 
     fn add_listing(&mut self, range: Range, until: Position, left: usize) {
-        let stored = (left > 0).then(|| Box::new(Stored { keyspace: self.store.keyspace.clone(), range, until }));
+        let stored = (left > 0).then(|| Box::new(PendingScan { keyspace: self.store.keyspace.clone(), range, until }));
         self.listings.push(Listing { left, listed: None, stored });
     }
 

@@ -1,7 +1,7 @@
 //! Authorization: the callers, the permissions of users, and the permissions that requests require.
 
 use super::error::Error;
-use super::record::{KeyRange, LeaseId, end_of};
+use super::record::{KeyRange, LeaseId, prefix_end};
 use super::request::{Read, Request};
 use super::restore::Restore;
 use super::roles::{Access, ROOT, Span};
@@ -197,7 +197,7 @@ impl Mvcc {
             let for_key = required_for_key(KeyRange::one(key.clone()));
             next = match permissions.iter().find(|permission| permission.grants(&for_key)) {
                 Some(Permission::Read(prefix) | Permission::Write(prefix)) => {
-                    end_of(prefix.as_bytes()).and_then(|end| keys.get_next(&Bytes::from(end)))
+                    prefix_end(prefix.as_bytes()).and_then(|end| keys.get_next(&Bytes::from(end)))
                 }
                 Some(Permission::Health | Permission::Admin) => None,
                 None => match Span::find(&spans, key) {
@@ -211,7 +211,7 @@ impl Mvcc {
     }
 
     /// Returns the permissions that `caller` needs for `read`.
-    pub(super) fn required_to_read(&self, caller: &Caller, read: &Read) -> Vec<Required> {
+    pub(super) fn required_for_read(&self, caller: &Caller, read: &Read) -> Vec<Required> {
         let mut required = read.required();
         if *read == Read::Leases && self.users.lacks_permissions(caller) {
             required.extend(self.leases.keys().copied().map(Required::ReadLease));
@@ -222,7 +222,7 @@ impl Mvcc {
     /// Returns the permissions that `caller` needs for `request`. A `write:` permission implies
     /// rights, such as reading, that a role's write access does not. For a user with roles, these
     /// rights are therefore required explicitly.
-    pub(super) fn required_of(&self, caller: &Caller, request: &Request) -> Vec<Required> {
+    pub(super) fn required_for_request(&self, caller: &Caller, request: &Request) -> Vec<Required> {
         let mut required = request.required();
         let Some(user) = self.users.holder_of(caller).and_then(|holder| self.users.named(&holder.name)) else {
             return required;

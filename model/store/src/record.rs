@@ -90,7 +90,7 @@ impl KeyRange {
     /// Returns the range of all keys that begin with `prefix`.
     pub fn prefix(prefix: &[u8]) -> KeyRange {
         let key = if prefix.is_empty() { &[0] } else { prefix };
-        KeyRange { key: key.into(), end: end_of(prefix).unwrap_or_else(|| vec![0]).into() }
+        KeyRange { key: key.into(), end: prefix_end(prefix).unwrap_or_else(|| vec![0]).into() }
     }
 
     /// Whether the range names a single key.
@@ -106,7 +106,7 @@ impl KeyRange {
     /// Whether all keys in the range begin with `prefix`.
     pub fn is_within(&self, prefix: &[u8]) -> bool {
         let ends_within = |end: Vec<u8>| *self.end != [0] && *self.end <= *end;
-        self.key.starts_with(prefix) && (self.is_one() || end_of(prefix).is_none_or(ends_within))
+        self.key.starts_with(prefix) && (self.is_one() || prefix_end(prefix).is_none_or(ends_within))
     }
 
     pub(super) fn size(&self) -> usize {
@@ -115,7 +115,7 @@ impl KeyRange {
 }
 
 /// Returns the lowest key that sorts after all keys with `prefix`, if there is one.
-pub(super) fn end_of(prefix: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     let mut end = prefix[..=prefix.iter().rposition(|byte| *byte < u8::MAX)?].to_vec();
     *end.last_mut()? += 1;
     Some(end)

@@ -88,7 +88,7 @@ pub enum Restore {
 }
 
 impl Restore {
-    pub(super) fn brings_users(&self) -> bool {
+    pub(super) fn contains_users(&self) -> bool {
         matches!(self, Restore::Roles { .. }) || matches!(self, Restore::Users { accounts, .. } if !accounts.is_empty())
     }
 
@@ -110,7 +110,7 @@ impl Restore {
             Restore::Entries(entries) if !entries.is_empty() => {
                 entries.iter().map(|entry| Required::Write(KeyRange::one(entry.key.clone().into()))).collect()
             }
-            _ if self.brings_users() => vec![Required::Admin],
+            _ if self.contains_users() => vec![Required::Admin],
             _ => vec![Required::Write(KeyRange::all())],
         }
     }
@@ -383,7 +383,7 @@ impl Mvcc {
         }
         let implicit = to_write.iter().flat_map(|record| self.implicit_leases(&record.key, record.lease)).collect();
         to_write.iter().for_each(|record| self.keyspace.replace(record));
-        self.note_abandoned(implicit);
+        self.update_abandoned(implicit);
         Ok(Response::Restored { written: to_write.len() as u64, present: (records.len() - to_write.len()) as u64 })
     }
 

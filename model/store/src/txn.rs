@@ -274,7 +274,7 @@ impl Txn {
         for operations in [&self.success, &self.failure] {
             // Most requests are a single put, which needs no check for duplicate keys.
             if !matches!(operations[..], [Operation::Put(_)]) {
-                Writes::collect(operations)?;
+                WriteSet::collect(operations)?;
             }
         }
         Ok(steps * (STEP_BYTES + KeyRange::default().size()))
@@ -301,19 +301,19 @@ impl Txn {
 
 /// The keys that a list of operations may put or delete, collected to detect duplicates.
 #[derive(Default)]
-struct Writes<'a> {
+struct WriteSet<'a> {
     puts: BTreeSet<&'a Bytes>,
     /// The deleted ranges, by first key. No range lies within another, so checking a put takes one
     /// lookup even among thousands.
     deletes: BTreeMap<&'a Bytes, &'a KeyRange>,
 }
 
-impl<'a> Writes<'a> {
+impl<'a> WriteSet<'a> {
     /// Collects the writes of `operations`, and fails if a key is put twice, or both put and
     /// deleted. This reproduces etcd's check, including its gaps: it misses a deleted range without
     /// an end, and a deletion in a nested transaction that follows the one with the put.
-    fn collect(operations: &'a [Operation]) -> Result<Writes<'a>, Error> {
-        let mut writes = Writes::default();
+    fn collect(operations: &'a [Operation]) -> Result<WriteSet<'a>, Error> {
+        let mut writes = WriteSet::default();
         for operation in operations {
             if let Operation::Delete(delete) = operation
                 && *delete.keys.end != [0]
@@ -323,8 +323,8 @@ impl<'a> Writes<'a> {
         }
         for operation in operations {
             if let Operation::Txn(nested) = operation {
-                let success = Writes::collect(&nested.success)?;
-                let failure = Writes::collect(&nested.failure)?;
+                let success = WriteSet::collect(&nested.success)?;
+                let failure = WriteSet::collect(&nested.failure)?;
                 success.puts.union(&failure.puts).try_for_each(|key| writes.put(key))?;
                 success.deletes.into_values().chain(failure.deletes.into_values()).for_each(|keys| writes.delete(keys));
             }

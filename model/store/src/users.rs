@@ -303,7 +303,7 @@ impl Users {
     }
 
     /// Whether this token has already been applied.
-    pub(super) fn has_had(&self, token: &FirstToken) -> bool {
+    pub(super) fn has_applied_token(&self, token: &FirstToken) -> bool {
         self.first_tokens.iter().any(|(node, number)| *node == token.node && *number == token.number)
     }
 
@@ -318,7 +318,7 @@ impl Users {
         if !permissions.contains(&Permission::Admin) {
             permissions.push(Permission::Admin);
         }
-        self.keep_secret_or(&token.secret);
+        self.set_secret_if_empty(&token.secret);
         self.enforced |= token.enforce;
         self.set(Account { name: token.name.clone(), permissions, tokens: vec![token.hash.clone()] })
     }
@@ -330,14 +330,14 @@ impl Users {
                 self.set(account.clone())?;
             }
         }
-        self.keep_secret_or(secret);
+        self.set_secret_if_empty(secret);
         self.enforced |= enforced;
         // etcd allows users to be set up before any of them is an administrator.
         let needs_no_administrator = !self.enforced && (self.users.is_empty() || *self.roles != Roles::default());
         if needs_no_administrator { Ok(()) } else { self.check_administrator(true) }
     }
 
-    pub(super) fn keep_secret_or(&mut self, secret: &Arc<str>) {
+    pub(super) fn set_secret_if_empty(&mut self, secret: &Arc<str>) {
         if self.secret.is_empty() {
             self.secret = secret.clone();
         }
@@ -356,7 +356,7 @@ impl Users {
     }
 
     /// Parses the two-line form of [`Users::record`], which includes roles.
-    fn with_roles(record: &str) -> Option<Users> {
+    fn parse_with_roles(record: &str) -> Option<Users> {
         let (users, roles) = record.split_once('\n')?;
         let (mut roles, hashes): (Roles, Vec<Bytes>) = serde_json::from_str(roles).ok()?;
         roles.holders.iter_mut().flat_map(|it| &mut it.password).zip(hashes).for_each(|(it, hash)| it.fill(hash));
@@ -370,7 +370,7 @@ impl Users {
             return Users { version, ..Users::default() };
         }
         let parse_legacy = |_| serde_json::from_str(record).map(|users: LegacyUsers| users.into_users(version));
-        let users = serde_json::from_str(record).or_else(parse_legacy).ok().or_else(|| Users::with_roles(record));
+        let users = serde_json::from_str(record).or_else(parse_legacy).ok().or_else(|| Users::parse_with_roles(record));
         users.unwrap_or(Users { version, enforced: true, ..Users::default() })
     }
 }

@@ -3,7 +3,7 @@
 //! A waiting watch does not poll. [`Waiting::advance`] moves its cursor forward, so that the watch
 //! is not cancelled when events for other keys are compacted.
 
-use super::record::{KeyRange, Position, Revision, end_of};
+use super::record::{KeyRange, Position, Revision, prefix_end};
 use super::watch::Cursor;
 use super::{Bytes, Mvcc};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,9 +22,9 @@ pub struct Waiting {
 }
 
 /// Returns a prefix that all keys in `range` share.
-fn prefix_of(range: &KeyRange) -> Bytes {
+fn common_prefix(range: &KeyRange) -> Bytes {
     let KeyRange { key, end } = range;
-    if range.is_one() || end_of(key).is_some_and(|last| *last == **end) {
+    if range.is_one() || prefix_end(key).is_some_and(|last| *last == **end) {
         return key.clone();
     }
     let shared = key.iter().zip(end.iter()).take_while(|(a, b)| a == b && **end != [0]);
@@ -54,7 +54,7 @@ impl Waiting {
             return Err(cursor);
         }
         self.remove(number);
-        let prefix = prefix_of(&cursor.keys);
+        let prefix = common_prefix(&cursor.keys);
         *self.lengths.entry(prefix.len()).or_default() += 1;
         self.by_prefix.entry(prefix).or_default().entry(cursor.keys.clone()).or_default().insert(number);
         self.cursors.insert(number, cursor);
@@ -65,7 +65,7 @@ impl Waiting {
     pub fn remove(&mut self, number: u64) -> Option<Cursor> {
         let cursor = self.cursors.remove(&number)?;
         let keys = &cursor.keys;
-        let prefix = prefix_of(&cursor.keys);
+        let prefix = common_prefix(&cursor.keys);
         update_or_remove(&mut self.lengths, &prefix.len(), |count| *count -= 1);
         update_or_remove(&mut self.by_prefix, &prefix, |ranges| {
             update_or_remove(ranges, keys, |numbers| _ = numbers.remove(&number))

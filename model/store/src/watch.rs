@@ -130,7 +130,7 @@ impl Mvcc {
     }
 
     fn event(&self, cursor: &Cursor, position: Position, record: &Record) -> Option<Event> {
-        if cursor.keys.contains(&record.key) && !self.is_compacted_away(record) {
+        if cursor.keys.contains(&record.key) && !self.is_hidden_by_compaction(record) {
             let previous = cursor.wants_previous.then(|| self.previous(position, record)).flatten();
             return Some(Event { record: record.clone(), previous });
         }
@@ -139,16 +139,16 @@ impl Mvcc {
 
     /// Whether this record's key was deleted again within the same revision, and a client has
     /// compacted to that revision. etcd then keeps only the deletion.
-    fn is_compacted_away(&self, record: &Record) -> bool {
+    fn is_hidden_by_compaction(&self, record: &Record) -> bool {
         let revision = record.mod_revision;
-        revision == self.keyspace.marks.compacted_by_client
+        revision == self.keyspace.counters.compacted_by_client
             && record.exists()
             && !self.keyspace.scan(&KeyRange::one(record.key.clone()), revision).any(|last| last.exists())
     }
 
     fn previous(&self, position: Position, record: &Record) -> Option<Record> {
         let revision = record.mod_revision;
-        let has_previous = record.create_revision != revision && revision > self.keyspace.marks.compacted_by_client;
+        let has_previous = record.create_revision != revision && revision > self.keyspace.counters.compacted_by_client;
         let until = Position::last_of(revision - 1);
         has_previous
             .then(|| self.keyspace.older_record_as_of(&record.key, position, until, || ()))
