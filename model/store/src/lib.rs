@@ -105,7 +105,7 @@ pub use restore::Restore;
 #[doc(hidden)]
 pub use restore::RevisionJump;
 #[doc(hidden)]
-pub use retention::{BY_AGE, Retention};
+pub use retention::{RETAIN_BY_AGE, Retention};
 #[doc(hidden)]
 pub use role_change::{RoleChange, RoleError};
 #[doc(hidden)]
@@ -468,7 +468,11 @@ impl Mvcc {
     /// Fails unless `caller` is an administrator, even while permissions are not enforced.
     /// Otherwise anybody who can reach an open cluster could change its users and take it over.
     fn check_administrator(&self, caller: &Caller) -> Result<(), Error> {
-        if self.users.all().is_empty() { Err(Error::NoUsers) } else { self.users.demand(caller, &Required::Admin) }
+        if self.users.all().is_empty() {
+            Err(Error::NoUsers)
+        } else {
+            self.users.require_permission(caller, &Required::Admin)
+        }
     }
 
     /// Applies a client's compaction request. It succeeds even if the store has already compacted
@@ -634,7 +638,7 @@ impl StateMachine for Mvcc {
             self.head.is_restoring = false;
             Arc::make_mut(&mut self.quotas).is_upgraded = self.revision() > 1 || self.keyspace.key_count() > 0;
             if self.history_bytes_max() == limits::HISTORY_BYTES {
-                self.keyspace.counters.history_bytes_max = BY_AGE;
+                self.keyspace.counters.history_bytes_max = RETAIN_BY_AGE;
             }
         }
         if level >= LEVEL_4 {

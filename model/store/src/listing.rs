@@ -146,7 +146,7 @@ impl Expansion<'_> {
             revision => self.store.check_revision(revision).map(|()| Position::last_of(revision))?,
         };
         let keyspace = &self.store.keyspace;
-        let limit = range.most();
+        let limit = range.records_max();
         let count = keyspace.count(&range.keys, until);
         let found = match (range.count_only, range.has_filter()) {
             (true, _) => 0,

@@ -135,7 +135,7 @@ impl Users {
 
     /// Fails if `caller` lacks the `required` permission, even while permissions are not enforced.
     #[doc(hidden)]
-    pub fn demand(&self, caller: &Caller, required: &Required) -> Result<(), Error> {
+    pub fn require_permission(&self, caller: &Caller, required: &Required) -> Result<(), Error> {
         let (name, permissions) = self.identify(caller)?;
         let by_roles = || self.user_of(caller).is_some_and(|user| self.roles.allow(&user.name, required));
         if required.is_granted_by(permissions) || by_roles() {
@@ -148,9 +148,9 @@ impl Users {
     /// Fails unless `caller` may see password hashes, which requires being allowed to set
     /// passwords. If `is_open` is true, anybody may while permissions are not enforced.
     #[doc(hidden)]
-    pub fn may_show_hashes(&self, caller: &Caller, is_open: bool) -> Result<(), Error> {
+    pub fn authorize_password_hashes(&self, caller: &Caller, is_open: bool) -> Result<(), Error> {
         let is_public = self.all().is_empty() || is_open && !self.are_enforced();
-        if is_public { Ok(()) } else { self.demand(caller, &Required::Admin) }
+        if is_public { Ok(()) } else { self.require_permission(caller, &Required::Admin) }
     }
 
     /// Whether `caller` is a user of etcd's API who has no permissions apart from its roles.
@@ -167,7 +167,7 @@ impl Users {
 
     /// Fails if permissions are enforced and `caller` lacks the `required` one.
     pub fn authorize(&self, caller: &Caller, required: &Required) -> Result<(), Error> {
-        if self.are_enforced() { self.demand(caller, required) } else { Ok(()) }
+        if self.are_enforced() { self.require_permission(caller, required) } else { Ok(()) }
     }
 }
 
@@ -181,7 +181,7 @@ impl Mvcc {
             _ => return self.users.authorize(caller, required),
         };
         if matches!(required, Required::Lease(_)) {
-            self.users.demand(caller, &Required::WriteAny)?;
+            self.users.require_permission(caller, &Required::WriteAny)?;
         }
         let (name, permissions) = self.users.identify(caller)?;
         let keys = self.keyspace.leased(id);

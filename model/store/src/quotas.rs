@@ -43,7 +43,7 @@ impl RequestLimits {
 
     /// Returns the maximum total number of compares and operations in a transaction, including
     /// nested ones.
-    pub fn operations_in_all(self) -> usize {
+    pub fn total_operations_max(self) -> usize {
         OPERATIONS_IN_ALL_MAX.max(self.operations.saturating_mul(3))
     }
 
@@ -172,7 +172,7 @@ impl Mvcc {
     /// Returns the other voters whose memory quota exceeds `quota`. A `leader` that is out of
     /// memory may hand over to one of them.
     #[doc(hidden)]
-    pub fn larger_voters(state: &Executor<Mvcc>, leader: u64, quota: u64) -> Vec<u64> {
+    pub fn voters_with_more_memory(state: &Executor<Mvcc>, leader: u64, quota: u64) -> Vec<u64> {
         StorePoint::LargerVotersSought.hit();
         voters(state).filter(|node| *node != leader && state.machine.memory_of(*node) > quota).collect()
     }

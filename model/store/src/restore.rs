@@ -199,7 +199,7 @@ impl RevisionJump {
     pub const SHORT_END: Revision = 100_000_000_000_000;
 
     /// Returns the highest value that is allowed for a backup's revision and for `floor`.
-    pub fn known_max() -> Revision {
+    pub fn known_revision_max() -> Revision {
         JUMP_MAX - REVISION_GAP
     }
 
@@ -211,7 +211,7 @@ impl RevisionJump {
 
     /// Returns the `revision` and `clock` fields of [`Restore::Begin`], for data of revision
     /// `known` that is restored at the time `clock`.
-    pub fn operands(self, known: Revision, clock: i64) -> (Revision, i64) {
+    pub fn begin_fields(self, known: Revision, clock: i64) -> (Revision, i64) {
         StorePoint::JumpFromFloor.hit_if(self.floor > known);
         let known = known.max(self.floor);
         let short = Self::short_clock(clock);
@@ -275,7 +275,7 @@ impl Mvcc {
     ) {
         let Executor { settings, machine, .. } = &mut recovered.snapshot;
         settings.iter_mut().for_each(|settings| Arc::make_mut(settings).begin_again(cluster_id, added));
-        let (known, target) = jump.operands(machine.revision(), clock);
+        let (known, target) = jump.begin_fields(machine.revision(), clock);
         machine.jump(first_safe_revision(known, target));
         // Normally the serial numbers now start at the clock. If the clock is wrong or the short
         // clock was used, offset them by the cluster ID instead.

@@ -15,7 +15,7 @@ use super::{Footprint, Maintenance, Mvcc};
 use std::collections::VecDeque;
 
 /// The value of [`Mvcc::history_bytes_max`] that means "no fixed limit; trim the history by age".
-pub const BY_AGE: u64 = u64::MAX;
+pub const RETAIN_BY_AGE: u64 = u64::MAX;
 /// The age at which a revision may be trimmed, in milliseconds.
 const AGE_MS: u64 = 300_000;
 /// The time that watchers get to read a revision before it is trimmed by size, in milliseconds.
@@ -77,11 +77,13 @@ impl Retention {
             // Never trim the current revision, because that would create a new one.
             let last = self.revision_at(now_ms.checked_sub(GRACE_MS)).min(Some(store.revision() - 1));
             let quota_share = store.footprint().history_max(quota, self.is_by_size_only);
-            revision_to_trim(if limit == BY_AGE { quota_share } else { limit }, last)
+            revision_to_trim(if limit == RETAIN_BY_AGE { quota_share } else { limit }, last)
         };
         // Trim only below the revision of five minutes ago, so that it stays readable.
-        let oldest_kept =
-            self.revision_at(now_ms.checked_sub(AGE_MS)).filter(|_| limit == BY_AGE).filter(|_| !self.is_by_size_only);
+        let oldest_kept = self
+            .revision_at(now_ms.checked_sub(AGE_MS))
+            .filter(|_| limit == RETAIN_BY_AGE)
+            .filter(|_| !self.is_by_size_only);
         let by_age = revision_to_trim(HISTORY_BYTES, oldest_kept).map(|revision| revision - 1);
         by_size.max(by_age).filter(|revision| *revision >= store.compacted()).map(Maintenance::Trim)
     }

@@ -23,7 +23,7 @@ impl EtcdWal {
     /// Whether the WAL is exactly as `etcdutl snapshot restore` writes it: one committed entry of
     /// term 1 for each member, followed by a snapshot. Otherwise etcd has run on the directory, and
     /// the snapshot may lack writes.
-    pub fn is_of_restore(&self) -> bool {
+    pub fn is_freshly_restored(&self) -> bool {
         let members = self.entries.len() as u64;
         self.entries.iter().zip(1..).all(|(entry, index)| *entry == (1, index, true))
             && (self.committed, self.snapshot) == ((1, members), members)
@@ -50,7 +50,7 @@ pub struct EtcdDirectory {
 impl EtcdDirectory {
     /// Whether this was the cluster's only member, so that no other member can have a write that
     /// the WAL lacks.
-    pub fn is_of_only_member(&self) -> bool {
+    pub fn is_sole_member(&self) -> bool {
         self.members == [self.own]
     }
 
@@ -58,7 +58,7 @@ impl EtcdDirectory {
     /// the WAL belongs to another WAL.
     pub fn has_all_writes(&self) -> bool {
         StorePoint::EtcdLacksWrites.hit_if(self.applied < self.last_write);
-        self.is_of_only_member() && (self.last_write..=self.last).contains(&self.applied)
+        self.is_sole_member() && (self.last_write..=self.last).contains(&self.applied)
     }
 }
 

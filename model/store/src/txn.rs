@@ -267,7 +267,7 @@ impl Txn {
             }
             steps += txn.compares.len() + txn.success.len() + txn.failure.len();
         }
-        if steps > limits.operations_in_all() {
+        if steps > limits.total_operations_max() {
             return Err(Error::TooManyOperations);
         }
         self.validate_steps(limits.operations)?;

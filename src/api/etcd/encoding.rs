@@ -59,7 +59,7 @@ impl<M: Message> Answer for M {
 
 /// Returns the maximum number of fields in a request under `limits`.
 pub(super) fn fields_max(limits: RequestLimits) -> usize {
-    FIELDS_MAX.max(8 * limits.operations_in_all())
+    FIELDS_MAX.max(8 * limits.total_operations_max())
 }
 
 /// A type that a field of a message can have.

@@ -149,7 +149,7 @@ fn check_shape(json: &str, limits: RequestLimits) -> Result<(), mvcc::Error> {
             (b'"', _) => is_in_string = !is_in_string,
             (b'\\', true) => _ = bytes.next(),
             (b'{', false) if depth > 2 * DEPTH_MAX => return Err(mvcc::Error::TooDeep),
-            (b'{', false) if objects > 2 * limits.operations_in_all() => return Err(mvcc::Error::TooManyOperations),
+            (b'{', false) if objects > 2 * limits.total_operations_max() => return Err(mvcc::Error::TooManyOperations),
             (b'{', false) => {
                 objects += 1;
                 depth += 1;

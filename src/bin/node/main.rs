@@ -69,7 +69,7 @@ struct Cli {
     #[arg(long, global = true)]
     etcd_revisions: bool,
     /// Makes a restore or a recovery begin above this revision, which clients may have seen.
-    #[arg(long, global = true, value_name = "REVISION", value_parser = clap::value_parser!(i64).range(0..=RevisionJump::known_max()))]
+    #[arg(long, global = true, value_name = "REVISION", value_parser = clap::value_parser!(i64).range(0..=RevisionJump::known_revision_max()))]
     revision_floor: Option<i64>,
     /// For fault injection: the journal grows, wraps around and takes checkpoints every few
     /// commits.

@@ -100,7 +100,7 @@ fn login_lifetime(flags: &Flags) -> Result<LoginLifetime, String> {
 }
 
 fn revision_jump(flags: &Flags) -> Result<RevisionJump, String> {
-    let max = RevisionJump::known_max();
+    let max = RevisionJump::known_revision_max();
     let floor = flags.number("revision-floor")?.try_into().ok().filter(|floor| *floor <= max);
     let floor = floor.ok_or_else(|| flags.wrong("revision-floor", &format!("at most {max}")))?;
     Ok(RevisionJump { is_short: true, floor })

@@ -137,7 +137,7 @@ impl Backups {
         require_revisions_in(&state.machine)?;
         state.machine.check_restored()?;
         let is_open = self.node.deployment.serving.is_auth_open;
-        state.machine.users().may_show_hashes(&context.caller.for_store(), is_open)?;
+        state.machine.users().authorize_password_hashes(&context.caller.for_store(), is_open)?;
         if consistency == Consistency::Local {
             let revision = state.machine.revision();
             tracing::warn!(

@@ -54,7 +54,7 @@ impl Backups {
     /// `revision` is the old cluster's last known revision. Returns the new revision.
     pub(crate) async fn begin_restore(&self, context: &Context<'_>, revision: Revision) -> Result<Revision, Error> {
         let jump = self.node.deployment.serving.revision_jump;
-        let (revision, clock) = jump.operands(revision, revision_jump::clock_us());
+        let (revision, clock) = jump.begin_fields(revision, revision_jump::clock_us());
         let raised = self.restore_part(context, "begin", Restore::Begin { revision, clock }).await?;
         revision_jump::log(jump, raised);
         Ok(raised)

@@ -33,7 +33,7 @@ fn sort_bytes(request: &Request, count: Count<'_>) -> u64 {
     let Request::Txn(txn) = request else { return 0 };
     let records = heaviest(txn, &|operation| match operation {
         Operation::Range(range) if !range.count_only && !range.is_in_key_order() => {
-            count(&range.keys).min(range.most() as u64)
+            count(&range.keys).min(range.records_max() as u64)
         }
         _ => 0,
     });

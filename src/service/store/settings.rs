@@ -4,7 +4,7 @@
 use super::calls::Store;
 use crate::service::level::{require_request_limits, revision_of};
 use crate::service::request::{AtRevision, Context, Error};
-use paxos_model::mvcc::{BY_AGE, Mvcc, Request, RequestLimits};
+use paxos_model::mvcc::{Mvcc, RETAIN_BY_AGE, Request, RequestLimits};
 use std::collections::BTreeMap;
 
 /// The name of the setting that limits the size of the history. The value 0 limits it by age
@@ -16,7 +16,7 @@ const MAX_REQUEST_BYTES: &str = "max_request_bytes";
 
 /// Returns the settings that `store` supports at its feature level, with their values.
 pub(crate) fn settings_of(store: &Mvcc) -> BTreeMap<&'static str, u64> {
-    let mib = if store.history_bytes_max() == BY_AGE { 0 } else { store.history_bytes_max() >> 20 };
+    let mib = if store.history_bytes_max() == RETAIN_BY_AGE { 0 } else { store.history_bytes_max() >> 20 };
     let history = revision_of(store).and(Some((HISTORY_MIB, mib)));
     let limits =
         store.request_limits().map(|it| [(MAX_TXN_OPS, it.operations as u64), (MAX_REQUEST_BYTES, it.bytes as u64)]);
@@ -49,7 +49,7 @@ impl Store {
         }
         if let Some(mib) = wanted.get(HISTORY_MIB) {
             let mib = between(HISTORY_MIB, *mib, store.ceiling().map_or(1, |_| 0), HISTORY_MIB_MAX)?;
-            return Ok(Some(Request::SetHistory(if mib == 0 { BY_AGE } else { mib << 20 })));
+            return Ok(Some(Request::SetHistory(if mib == 0 { RETAIN_BY_AGE } else { mib << 20 })));
         }
         let current = require_request_limits(store, names)?;
         let max = RequestLimits::CEILING;

@@ -6,7 +6,7 @@
 
 use crate::service::node::{Node, OWN_TIMEOUT, State};
 use paxos_model::mvcc::limits::HISTORY_BYTES;
-use paxos_model::mvcc::{BY_AGE, HistoryRetention, Mvcc, Revision};
+use paxos_model::mvcc::{HistoryRetention, Mvcc, RETAIN_BY_AGE, Revision};
 use paxos_runtime::memory::Pressure;
 use paxos_runtime::options::WATCH_PROGRESS;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ fn estimate(node: &Node, state: &State, aging: Revision) -> Revision {
     let history_bytes = store.history_bytes();
     let current = store.revision();
     let (usage, free_space) = node.vitals().space();
-    let uses_default_retention = retention.is_none() && store.history_bytes_max() == BY_AGE;
+    let uses_default_retention = retention.is_none() && store.history_bytes_max() == RETAIN_BY_AGE;
     let lacks_space = free_space.is_some_and(|free_space| free_space.is_tight)
         || uses_default_retention && history_bytes > usage.limit / 6;
     if history_bytes > 0 && (lacks_space || node.memory().pressure() >= Pressure::Short) {

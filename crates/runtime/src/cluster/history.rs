@@ -15,7 +15,9 @@ use super::maintenance::{Limits, Samples, submit, until_level};
 use crate::memory::{Headroom, Pressure};
 use crate::node::NodeHandle;
 use crate::telemetry::log_throttle;
-use paxos_model::mvcc::{AutoCompaction, BY_AGE, HistoryRetention, LEVEL, Maintenance, Mvcc, Retention, Revision};
+use paxos_model::mvcc::{
+    AutoCompaction, HistoryRetention, LEVEL, Maintenance, Mvcc, RETAIN_BY_AGE, Retention, Revision,
+};
 use paxos_model::replica::{executor::Executor, message::Act};
 use std::sync::Arc;
 use std::time::Duration;
@@ -120,7 +122,7 @@ impl Policy {
         self.ages.observe(now_ms, store.revision());
         let due = self.auto_compaction.as_mut().and_then(|it| it.due(now_ms, store));
         let oldest_wanted = self.auto_compaction.as_ref().map(|it| it.oldest_wanted(now_ms, store));
-        node.vitals().set_retention(oldest_wanted.or((store.history_bytes_max() != BY_AGE).then_some(0)));
+        node.vitals().set_retention(oldest_wanted.or((store.history_bytes_max() != RETAIN_BY_AGE).then_some(0)));
         Some((due.filter(|_| self.is_leader)?, None))
     }
 
@@ -139,7 +141,7 @@ impl Policy {
         let may_help = !Mvcc::has_outgrown(&state, number) || node.memory.headroom() != Headroom::Enough;
         let is_short = pressure >= Pressure::Short && may_help;
         let quota = Mvcc::memory_quota(&state).filter(|_| !is_short).unwrap_or(node.memory.quota());
-        let shortage = (is_short || state.machine.history_bytes_max() == BY_AGE).then_some(Shortage::Memory);
+        let shortage = (is_short || state.machine.history_bytes_max() == RETAIN_BY_AGE).then_some(Shortage::Memory);
         // Log entries that were kept for an unreachable member are freed only by a snapshot of a
         // later slot. So the node proposes sweeps, which advance the log.
         let has_paused = self.freed_memory_at.is_none_or(|at| at.elapsed() >= STUCK_PAUSE);

@@ -57,7 +57,7 @@ async fn hand_over(node: &NodeHandle<Mvcc>, this_node: u64) {
         let granted = memory::used().filter(|_| node.memory.headroom() == Headroom::Spent);
         let quota = node.memory.quota().min(granted.unwrap_or(u64::MAX));
         let is_outgrown = Mvcc::has_outgrown(&state, this_node);
-        let mut larger = Mvcc::larger_voters(&state, this_node, quota);
+        let mut larger = Mvcc::voters_with_more_memory(&state, this_node, quota);
         let peers = node.vitals().read().peers;
         drop(state);
         larger.retain(|voter| peers.iter().any(|peer| !peer.silent && peer.node == *voter));

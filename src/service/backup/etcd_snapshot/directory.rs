@@ -121,7 +121,7 @@ impl RestoredCluster {
             .ok_or_else(|| format!("its WAL is unreadable, incomplete or damaged. {STOP_CLEANLY}"))?;
         if found.has_all_writes() {
             Ok(cluster)
-        } else if found.is_of_only_member() || found.members.is_empty() {
+        } else if found.is_sole_member() || found.members.is_empty() {
             let EtcdDirectory { applied, last, .. } = found;
             Err(format!("its db has applied entry {applied}, and its WAL ends with entry {last}. {STOP_CLEANLY}"))
         } else {

@@ -126,8 +126,8 @@ impl Snapshot {
             changes.auth_revision = if key == b"authRevision" { number(value)? } else { changes.auth_revision };
             Ok(())
         })?;
-        if revision > RevisionJump::known_max() {
-            let revision_max = RevisionJump::known_max();
+        if revision > RevisionJump::known_revision_max() {
+            let revision_max = RevisionJump::known_revision_max();
             return Err(format!(
                 "has the revision {revision}, and the limit is {revision_max}. Use a smaller `--bump-revision`"
             ));

@@ -118,6 +118,7 @@ impl RestoredCluster {
             }
             (cluster.members.len() <= MEMBERS_MAX).then_some(())
         })?;
-        (found.is_of_restore() && cluster.members.iter().any(|member| member.id == cluster.own)).then_some(cluster)
+        (found.is_freshly_restored() && cluster.members.iter().any(|member| member.id == cluster.own))
+            .then_some(cluster)
     }
 }

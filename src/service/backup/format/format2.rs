@@ -305,7 +305,7 @@ impl Parts {
         caller: Option<&Caller>,
     ) -> Parts {
         let table = store.users().clone();
-        let is_admin = |caller| table.demand(caller, &Required::Admin).is_ok();
+        let is_admin = |caller| table.require_permission(caller, &Required::Admin).is_ok();
         let includes_users = caller.map_or(!table.all().is_empty(), is_admin);
         let users = match (includes_users, table.are_enforced()) {
             (false, _) if table.all().is_empty() => Users::None,

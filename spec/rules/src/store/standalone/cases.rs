@@ -250,7 +250,7 @@ fn short_jumps() -> Check {
     // The last microsecond of a tick.
     let time_of = |tick: i64| 1_735_689_600_000_000 + 10 * tick + 9;
     let long = time_of(0);
-    same!(RevisionJump::known_max(), JUMP_MAX - gap, "the highest floor");
+    same!(RevisionJump::known_revision_max(), JUMP_MAX - gap, "the highest floor");
     for (known, floor, tick, wanted) in [
         (gap, 0, now, now),
         (now - 1, 0, now, now),
@@ -273,7 +273,7 @@ fn short_jumps() -> Check {
             recovered.snapshot.machine = restored.clone();
             recovered.snapshot.machine.leave_revisions_behind(0, known);
             Mvcc::begin_again(&mut recovered, 1, &[], jump, time_of(tick));
-            let (revision, clock) = jump.operands(known, time_of(tick));
+            let (revision, clock) = jump.begin_fields(known, time_of(tick));
             restored.apply(&part(Restore::Begin { revision, clock }));
             let found = [restored.revision(), recovered.snapshot.machine.revision()];
             same!(found, [wanted; 2], "the revisions after {known} and {floor} at level {level}, at the tick {tick}");

@@ -60,7 +60,7 @@ fn check_quotas(state: &Executor<Mvcc>, members: &Configuration, declared: &[Opt
     for leader in [0, learner / 2, learner] {
         let successors = Vec::from_iter(above(full).filter(|node| *node != leader).map(|node| node as u64));
         same!(
-            Mvcc::larger_voters(state, leader as u64, full),
+            Mvcc::voters_with_more_memory(state, leader as u64, full),
             successors,
             "the successors of node {leader}, which is out of memory"
         );

@@ -12,9 +12,9 @@ use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::dispatcher::{PAGE_EVENTS, Poll};
 use paxos_model::mvcc::limits::{HISTORY_BYTES, KEYS_MAX, REPLY_BYTES_MAX};
 use paxos_model::mvcc::{
-    BY_AGE, Bytes, Call, Caller, Command, Compare, Declaration, Delete, Error, IdempotencyKey, KeyRange, LEVEL_3,
-    Maintenance, Mvcc, Operation, OperationResponse, Put, Range, Read, Record, Relation, Reply, Request, RequestLimits,
-    Response, Restore, Retention, Returned, Revision, SortOrder, Target, Txn, TxnResponse,
+    Bytes, Call, Caller, Command, Compare, Declaration, Delete, Error, IdempotencyKey, KeyRange, LEVEL_3, Maintenance,
+    Mvcc, Operation, OperationResponse, Put, RETAIN_BY_AGE, Range, Read, Record, Relation, Reply, Request,
+    RequestLimits, Response, Restore, Retention, Returned, Revision, SortOrder, Target, Txn, TxnResponse,
 };
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::{Configuration, Configurations, Role};
@@ -119,9 +119,9 @@ fn upgrades() -> Check {
     };
     let emptied = [txn([put("a", "x")]), txn([delete("a", "")]), Maintenance::Trim(9).into()];
     for (mut store, is_upgraded, history) in [
-        (at_level_2(), false, BY_AGE),
-        (Mvcc::from(base), true, BY_AGE),
-        (after(&emptied), true, BY_AGE),
+        (at_level_2(), false, RETAIN_BY_AGE),
+        (Mvcc::from(base), true, RETAIN_BY_AGE),
+        (after(&emptied), true, RETAIN_BY_AGE),
         (after(&[call(Request::SetHistory(7))]), false, 7),
     ] {
         same!(store.request_limits(), None, "the limits of requests below level 3");
@@ -322,7 +322,7 @@ impl Timeline {
         let limit = self.store.history_bytes_max();
         let (most, grace_ms) = match (is_short, limit) {
             (true, _) => (quota / 32, 100),
-            (false, BY_AGE) => (quota / 4, 1000),
+            (false, RETAIN_BY_AGE) => (quota / 4, 1000),
             (false, limit) => (limit, 1000),
         };
         let is_older = |revision, ms| self.made_ms.iter().any(|(made, at)| *made == revision && at + ms <= self.now_ms);
@@ -332,7 +332,7 @@ impl Timeline {
             let left = trimmed(Some(Maintenance::Trim(revision))).history_bytes();
             let by_size =
                 bytes > most && is_older(revision, grace_ms) && (is_short || revision < self.store.revision());
-            if by_size || limit == BY_AGE && left > HISTORY_BYTES && is_older(revision + 1, 300_000) {
+            if by_size || limit == RETAIN_BY_AGE && left > HISTORY_BYTES && is_older(revision + 1, 300_000) {
                 (wanted, bytes) = (Some(Maintenance::Trim(revision)), left);
             }
         }
@@ -370,7 +370,7 @@ impl Timeline {
 
 fn retention() -> Check {
     let value = Bytes::from(vec![0; (8 << 20) - 185]);
-    for (limit, writes) in [(BY_AGE, 1), (BY_AGE, 11), (16 << 20, 3), (1 << 40, 11)] {
+    for (limit, writes) in [(RETAIN_BY_AGE, 1), (RETAIN_BY_AGE, 11), (16 << 20, 3), (1 << 40, 11)] {
         let mut start = Timeline { store: raised(), retention: Retention::default(), now_ms: 5, made_ms: Vec::new() };
         start.store.apply(&call(Request::SetHistory(limit)));
         (0..writes).for_each(|_| start.write(&value));

@@ -55,7 +55,11 @@ impl Reference {
         same!(users.authorize_hash(caller).is_ok(), may_hash, "whether {caller:?} may ask for a hash");
         for is_open in [false, true] {
             let wanted = table.is_empty() || is_open && !table.enforced || self.demand_administrator(caller).is_ok();
-            same!(users.may_show_hashes(caller, is_open).is_ok(), wanted, "whether {caller:?} sees the hashes");
+            same!(
+                users.authorize_password_hashes(caller, is_open).is_ok(),
+                wanted,
+                "whether {caller:?} sees the hashes"
+            );
         }
         for other in ["root", "u", "r", "s"] {
             let roles =

@@ -98,8 +98,9 @@ fn lifetimes() -> Check {
 }
 
 fn wals() -> Check {
-    let is_taken =
-        |last, committed, snapshot| EtcdWal { entries: vec![(1, 1, true), last], committed, snapshot }.is_of_restore();
+    let is_taken = |last, committed, snapshot| {
+        EtcdWal { entries: vec![(1, 1, true), last], committed, snapshot }.is_freshly_restored()
+    };
     ensure!(is_taken((1, 2, true), (1, 2), 2), "that of a restore is refused");
     let by_entry = [(2, 2, true), (1, 3, true), (1, 2, false)].map(|last| is_taken(last, (1, 2), 2));
     let by_state = [((2, 2), 2), ((1, 1), 2), ((1, 2), 0)].map(|(state, at)| is_taken((1, 2, true), state, at));
