@@ -45,11 +45,11 @@ pub(crate) struct Compaction<S: StateMachine> {
     /// to the snapshot and the log. `None` until the replica has loaded or committed a state.
     saved: Option<Stored<S>>,
     /// The replica's snapshot that is being written over several transactions, if any.
-    gradual: Option<Gradual>,
+    gradual: Option<GradualSnapshot>,
 }
 
 #[derive(Clone, Debug, Hash)]
-struct Gradual {
+struct GradualSnapshot {
     /// The slot of the replica's snapshot.
     to: Slot,
     /// About how many bytes of the log each transaction moves into the stored snapshot.
@@ -121,7 +121,7 @@ impl<S: StateMachine> Compaction<S> {
     fn is_gradual(&mut self, disk: &dyn Disk<S>, stored: &Stored<S>, value: &Stored<S>) -> bool {
         let to = value.snapshot.applied;
         if self.gradual.as_ref().is_none_or(|gradual| gradual.to != to) {
-            self.gradual = disk.gradual_step(stored, value).map(|step| Gradual { to, step });
+            self.gradual = disk.gradual_step(stored, value).map(|step| GradualSnapshot { to, step });
         }
         self.gradual.is_some()
     }
@@ -132,7 +132,7 @@ impl<S: StateMachine> Compaction<S> {
     pub(crate) fn with_advanced_snapshot(&self, value: &Stored<S>, pace: SnapshotPace) -> Option<Stored<S>> {
         match (pace, &self.gradual) {
             (SnapshotPace::Compacting(bytes), _) => self.compacted(value, bytes),
-            (SnapshotPace::InParts, Some(Gradual { to, step })) if value.snapshot.applied < *to => {
+            (SnapshotPace::InParts, Some(GradualSnapshot { to, step })) if value.snapshot.applied < *to => {
                 let next = self.apply(value, *to, *step);
                 // The replica has checked that its own snapshot can be stored, but not this
                 // intermediate state. If that fails the check, apply everything at once.

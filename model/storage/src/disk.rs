@@ -111,7 +111,7 @@ pub struct Limits {
 
 impl Limits {
     /// The limits that a real node uses.
-    pub const SHIPPED: Limits = Limits {
+    pub const PRODUCTION: Limits = Limits {
         sector: 512,
         linear: 1 << 20,
         ring: 1 << 20,
@@ -132,7 +132,7 @@ impl Limits {
         tail: 256,
         early_snapshot: 1 << 10,
         compaction_step: 256,
-        ..Limits::SHIPPED
+        ..Limits::PRODUCTION
     };
 }
 

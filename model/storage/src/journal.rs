@@ -11,7 +11,7 @@
 //! - No sector is overwritten that the database's last synced transaction still needs.
 //! - The sectors after the last record hold nothing newer than the start.
 
-use crate::recovery::{Content, Scan};
+use crate::recovery::{Scan, SectorContent};
 use crate::sector::{ERASED, Header, Sectors};
 use crate::{Disk, Event, Fault};
 use paxos_consensus::machine::StateMachine;
@@ -78,17 +78,18 @@ impl Journal {
         let start = disk.start();
         let mut file = disk.read()?;
         let scan = Scan::of(&file, sectors, start, disk.format()).map_err(damaged)?;
-        scan.check_rest().map_err(damaged)?;
+        scan.check_remaining_sectors().map_err(damaged)?;
         let end = scan.end;
-        let next_record = scan.next_number();
+        let next_record = scan.next_record_number();
         let rest = &scan.contents[scan.end..];
-        if rest.iter().any(|content| matches!(content, Content::Part(..))) {
+        if rest.iter().any(|content| matches!(content, SectorContent::Part(..))) {
             disk.note(Event::Torn);
         }
-        if rest.contains(&Content::Unreadable) {
+        if rest.contains(&SectorContent::Unreadable) {
             disk.note(Event::DeadSector);
         }
-        let to_erase: Vec<usize> = (end..start.sectors).filter(|at| scan.contents[*at] != Content::Older).collect();
+        let to_erase: Vec<usize> =
+            (end..start.sectors).filter(|at| scan.contents[*at] != SectorContent::Older).collect();
         let whole_records = scan.records;
         for at in to_erase.into_iter().map(|offset| start.index(offset)) {
             file[at * sectors.bytes..][..sectors.bytes].copy_from_slice(&erased_sectors(sectors, at..at + 1));

@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 /// The content of a sector, classified relative to the journal's start.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Content<'a> {
+pub(crate) enum SectorContent<'a> {
     /// A part of a record that is not yet in the database.
     Part(Header, &'a [u8]),
     /// A part of a record that is already in the database, or an erased sector.
@@ -37,7 +37,7 @@ pub(crate) enum Content<'a> {
 pub struct Scan<'a> {
     start: Start,
     /// The content of each sector, in ring order from the start.
-    pub(crate) contents: Vec<Content<'a>>,
+    pub(crate) contents: Vec<SectorContent<'a>>,
     /// The whole records, in order.
     pub records: Vec<Vec<u8>>,
     /// The number of sectors that the whole records occupy.
@@ -66,10 +66,10 @@ impl<'a> Scan<'a> {
                         start.base
                     ));
                 }
-                Some((header, _)) if header.base < start.base || header.record < start.record => Content::Older,
-                Some((header, payload)) => Content::Part(header, payload),
-                None if format < Format::Checksummed && sector.iter().all(|byte| *byte == 0) => Content::Zeros,
-                None => Content::Unreadable,
+                Some((header, _)) if header.base < start.base || header.record < start.record => SectorContent::Older,
+                Some((header, payload)) => SectorContent::Part(header, payload),
+                None if format < Format::Checksummed && sector.iter().all(|byte| *byte == 0) => SectorContent::Zeros,
+                None => SectorContent::Unreadable,
             });
         }
         while let Some(parts) = scan.next_whole_record() {
@@ -77,39 +77,41 @@ impl<'a> Scan<'a> {
             scan.records.push(parts.concat());
         }
         match scan.contents.get(scan.end) {
-            Some(Content::Unreadable) => return Err(scan.unreadable(0)),
-            Some(Content::Part(header, _)) => scan.check_is_next(0, *header)?,
-            Some(Content::Older | Content::Zeros) | None => {}
+            Some(SectorContent::Unreadable) => return Err(scan.unreadable(0)),
+            Some(SectorContent::Part(header, _)) => scan.check_is_next(0, *header)?,
+            Some(SectorContent::Older | SectorContent::Zeros) | None => {}
         }
         Ok(scan)
     }
 
     /// Checks the sectors after the whole records. Fails unless a crash explains their content, or
     /// no record needs them.
-    pub fn check_rest(&self) -> Result<(), String> {
+    pub fn check_remaining_sectors(&self) -> Result<(), String> {
         let rest = &self.contents[self.end..];
         for (offset, content) in rest.iter().enumerate() {
-            if let Content::Part(header, _) = content {
+            if let SectorContent::Part(header, _) = content {
                 self.check_is_next(offset, *header)?;
             }
         }
-        let Some(Content::Part(first, _)) = rest.first() else { return Ok(()) };
+        let Some(SectorContent::Part(first, _)) = rest.first() else { return Ok(()) };
         let mut torn_record = rest.iter().take(first.sectors as usize);
-        if torn_record.clone().any(|content| matches!(content, Content::Older | Content::Zeros)) {
+        if torn_record.clone().any(|content| matches!(content, SectorContent::Older | SectorContent::Zeros)) {
             return Ok(());
         }
-        Err(self.unreadable(torn_record.position(|content| *content == Content::Unreadable).unwrap_or_default()))
+        Err(self.unreadable(torn_record.position(|content| *content == SectorContent::Unreadable).unwrap_or_default()))
     }
 
     /// Returns the number of the record that follows the whole ones.
-    pub(crate) fn next_number(&self) -> u32 {
+    pub(crate) fn next_record_number(&self) -> u32 {
         self.start.record.saturating_add(self.records.len() as u32)
     }
 
     fn next_whole_record(&self) -> Option<Vec<&'a [u8]>> {
-        let Content::Part(first, _) = self.contents.get(self.end)? else { return None };
+        let SectorContent::Part(first, _) = self.contents.get(self.end)? else { return None };
         let part = |index: u32| match self.contents.get(self.end + index as usize)? {
-            Content::Part(header, payload) if *header == Header { record: self.next_number(), index, ..*first } => {
+            SectorContent::Part(header, payload)
+                if *header == Header { record: self.next_record_number(), index, ..*first } =>
+            {
                 Some(*payload)
             }
             _ => None,
@@ -120,7 +122,7 @@ impl<'a> Scan<'a> {
     /// Fails unless `header`, `offset` sectors after the whole records, belongs to the next record.
     fn check_is_next(&self, offset: usize, header: Header) -> Result<(), String> {
         let at = self.start.index(self.end + offset);
-        let number = self.next_number();
+        let number = self.next_record_number();
         if (header.record, header.index as usize) != (number, offset) {
             return Err(format!("sector {at} belongs to record {}, and record {number} is not whole", header.record));
         }
@@ -129,7 +131,7 @@ impl<'a> Scan<'a> {
 
     fn unreadable(&self, offset: usize) -> String {
         let at = self.start.index(self.end + offset);
-        let number = self.next_number();
+        let number = self.next_record_number();
         format!(
             "the checksum of sector {at} does not match, so record {number} is not whole and may have been committed"
         )

@@ -46,20 +46,20 @@ pub struct Storage<S: StateMachine> {
     compaction: Option<Compaction<S>>,
     early: EarlySnapshots<S>,
     /// Whether a checkpoint has begun whose result has not been collected yet.
-    has_checkpoint: bool,
+    is_checkpoint_pending: bool,
     /// Whether a checkpoint has run out of space, and the disk has released its reserve. The next
     /// commit then goes to the database, to use that space before other programs do.
     is_checkpoint_owed: bool,
     /// Whether it is unknown if the last failed commit reached the disk.
     is_unsettled: bool,
     /// The fatal fault, if any, after which all commits are refused.
-    stopped: Option<Fault>,
+    fatal_fault: Option<Fault>,
 }
 
 /// A commit as the journal stores it.
 struct JournalRecord {
     bytes: Vec<u8>,
-    brings_entries: bool,
+    has_entries: bool,
 }
 
 impl<S: StateMachine> Storage<S> {
@@ -75,10 +75,10 @@ impl<S: StateMachine> Storage<S> {
             committed: None,
             compaction: None,
             early: EarlySnapshots::default(),
-            has_checkpoint: false,
+            is_checkpoint_pending: false,
             is_checkpoint_owed: false,
             is_unsettled: false,
-            stopped: None,
+            fatal_fault: None,
         })
     }
 
@@ -100,7 +100,7 @@ impl<S: StateMachine> Storage<S> {
     /// Makes `value` durable. After [`Fault::Full`], the replica must start again from
     /// [`Storage::load`].
     pub fn commit(&mut self, disk: &mut dyn Disk<S>, value: &Stored<S>) -> Result<(), Fault> {
-        match &self.stopped {
+        match &self.fatal_fault {
             Some(Fault::Failed(why)) => {
                 return Err(Fault::Failed(format!("all commits are refused after a failed commit: {why}")));
             }
@@ -124,7 +124,7 @@ impl<S: StateMachine> Storage<S> {
     /// Finishes and begins checkpoints while there are no commits. This matters because the
     /// previous snapshot occupies memory and disk space until the latest one is written.
     pub fn while_idle(&mut self, disk: &mut dyn Disk<S>) -> Result<(), Fault> {
-        if self.stopped.is_none() && !self.is_unsettled && !disk.is_writing() {
+        if self.fatal_fault.is_none() && !self.is_unsettled && !disk.is_writing() {
             self.end_checkpoint(disk)?;
             self.begin_checkpoint_if_due(disk);
         }
@@ -150,7 +150,7 @@ impl<S: StateMachine> Storage<S> {
     }
 
     /// Whether the store is nearly full, and committing the same state again would free space.
-    pub fn may_free(&self, disk: &dyn Disk<S>) -> bool {
+    pub fn can_free_space(&self, disk: &dyn Disk<S>) -> bool {
         let has_decided_entries = self.committed.as_ref().is_some_and(|stored| stored.first() < stored.decided);
         self.compaction.is_some() && has_decided_entries && disk.space(self.held()) == Space::NearlyFull
     }
@@ -175,7 +175,7 @@ impl<S: StateMachine> Storage<S> {
     /// Waits for the running checkpoint, and returns whether there was one. A checkpoint that runs
     /// out of space loses no data; a later commit does its work.
     pub fn end_checkpoint(&mut self, disk: &mut dyn Disk<S>) -> Result<bool, Fault> {
-        if !std::mem::take(&mut self.has_checkpoint) {
+        if !std::mem::take(&mut self.is_checkpoint_pending) {
             return Ok(false);
         }
         match disk.end_checkpoint() {
@@ -198,7 +198,7 @@ impl<S: StateMachine> Storage<S> {
                 self.is_unsettled = true;
                 return Fault::Full(why);
             }
-            Fault::Damaged(_) | Fault::Failed(_) => self.stopped = Some(fault.clone()),
+            Fault::Damaged(_) | Fault::Failed(_) => self.fatal_fault = Some(fault.clone()),
         }
         fault
     }
@@ -275,7 +275,7 @@ impl<S: StateMachine> Storage<S> {
         // unsettled, it may have raised the base, and recovery would ignore the record.
         if is_full(&written)
             && class <= SpaceClass::Entries
-            && let Some(record) = self.record_of(disk, &next)
+            && let Some(record) = self.journal_record_for(disk, &next)
             && self.append(disk, &record)?
         {
             self.committed = Some(next);
@@ -286,7 +286,7 @@ impl<S: StateMachine> Storage<S> {
 
     /// Commits `value` to the journal. Returns false if it must go to the database.
     fn write_to_journal(&mut self, disk: &mut dyn Disk<S>, value: &Stored<S>) -> Result<bool, Fault> {
-        let Some(record) = self.record_of(disk, value) else { return Ok(false) };
+        let Some(record) = self.journal_record_for(disk, value) else { return Ok(false) };
         if self.is_half_full(self.journal.bytes_for(&record.bytes)) && self.grow(disk)? {
             return Ok(false);
         }
@@ -296,7 +296,7 @@ impl<S: StateMachine> Storage<S> {
 
     /// Encodes the change from the committed state to `value`. Returns `None` if no journal record
     /// can express it.
-    fn record_of(&self, disk: &mut dyn Disk<S>, value: &Durable<S>) -> Option<JournalRecord> {
+    fn journal_record_for(&self, disk: &mut dyn Disk<S>, value: &Durable<S>) -> Option<JournalRecord> {
         let committed = self.committed.as_ref()?;
         let may_lag = self.compaction.is_some() && disk.format() >= Format::Ring;
         let delta = if may_lag && (self.takes_checkpoints(disk) || !changes_snapshots(committed, value)) {
@@ -304,7 +304,7 @@ impl<S: StateMachine> Storage<S> {
         } else {
             Delta::of(committed, value)?
         };
-        Some(JournalRecord { bytes: disk.encode(&delta)?, brings_entries: delta.entries().next().is_some() })
+        Some(JournalRecord { bytes: disk.encode(&delta)?, has_entries: delta.entries().next().is_some() })
     }
 
     /// Appends `record`, unless the database might have no space for the journal's content later.
@@ -318,7 +318,7 @@ impl<S: StateMachine> Storage<S> {
 
     /// Appends `record` to the journal and syncs it. Returns false if there is no space for it.
     fn append(&mut self, disk: &mut dyn Disk<S>, record: &JournalRecord) -> Result<bool, Fault> {
-        let spare = if record.brings_entries { self.limits.for_marks } else { 0 };
+        let spare = if record.has_entries { self.limits.for_marks } else { 0 };
         match self.journal.append(disk, &record.bytes, spare) {
             Ok(true) => {
                 self.early.bytes = self.limits.early_snapshot.min(self.early.bytes + record.bytes.len());
@@ -369,12 +369,12 @@ impl<S: StateMachine> Storage<S> {
     }
 
     fn begin_checkpoint_if_due(&mut self, disk: &mut dyn Disk<S>) {
-        let Some(value) = self.committed.as_ref().filter(|_| !self.has_checkpoint) else { return };
+        let Some(value) = self.committed.as_ref().filter(|_| !self.is_checkpoint_pending) else { return };
         let is_due = disk.snapshot_slot() != Some(value.snapshot.applied) || self.is_half_full(0);
         if is_due && self.takes_checkpoints(disk) {
             let value =
                 if self.compaction.is_some() { with_short_tail(value, self.limits.tail) } else { value.clone() };
-            self.has_checkpoint = disk.begin_checkpoint(&value, self.journal.next());
+            self.is_checkpoint_pending = disk.begin_checkpoint(&value, self.journal.next());
             self.committed = Some(value);
         }
     }

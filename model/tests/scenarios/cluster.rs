@@ -154,7 +154,7 @@ impl Cluster {
     }
 
     /// Fires the resend timer of each node 20 times, and delivers all messages after each firing.
-    pub(crate) fn resend_for_long(&mut self) {
+    pub(crate) fn run_resend_rounds(&mut self) {
         for _ in 0..20 {
             for node in 0..self.nodes.len() {
                 self.timeout(node, Timer::Resend);

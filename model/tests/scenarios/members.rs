@@ -68,7 +68,7 @@ impl Cluster {
     }
 
     /// Submits a write at `node`, and returns whether it was applied.
-    pub(crate) fn writes_at(&mut self, node: usize) -> bool {
+    pub(crate) fn can_write_at(&mut self, node: usize) -> bool {
         let number = self.perform(node, put("k", "v"));
         applied(self.reply(number))
     }
@@ -110,7 +110,7 @@ fn a_voter_at_level_0_catches_up_from_a_member_missing_from_its_initial_configur
     for asked in [2, 3] {
         let mut cluster = Cluster::at_level_1(4);
         leave_a_voter_at_level_0(&mut cluster);
-        assert!(cluster.writes_at(asked));
+        assert!(cluster.can_write_at(asked));
     }
 }
 
@@ -121,7 +121,7 @@ fn a_voter_at_level_0_catches_up_from_a_member_that_joined_without_a_snapshot() 
     let entries = cluster.nodes[0].durable.log.values().cloned().collect();
     cluster.deliver(0, 3, Message::Decided { from: 0, entries });
     leave_a_voter_at_level_0(&mut cluster);
-    assert!(cluster.writes_at(3));
+    assert!(cluster.can_write_at(3));
     assert_eq!([2, 3].map(|node| cluster.nodes[node].durable.snapshot.applied), [0, 0]);
 }
 
@@ -147,7 +147,7 @@ fn a_higher_promise_is_reported_to_a_candidate_that_is_known_as_a_learner() {
     });
     assert_eq!(cluster.nodes[5].durable.promised.node, 4.into());
     cluster.isolated.insert(4);
-    assert!(cluster.writes_at(3));
+    assert!(cluster.can_write_at(3));
 }
 
 #[test]
@@ -227,7 +227,7 @@ fn a_candidate_does_not_lead_on_the_promise_of_a_lost_disk() {
         assert_eq!(cluster.nodes[1].durable.decided, cluster.nodes[3].durable.decided);
         assert!(!cluster.leads(1));
         cluster.isolated = [0, 4].into();
-        assert!(cluster.writes_at(1));
+        assert!(cluster.can_write_at(1));
         assert_eq!(cluster.value(1, "answered"), "v");
     }
 }

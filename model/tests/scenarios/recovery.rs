@@ -34,7 +34,7 @@ fn a_recovery_during_a_membership_change_leaves_one_member() {
     cluster.submit(0, cluster.membership_change(0, &[0, 1], &[]));
     cluster.settle_losing(|sent| matches!(sent.msg, Message::Accept { slot: at, .. } if at > slot));
     recover(&mut cluster, 0);
-    assert!(cluster.writes_at(0));
+    assert!(cluster.can_write_at(0));
 }
 
 /// Returns three nodes that have each opened a session. Node 0 leads, and proposes each write in a
@@ -42,7 +42,7 @@ fn a_recovery_during_a_membership_change_leaves_one_member() {
 fn with_sessions(sessions_max: usize) -> Cluster {
     let options = Options { pipeline: 2, batch_max: 1, pre_vote: false, ..small_limits() };
     let mut cluster = Cluster::with_leader(Configuration { sessions_max, ..Configuration::of_voters(3) }, 3, options);
-    assert!((0..3).all(|node| cluster.writes_at(node)));
+    assert!((0..3).all(|node| cluster.can_write_at(node)));
     cluster
 }
 

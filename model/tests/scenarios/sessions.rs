@@ -114,7 +114,7 @@ fn an_older_sessions_expiry_does_not_end_the_new_one() {
     assert_eq!(cluster.reply(2), Some(&Outcome::Refused(Refusal::SessionExpired)));
     // A further write must still be applied.
     cluster.request(1, 6, write("a", "5"));
-    cluster.resend_for_long();
+    cluster.run_resend_rounds();
     assert!(
         applied(cluster.reply(6)),
         "the write was not applied: {:?} {:?}",
@@ -147,7 +147,7 @@ fn a_duplicate_message_that_opens_a_session_does_not_block_later_writes() {
     cluster.settle_after_resend();
     assert_eq!(cluster.reply(3), Some(&Outcome::Refused(Refusal::SessionExpired)));
     cluster.request(1, 4, write("a", "3"));
-    cluster.resend_for_long();
+    cluster.run_resend_rounds();
     assert!(
         applied(cluster.reply(4)),
         "the write was not applied: {:?} {:?}",

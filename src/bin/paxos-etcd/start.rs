@@ -18,7 +18,7 @@ pub(crate) async fn prepare(flags: &Flags, memory: Gauge, allowed: Allowed) -> R
     let directory = directory::open(flags)?;
     let mut options = Translation::read(flags, memory)?;
     let paths = Paths::from(directory.clone());
-    let forces = flags.is_set("force-new-cluster");
+    let force_new_cluster = flags.is_set("force-new-cluster");
     let missing_marker = bootstrap_marker::missing(flags)?;
     spare_bootstrap::restore(&paths.store);
     let has_store = has_store(&paths.store);
@@ -34,7 +34,7 @@ pub(crate) async fn prepare(flags: &Flags, memory: Gauge, allowed: Allowed) -> R
     let founders = old.founders.len();
     let uses_seed = old.snapshot.is_some();
     let settings = Settings { jump: config.serving.revision_jump, config, founders, uses_seed };
-    let mut found = inspect(Request::Start { forces }, paths, &settings)?;
+    let mut found = inspect(Request::Start { force_new_cluster }, paths, &settings)?;
     let plan = found.plan()?;
 
     // If the operation may be refused, create self-signed certificates in a temporary directory
@@ -51,7 +51,7 @@ pub(crate) async fn prepare(flags: &Flags, memory: Gauge, allowed: Allowed) -> R
         (Outcome::Unchanged, Some(known)) => {
             if found.old.is_some() {
                 tracing::info!("--force-new-cluster has no effect, since this is the only member");
-            } else if forces {
+            } else if force_new_cluster {
                 tracing::warn!(
                     "--force-new-cluster is ignored, since the previous start had it, too. It takes effect again after a start without it"
                 );

@@ -12,7 +12,7 @@ use crate::storage::disk::DiskStore;
 use crate::transport::pins::Pins;
 use futures_util::future::LocalBoxFuture;
 use paxos_model::mvcc::Mvcc;
-use paxos_model::storage::planner::{Need, Plan, Step};
+use paxos_model::storage::planner::{Plan, Precondition, Step};
 use paxos_runtime::cluster::recovery::RETIRED_FILE;
 use paxos_runtime::options::Options;
 use paxos_runtime::storage::{BOOTSTRAP_FILE, NEW_TOKEN_FILE, STORE_FILE, free_bytes, required_free_bytes};
@@ -106,10 +106,10 @@ impl PlanExecution<'_> {
         self.found.paths.etcd.as_ref().zip(self.found.etcd.as_ref()).expect("the plan takes over what was found")
     }
 
-    async fn check(&mut self, need: Need) -> Result<(), String> {
+    async fn check(&mut self, need: Precondition) -> Result<(), String> {
         match need {
-            Need::Start => self.sockets = self.inputs.start.take().expect("only a start has this need").await?,
-            Need::Permission => {
+            Precondition::Start => self.sockets = self.inputs.start.take().expect("only a start has this need").await?,
+            Precondition::Permission => {
                 let Paths { new, etcd, .. } = &self.found.paths;
                 let of_etcd = etcd.iter().filter(|_| self.found.etcd.is_some());
                 let mut paths = Vec::from_iter(of_etcd.flat_map(|it| [it.member.join("snap"), it.wal.clone()]));
@@ -120,7 +120,7 @@ impl PlanExecution<'_> {
                     })?;
                 }
             }
-            Need::Space => {
+            Precondition::Space => {
                 let (bytes, freed) = match &self.inputs.new {
                     // This is a lower bound. The real size is checked once the store is filled,
                     // before the step that activates it.
@@ -143,7 +143,7 @@ impl PlanExecution<'_> {
                     ));
                 }
             }
-            Need::NoOtherFounder => {
+            Precondition::NoOtherInitialMember => {
                 let known = self.inputs.founders.as_ref().zip(self.sockets.as_ref());
                 let ((config, others), sockets) = known.expect("the start of a founder was checked");
                 if let Some(other) = find_initial_member(others, (&config.nodes[0].rpc, &sockets.peers), config).await?

@@ -87,7 +87,7 @@ pub fn inspect(request: Request, paths: Paths, settings: &Settings) -> Result<Fo
     if let Some(directory) = &paths.etcd {
         (facts.etcd, etcd) = directory.inspect(facts.has_store)?;
         facts.has_seed = directory.seed().file.exists();
-        facts.had_flag = directory.member.join(FORCED).exists();
+        facts.had_force_flag = directory.member.join(FORCED).exists();
     }
     if !facts.has_store && paths.new.exists() {
         facts.set_aside = store.parent().map(stores_set_aside).unwrap_or_default();
@@ -96,7 +96,7 @@ pub fn inspect(request: Request, paths: Paths, settings: &Settings) -> Result<Fo
     let old = match request {
         // The survivor's disk may be gone, or the new store may have been moved to the survivor's
         // path.
-        Request::Succeed => {
+        Request::StartRecovered => {
             let warn = |why: &String| {
                 tracing::warn!(
                     why,
@@ -106,7 +106,7 @@ pub fn inspect(request: Request, paths: Paths, settings: &Settings) -> Result<Fo
             let old = facts.has_store.then(read).and_then(|old| old.inspect_err(warn).ok());
             old.filter(|old| built.as_ref().is_none_or(|it| it.identity.store != old.identity.store))
         }
-        _ if facts.is_in_use || !request.reads_store(facts.had_flag) => None,
+        _ if facts.is_in_use || !request.reads_store(facts.had_force_flag) => None,
         Request::Start { .. } if !store.join(STORE_FILE).exists() => None,
         Request::Start { .. } | Request::Recover { .. } => Some(read()?),
     };

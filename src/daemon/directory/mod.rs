@@ -41,10 +41,10 @@ pub async fn succeed(config: &Options, index: usize, number: u64, start: StartCh
         return Ok(());
     }
     let paths = Paths { store: origin.data, new: node.data.clone(), etcd: None };
-    let found = inspect(Request::Succeed, paths, &Settings::default())?;
+    let found = inspect(Request::StartRecovered, paths, &Settings::default())?;
     // Only warn: a recovery at a new address looks the same as a drill, and during a drill the real
     // cluster keeps serving.
-    if !takes_address && plan(Request::Succeed, &found.facts) == Err(Refusal::NewIsOutdated) {
+    if !takes_address && plan(Request::StartRecovered, &found.facts) == Err(Refusal::NewIsOutdated) {
         tracing::warn!(
             "{} has been in use since this store was recovered from it. Unless this is a drill, stop this node, and run \
              `node recover` again, into another directory",

@@ -43,7 +43,7 @@ impl Found {
                  have writes that the other lacks. `kv backup --data` shows their keys. To keep {new}, stop the old \
                  cluster, and move {store} aside. Otherwise run `node recover` again, into another directory"
             ),
-            Refusal::NewIsOutdated if self.request == Request::Succeed => format!(
+            Refusal::NewIsOutdated if self.request == Request::StartRecovered => format!(
                 "nothing was changed: {new} was recovered from {store}, whose data has been in use since. Run `node recover` \
                  again. To start without the later writes, move {store} aside"
             ),

@@ -138,7 +138,7 @@ impl<M: Hosted> DiskStore<M> {
             cluster,
             node,
             bytes_max,
-            (paxos_model::storage::Limits::SHIPPED, Gauge::default()),
+            (paxos_model::storage::Limits::PRODUCTION, Gauge::default()),
         )
     }
 

@@ -107,7 +107,7 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
         // learned nothing. A node that is short of space also repeats its save, but that commit
         // must run, because it compacts a part of the log.
         if self.last_committed.as_ref().is_some_and(|last| Arc::ptr_eq(last, value))
-            && !self.storage.may_free(&self.files)
+            && !self.storage.can_free_space(&self.files)
         {
             return Ok(());
         }

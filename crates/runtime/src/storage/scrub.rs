@@ -129,7 +129,7 @@ impl Scrub {
         };
         let check_record_sequence = || {
             let bytes = self.read_journal(start.sectors, pause, &is_valid_sector)?;
-            Ok(Scan::of(&bytes, sectors, start, format).and_then(|scan| scan.check_rest()).err())
+            Ok(Scan::of(&bytes, sectors, start, format).and_then(|scan| scan.check_remaining_sectors()).err())
         };
         // A read may miss a record that is being appended, yet see the next one. A second read
         // would find both, so require the same error twice. An LMDB commit moves the start of the

@@ -15,11 +15,11 @@ pub enum Request {
         accepts_loss: bool,
     },
     /// A start of the store that `node recover` has built, at the address of the surviving node.
-    Succeed,
+    StartRecovered,
     /// A start of `paxos-etcd`.
     Start {
         /// Whether `--force-new-cluster` was given.
-        forces: bool,
+        force_new_cluster: bool,
     },
 }
 
@@ -47,7 +47,7 @@ pub struct Facts {
     /// Whether the store was created to import a seed.
     pub uses_seed: bool,
     /// Whether the previous start had `--force-new-cluster`.
-    pub had_flag: bool,
+    pub had_force_flag: bool,
 }
 
 /// A surviving store from which a new cluster may be built.

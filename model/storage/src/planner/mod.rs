@@ -17,7 +17,7 @@ mod facts;
 mod steps;
 
 pub use facts::{EtcdFiles, Facts, NewStore, Request, Source, Survivor};
-pub use steps::{Need, Outcome, Plan, Refusal, Step};
+pub use steps::{Outcome, Plan, Precondition, Refusal, Step};
 
 use Step::{
     ActivateNew, BeginNew, BlockEtcd, Check, ClearEtcd, DiscardNew, DiscardSeed, FillNew, ForgetSurvivor, LinkSeed,
@@ -31,10 +31,10 @@ impl Request {
     /// If the previous start also had `--force-new-cluster`, the operator has forgotten to remove
     /// the flag, and the cluster may have grown since. The flag is then ignored and the store is
     /// not opened, so that a damaged store can still be repaired as usual.
-    pub fn reads_store(self, had_flag: bool) -> bool {
-        let Request::Start { forces } = self else { return true };
-        LaterPoint::ForceFlagForgotten.hit_if(forces && had_flag);
-        forces && !had_flag
+    pub fn reads_store(self, had_force_flag: bool) -> bool {
+        let Request::Start { force_new_cluster } = self else { return true };
+        LaterPoint::ForceFlagForgotten.hit_if(force_new_cluster && had_force_flag);
+        force_new_cluster && !had_force_flag
     }
 }
 
@@ -42,8 +42,8 @@ impl Request {
 pub fn plan(request: Request, facts: &Facts) -> Result<Plan, Refusal> {
     match request {
         Request::Recover { accepts_loss } => recover(accepts_loss, facts),
-        Request::Succeed => succeed(facts),
-        Request::Start { forces } => start(forces, facts),
+        Request::StartRecovered => start_recovered(facts),
+        Request::Start { force_new_cluster } => start(force_new_cluster, facts),
     }
 }
 
@@ -52,7 +52,7 @@ fn recover(accepts_loss: bool, facts: &Facts) -> Result<Plan, Refusal> {
         return Err(Refusal::InUse);
     }
     let survivor = facts.survivor.as_ref().filter(|it| it.has_data).ok_or(Refusal::NoData)?;
-    let mut steps = vec![Check(Need::Permission), Check(Need::Space)];
+    let mut steps = vec![Check(Precondition::Permission), Check(Precondition::Space)];
     match &facts.new {
         NewStore::Built { has_run: true, .. } | NewStore::Used { .. } => return Err(Refusal::NewIsUsed),
         _ if !accepts_loss => return Err(Refusal::LossNotAccepted),
@@ -68,7 +68,7 @@ fn recover(accepts_loss: bool, facts: &Facts) -> Result<Plan, Refusal> {
 
 /// Plans the start of a recovered store. Until it takes over the survivor's address, the old
 /// cluster may keep serving, so the new store may have become outdated.
-fn succeed(facts: &Facts) -> Result<Plan, Refusal> {
+fn start_recovered(facts: &Facts) -> Result<Plan, Refusal> {
     let disk = match &facts.new {
         NewStore::Absent | NewStore::Unfinished => return Err(Refusal::NewIsUnfinished),
         NewStore::Built { from, command, .. } => {
@@ -82,7 +82,11 @@ fn succeed(facts: &Facts) -> Result<Plan, Refusal> {
     };
     // The survivor's directory may have been emptied, or reused for another node.
     let has_survivor = facts.survivor.as_ref().is_some_and(|survivor| Some(survivor.source.disk) == disk);
-    let steps = vec![Check(Need::Start), Check(Need::Permission), if has_survivor { Retire } else { ForgetSurvivor }];
+    let steps = vec![
+        Check(Precondition::Start),
+        Check(Precondition::Permission),
+        if has_survivor { Retire } else { ForgetSurvivor },
+    ];
     Ok(Plan { result: Outcome::Resumed, steps })
 }
 
@@ -98,7 +102,7 @@ fn may_lack_writes(facts: &Facts, from: &Source, command: u32) -> bool {
     (now.decided, &now.votes) != (from.decided, &from.votes) || has_other_successor
 }
 
-fn start(forces: bool, facts: &Facts) -> Result<Plan, Refusal> {
+fn start(force_new_cluster: bool, facts: &Facts) -> Result<Plan, Refusal> {
     if facts.is_retired {
         return Err(Refusal::Retired);
     }
@@ -106,9 +110,10 @@ fn start(forces: bool, facts: &Facts) -> Result<Plan, Refusal> {
         // The other process may be about to exit, so an ordinary start proceeds and tries the
         // store's lock.
         let unchanged = Plan { result: Outcome::Unchanged, steps: Vec::new() };
-        return if forces == facts.had_flag { Ok(unchanged) } else { Err(Refusal::InUse) };
+        return if force_new_cluster == facts.had_force_flag { Ok(unchanged) } else { Err(Refusal::InUse) };
     }
-    let (result, mut changes) = if facts.has_store { with_store(facts)? } else { without_store(forces, facts)? };
+    let (result, mut changes) =
+        if facts.has_store { with_store(facts)? } else { without_store(force_new_cluster, facts)? };
     match facts.new {
         _ if result == Outcome::Resumed => {}
         NewStore::Absent => {}
@@ -122,15 +127,15 @@ fn start(forces: bool, facts: &Facts) -> Result<Plan, Refusal> {
     let needs = [
         // Check that the node can start before recording the flag, or a failed start would count as
         // the previous start.
-        (Need::Start, !changes.is_empty() || forces != facts.had_flag),
-        (Need::Permission, result != Outcome::Unchanged),
-        (Need::Space, changes.contains(&FillNew) || changes.contains(&LinkSeed)),
+        (Precondition::Start, !changes.is_empty() || force_new_cluster != facts.had_force_flag),
+        (Precondition::Permission, result != Outcome::Unchanged),
+        (Precondition::Space, changes.contains(&FillNew) || changes.contains(&LinkSeed)),
         // A restore erases the record of the previous start's flag, so `--force-new-cluster` may be
         // a leftover.
-        (Need::NoOtherFounder, result == Outcome::Seeded { is_alone: true }),
+        (Precondition::NoOtherInitialMember, result == Outcome::Seeded { is_alone: true }),
     ];
     let checks = needs.into_iter().filter(|(_, is_needed)| *is_needed).map(|(need, _)| Check(need));
-    Ok(Plan { result, steps: checks.chain(changes).chain([RecordMember, RecordFlag(forces)]).collect() })
+    Ok(Plan { result, steps: checks.chain(changes).chain([RecordMember, RecordFlag(force_new_cluster)]).collect() })
 }
 
 fn with_store(facts: &Facts) -> Result<(Outcome, Vec<Step>), Refusal> {
@@ -149,8 +154,8 @@ fn with_store(facts: &Facts) -> Result<(Outcome, Vec<Step>), Refusal> {
     }
 }
 
-fn without_store(forces: bool, facts: &Facts) -> Result<(Outcome, Vec<Step>), Refusal> {
-    let seeded = Outcome::Seeded { is_alone: forces };
+fn without_store(force_new_cluster: bool, facts: &Facts) -> Result<(Outcome, Vec<Step>), Refusal> {
+    let seeded = Outcome::Seeded { is_alone: force_new_cluster };
     let is_committed = match &facts.new {
         NewStore::Built { from, .. } => Some(facts.set_aside.contains(from)),
         NewStore::Used { from } => Some(facts.set_aside.iter().any(|old| Some(old.disk) == *from)),

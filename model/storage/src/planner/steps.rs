@@ -28,7 +28,7 @@ pub enum Outcome {
 
 /// A precondition of an operation. Checking it changes nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Need {
+pub enum Precondition {
     /// The flags, the certificates and the ports allow the node to start.
     Start,
     /// The process may write to the directories.
@@ -36,7 +36,7 @@ pub enum Need {
     /// The file system has free space for the new store.
     Space,
     /// No other initial member of the same restore is reachable.
-    NoOtherFounder,
+    NoOtherInitialMember,
 }
 
 /// One step of a plan. Each step is durable once it ends. The three steps that *commit* an
@@ -44,7 +44,7 @@ pub enum Need {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Step {
     /// Fails unless this precondition holds.
-    Check(Need),
+    Check(Precondition),
     /// Deletes a new store that has no data.
     DiscardNew,
     /// Moves the files of an earlier attempt aside.

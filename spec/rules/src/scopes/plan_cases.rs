@@ -56,7 +56,7 @@ fn successors(tally: &Tally) -> Result<(), Broken> {
     ] {
         outcome(
             tally,
-            Request::Succeed,
+            Request::StartRecovered,
             &Facts { survivor, set_aside, new: new.clone(), ..Facts::default() },
             expected,
         )?;
@@ -65,12 +65,17 @@ fn successors(tally: &Tally) -> Result<(), Broken> {
 }
 
 fn starts(tally: &Tally) -> Result<(), Broken> {
-    let plain = Request::Start { forces: false };
-    let forced = Request::Start { forces: true };
+    let plain = Request::Start { force_new_cluster: false };
+    let forced = Request::Start { force_new_cluster: true };
     // While a process runs, a start is refused only if it would change the record of whether
     // `--force-new-cluster` was given.
-    for (had_flag, expected) in [(false, Ok(Outcome::Unchanged)), (true, Err(Refusal::InUse))] {
-        outcome(tally, plain, &Facts { has_store: true, is_in_use: true, had_flag, ..Facts::default() }, expected)?;
+    for (had_force_flag, expected) in [(false, Ok(Outcome::Unchanged)), (true, Err(Refusal::InUse))] {
+        outcome(
+            tally,
+            plain,
+            &Facts { has_store: true, is_in_use: true, had_force_flag, ..Facts::default() },
+            expected,
+        )?;
     }
     // A forced start is finished only if it has set aside the source of the new store.
     for (disks, expected) in [([OTHER, OLD], Ok(Outcome::Resumed)), ([OTHER, OTHER], Err(Refusal::NewIsOutdated))] {

@@ -29,8 +29,8 @@ pub(super) const FILE: &str = "journal";
 /// The length of a new file, in bytes. The whole file is written at its creation, so that appends
 /// still succeed on a full disk. This does not help on copy-on-write file systems, which need free
 /// space to overwrite a block.
-pub(super) const BYTES: usize = Limits::SHIPPED.linear;
-pub(super) const SECTOR_BYTES: usize = Limits::SHIPPED.sector;
+pub(super) const BYTES: usize = Limits::PRODUCTION.linear;
+pub(super) const SECTOR_BYTES: usize = Limits::PRODUCTION.sector;
 pub(super) const SECTORS: usize = BYTES / SECTOR_BYTES;
 /// Buffer capacity for a record in addition to its entries. Most records then need no reallocation.
 const RECORD_OVERHEAD_BYTES: usize = 8 << 10;
@@ -128,7 +128,7 @@ pub(super) fn records(
     let scan = Scan::of(&bytes, sectors_of(identity.store), start, format_of(identity.format))
         .map_err(|why| damaged(path, &why))?;
     if !has_writer {
-        scan.check_rest().map_err(|why| damaged(path, &why))?;
+        scan.check_remaining_sectors().map_err(|why| damaged(path, &why))?;
     }
     Ok(scan.records)
 }

@@ -208,7 +208,7 @@ impl SpaceBudget {
         let refuses_large = below_limit < (self.entry_bytes as u64).min(usage.limit / 4);
         let room = Room {
             held: if has_disk_space { guaranteed_bytes.min(fits).min(below_quota) } else { 0 },
-            held_max: self.limit.min(reserve::credit(Limits::SHIPPED.ring_max) as u64),
+            held_max: self.limit.min(reserve::credit(Limits::PRODUCTION.ring_max) as u64),
             free,
             is_tight,
         };

@@ -304,10 +304,11 @@ fn altered_files() -> Check {
         let mut run = DiskRun::new(sound.clone(), Choices::default(), &mut codec);
         alter(&mut run.files);
         let file = run.read().expect("no read fails");
-        let found = Scan::of(&file, SECTORS, run.start(), run.format()).map(|scan| match scan.check_rest() {
-            Ok(()) => format!("{} records", scan.records.len()),
-            Err(why) => format!("later, {why}"),
-        });
+        let found =
+            Scan::of(&file, SECTORS, run.start(), run.format()).map(|scan| match scan.check_remaining_sectors() {
+                Ok(()) => format!("{} records", scan.records.len()),
+                Err(why) => format!("later, {why}"),
+            });
         let (Ok(found) | Err(found)) = found;
         if found.starts_with(expected) {
             Ok(())
@@ -325,7 +326,7 @@ fn altered_files() -> Check {
     }
 }
 
-/// Checks `Storage::may_free`, with calls in an order that no step of a search has. The outer error
+/// Checks `Storage::can_free_space`, with calls in an order that no step of a search has. The outer error
 /// is an unexpected fault.
 fn needed_space() -> Result<Check, Fault> {
     let mut codec = Codec::default();
@@ -333,7 +334,7 @@ fn needed_space() -> Result<Check, Fault> {
     let mut run = DiskRun::new(files, Choices::default(), &mut codec);
     let mut storage = Storage::open(&mut run, STORE, PLAIN.limits())?;
     let mut value = Durable::default();
-    let mut may_free = Vec::new();
+    let mut can_free_space = Vec::new();
     for (decided, compacts, free_space) in [
         (0, false, FreeSpace::NearlyFull),
         (1, false, FreeSpace::NearlyFull),
@@ -354,10 +355,10 @@ fn needed_space() -> Result<Check, Fault> {
         if compacts {
             storage.allow_compaction(Configurations::new(Configuration::of_voters(3)));
         }
-        may_free.push(storage.may_free(&run));
+        can_free_space.push(storage.can_free_space(&run));
     }
-    let is_right = may_free == [false, false, false, true, false];
-    Ok(if is_right { Ok(()) } else { Err(format!("whether another commit frees space: {may_free:?}")) })
+    let is_right = can_free_space == [false, false, false, true, false];
+    Ok(if is_right { Ok(()) } else { Err(format!("whether another commit frees space: {can_free_space:?}")) })
 }
 
 fn caught_up() -> Result<Check, Fault> {

@@ -1,7 +1,7 @@
 //! The operator's actions, and the faults that can interrupt them.
 
 use super::host::IN_PLACE;
-use paxos_model::storage::planner::Need;
+use paxos_model::storage::planner::Precondition;
 use std::fmt;
 
 /// A command for which the planner makes a plan.
@@ -10,7 +10,7 @@ pub(super) enum Command {
     /// A start of `paxos-etcd`. On etcd's files, this is the swap or the start on a restored
     /// snapshot.
     Start {
-        forces: bool,
+        force_new_cluster: bool,
     },
     Recover {
         into: usize,
@@ -38,7 +38,7 @@ impl Command {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     None,
-    Lacks(Need),
+    Lacks(Precondition),
     StillRuns,
     KilledAfter(usize),
     KilledAmid(usize),
@@ -94,7 +94,9 @@ impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let flag = |is_set, name| if is_set { name } else { "" };
         match *self {
-            Command::Start { forces } => write!(f, "`paxos-etcd{}`", flag(forces, " --force-new-cluster")),
+            Command::Start { force_new_cluster } => {
+                write!(f, "`paxos-etcd{}`", flag(force_new_cluster, " --force-new-cluster"))
+            }
             Command::Recover { into, accepts_loss, has_floor } => {
                 let flags = [flag(accepts_loss, " --accept-lost-writes"), flag(has_floor, " --revision-floor N")];
                 write!(f, "`node recover --into new{into}{}`", flags.concat())
@@ -108,10 +110,10 @@ impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match *self {
             Fault::None => "",
-            Fault::Lacks(Need::Start) => ", with a mistyped path",
-            Fault::Lacks(Need::Permission) => ", as a user who may write only some of the files",
-            Fault::Lacks(Need::Space) => ", without space for a second store",
-            Fault::Lacks(Need::NoOtherFounder) => ", beside another founder",
+            Fault::Lacks(Precondition::Start) => ", with a mistyped path",
+            Fault::Lacks(Precondition::Permission) => ", as a user who may write only some of the files",
+            Fault::Lacks(Precondition::Space) => ", without space for a second store",
+            Fault::Lacks(Precondition::NoOtherInitialMember) => ", beside another founder",
             Fault::StillRuns => ", while the node still runs",
             Fault::KilledAfter(at) => return write!(f, ", killed after step {}", at + 1),
             Fault::KilledAmid(at) => return write!(f, ", killed amid step {}", at + 1),

@@ -102,7 +102,7 @@ impl Host {
             etcd: if self.etcd.is_some() { EtcdFiles::Data } else { without_data },
             has_seed: self.seed.is_some(),
             uses_seed: self.store.is_some_and(|disk| disk.uses_seed),
-            had_flag: self.has_marker,
+            had_force_flag: self.has_marker,
         }
     }
 

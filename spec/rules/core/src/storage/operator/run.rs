@@ -2,7 +2,7 @@
 
 use super::actions::{Command, Fault};
 use super::host::{Disk, Host};
-use paxos_model::storage::planner::{Need, Outcome, Plan, Refusal, Request, Step, plan};
+use paxos_model::storage::planner::{Outcome, Plan, Precondition, Refusal, Request, Step, plan};
 
 /// How a command has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,10 +19,10 @@ pub(super) enum Ending {
 impl Host {
     pub(super) fn plan(&self, command: Command, fault: Fault) -> Result<Plan, Refusal> {
         let request = match command {
-            Command::Start { forces } => Request::Start { forces },
+            Command::Start { force_new_cluster } => Request::Start { force_new_cluster },
             Command::Recover { accepts_loss, .. } => Request::Recover { accepts_loss },
             Command::StartRecovered(into) if self.attempts[into].is_some_and(|attempt| attempt.names_survivor) => {
-                Request::Succeed
+                Request::StartRecovered
             }
             Command::StartRecovered(_) => return Ok(Plan { result: Outcome::Unchanged, steps: Vec::new() }),
         };
@@ -41,15 +41,15 @@ impl Host {
         let mut has_changed = false;
         for (at, step) in plan.steps.iter().copied().enumerate() {
             if let Step::Check(need) = step {
-                if fault == Fault::Lacks(need) || need == Need::NoOtherFounder && others_run {
+                if fault == Fault::Lacks(need) || need == Precondition::NoOtherInitialMember && others_run {
                     return Ending::Refused;
                 }
                 continue;
             }
             // A missing prerequisite that no check has found causes a failure only after the first
             // change.
-            let fails = fault == Fault::Lacks(Need::Permission) && is_operation && has_changed;
-            if fails || fault == Fault::Lacks(Need::Space) && step == Step::FillNew {
+            let fails = fault == Fault::Lacks(Precondition::Permission) && is_operation && has_changed;
+            if fails || fault == Fault::Lacks(Precondition::Space) && step == Step::FillNew {
                 return Ending::Refused;
             }
             has_changed = true;
@@ -69,9 +69,9 @@ impl Host {
         let attempt = self.attempts[command.attempt()].as_mut();
         match (command, fault) {
             (Command::Recover { .. }, _) => Ending::Built(attempt.and_then(|attempt| attempt.disk).unwrap_or_default()),
-            (_, Fault::Lacks(Need::Start) | Fault::StillRuns) => Ending::Refused,
-            (_, Fault::Lacks(Need::Permission)) if is_operation => Ending::Refused,
-            (_, Fault::Lacks(Need::Space)) if plan.steps.contains(&Step::LinkSeed) => Ending::Refused,
+            (_, Fault::Lacks(Precondition::Start) | Fault::StillRuns) => Ending::Refused,
+            (_, Fault::Lacks(Precondition::Permission)) if is_operation => Ending::Refused,
+            (_, Fault::Lacks(Precondition::Space)) if plan.steps.contains(&Step::LinkSeed) => Ending::Refused,
             (Command::StartRecovered(_), _) => attempt.map_or(Ending::Refused, |attempt| {
                 attempt.has_run = true;
                 Ending::Runs(attempt.disk.unwrap_or_default())

@@ -7,7 +7,7 @@ use super::run::Ending;
 use super::{DATA_SURVIVES, FLAG_SPLITS_NOTHING, NO_WRITE_UNDONE, PROCEDURES_SUCCEED, REFUSAL_CHANGES_NOTHING};
 use crate::scopes::identity::Findings;
 use paxos_model::identity::{Identity, Origin, Participation, Record, View};
-use paxos_model::storage::planner::{Need, Outcome, Step};
+use paxos_model::storage::planner::{Outcome, Precondition, Step};
 
 /// The maximum number of commands that try to replace a store. Ordinary starts are not counted.
 const OPERATIONS_MAX: u8 = 2;
@@ -44,7 +44,7 @@ pub(super) struct World {
     is_latest: [bool; 2],
     /// Whether the previous start had `--force-new-cluster`. `None` if that start was interrupted,
     /// so that it may or may not count.
-    had_flag: Option<bool>,
+    had_force_flag: Option<bool>,
     /// Whether the operator has taken files away, or mixed two directories.
     is_mishandled: bool,
     operations: u8,
@@ -54,7 +54,8 @@ pub(super) struct World {
 impl World {
     /// The hosts with which the search begins, each with its description.
     pub(super) fn all() -> [(&'static str, World); 3] {
-        let world_with = |host| World { host, written: 1, of_member: 1, had_flag: Some(false), ..World::default() };
+        let world_with =
+            |host| World { host, written: 1, of_member: 1, had_force_flag: Some(false), ..World::default() };
         let store = Some(Disk { data: 1, has_peers: true, ..Disk::default() });
         let etcd = |has_peers| Host { etcd: Some(Db { data: 1, has_peers }), has_wal: true, ..Host::default() };
         [
@@ -67,7 +68,9 @@ impl World {
     /// Whether `command` is an ordinary start, as far as the operator knows.
     fn is_ordinary(&self, command: Command) -> bool {
         match command {
-            Command::Start { forces } => self.host.store.is_some() && (!forces || self.had_flag == Some(true)),
+            Command::Start { force_new_cluster } => {
+                self.host.store.is_some() && (!force_new_cluster || self.had_force_flag == Some(true))
+            }
             Command::Recover { .. } => false,
             Command::StartRecovered(_) => true,
         }
@@ -77,7 +80,8 @@ impl World {
         let host = &self.host;
         let may_operate = self.operations < OPERATIONS_MAX;
         let recover = |into, accepts_loss, has_floor| Command::Recover { into, accepts_loss, has_floor };
-        let mut commands = vec![Command::Start { forces: false }, Command::Start { forces: true }];
+        let mut commands =
+            vec![Command::Start { force_new_cluster: false }, Command::Start { force_new_cluster: true }];
         commands.extend([recover(0, false, false), recover(0, true, false)]);
         if host.attempts[0].is_some() {
             commands.extend([recover(0, true, true), recover(1, true, false), Command::StartRecovered(0)]);
@@ -111,7 +115,7 @@ impl World {
     /// allowed fault, so it can occur any number of times.
     fn faults(&self, command: Command) -> Vec<Fault> {
         let mut faults = vec![Fault::None];
-        faults.extend([Need::Start, Need::Permission, Need::Space].map(Fault::Lacks));
+        faults.extend([Precondition::Start, Precondition::Permission, Precondition::Space].map(Fault::Lacks));
         if self.runs == Some(RunsOn::Store) && !matches!(command, Command::StartRecovered(_)) {
             faults.push(Fault::StillRuns);
         }
@@ -134,7 +138,7 @@ impl World {
             Action::Drill(into) => host.attempts[into].iter_mut().for_each(|it| it.has_run = true),
             Action::StartEtcd => self.runs = Some(RunsOn::Etcd),
             Action::StartRelease => {
-                (self.runs, host.has_marker, self.had_flag) = (Some(RunsOn::Store), false, Some(false))
+                (self.runs, host.has_marker, self.had_force_flag) = (Some(RunsOn::Store), false, Some(false))
             }
             Action::Restore { has_peers } => {
                 let etcd = Some(Db { data: self.written, has_peers });
@@ -142,7 +146,7 @@ impl World {
                 // outdated.
                 *host = Host { etcd, has_wal: true, disks: host.disks, ..Host::default() };
                 (self.runs, self.others_run, self.is_mishandled, self.missed, self.is_latest) = Default::default();
-                (self.of_member, self.had_flag) = (self.written, Some(false));
+                (self.of_member, self.had_force_flag) = (self.written, Some(false));
             }
             Action::CopyOver => {
                 (host.etcd, host.is_blocked) = (Some(Db { data: self.of_member, has_peers: false }), false);
@@ -188,7 +192,7 @@ impl World {
     fn run(&mut self, command: Command, fault: Fault, found: &mut Findings) {
         let before = *self;
         let ending = self.host.run(command, fault, self.others_run);
-        if matches!(fault, Fault::None) || fault == Fault::Lacks(Need::Space) && before.is_ordinary(command) {
+        if matches!(fault, Fault::None) || fault == Fault::Lacks(Precondition::Space) && before.is_ordinary(command) {
             self.check_success(&before, command, ending, found);
         }
         let mut unchanged = before.host;
@@ -218,8 +222,12 @@ impl World {
                 });
                 self.runs = Some(RunsOn::Recovered(into));
             }
-            (Command::Start { forces }, Ending::Runs(disk)) => self.started(&before, forces, disk, found),
-            (Command::Start { forces }, _) => self.had_flag = self.had_flag.filter(|had_flag| *had_flag == forces),
+            (Command::Start { force_new_cluster }, Ending::Runs(disk)) => {
+                self.started(&before, force_new_cluster, disk, found)
+            }
+            (Command::Start { force_new_cluster }, _) => {
+                self.had_force_flag = self.had_force_flag.filter(|had_force_flag| *had_force_flag == force_new_cluster)
+            }
             (Command::StartRecovered(_), _) => {}
         }
     }
@@ -241,10 +249,10 @@ impl World {
         });
     }
 
-    fn started(&mut self, before: &World, forces: bool, disk: Disk, found: &mut Findings) {
+    fn started(&mut self, before: &World, force_new_cluster: bool, disk: Disk, found: &mut Findings) {
         // An empty member waits for its peers.
         let serves = disk.data != 0 || !disk.has_peers;
-        (self.runs, self.had_flag) = (serves.then_some(RunsOn::Store), Some(forces));
+        (self.runs, self.had_force_flag) = (serves.then_some(RunsOn::Store), Some(force_new_cluster));
         let old = before.host.store;
         found.require(NO_WRITE_UNDONE, !serves || disk.data == self.of_member, || {
             format!("the member has answered the writes {:#b}, and now serves {:#b}", self.of_member, disk.data)
@@ -255,19 +263,21 @@ impl World {
         found.require(DATA_SURVIVES, before.host.etcd.is_none() || old.is_none() && disk.uses_seed, || {
             "etcd's files are overwritten, and their data is not taken over".into()
         });
-        if !forces || before.had_flag == Some(true) {
-            found.seen.extend((forces && disk.has_peers).then_some(FLAG_IGNORED));
+        if !force_new_cluster || before.had_force_flag == Some(true) {
+            found.seen.extend((force_new_cluster && disk.has_peers).then_some(FLAG_IGNORED));
             found.require(FLAG_SPLITS_NOTHING, old.is_none_or(|it| it.id == disk.id), || {
                 "the member leaves its cluster, although this start has no flag that the previous one lacked".into()
             });
         }
         let has_left_others = before.host.etcd.or(before.host.seed).is_some_and(|db| db.has_peers) && !disk.has_peers;
         if has_left_others && disk.uses_seed && old.is_none_or(|it| it.id != disk.id) {
-            found.require(FLAG_SPLITS_NOTHING, forces && !self.others_run && late_initial_member_waits(), || {
-                "the member restores alone, and the other members of the restore serve, too".into()
-            });
+            found.require(
+                FLAG_SPLITS_NOTHING,
+                force_new_cluster && !self.others_run && late_initial_member_waits(),
+                || "the member restores alone, and the other members of the restore serve, too".into(),
+            );
         }
-        found.seen.extend((!forces && old.is_none() && disk.ancestors != 0).then_some(FINISHED));
+        found.seen.extend((!force_new_cluster && old.is_none() && disk.ancestors != 0).then_some(FINISHED));
         found.seen.extend((before.operations == 1 && self.operations == 2 && disk.data > 1).then_some(SECOND_TIME));
     }
 
@@ -296,15 +306,17 @@ impl World {
             }
             (Command::StartRecovered(into), _) => !before.is_latest[into] && attempt.is_none_or(|it| it.names_survivor),
             _ if before.is_mishandled || old.is_some_and(|it| it.retired_for.is_some()) => true,
-            (Command::Start { forces }, Ending::Runs(disk)) => {
+            (Command::Start { force_new_cluster }, Ending::Runs(disk)) => {
                 let is_tidy =
                     host.is_blocked && !host.has_wal && host.seed.is_none() && host.attempts[IN_PLACE].is_none();
                 let is_kept = old.is_none_or(|it| it.has_peers || it.id == disk.id);
-                let is_ignored = forces && before.had_flag == Some(false) && disk.has_peers;
+                let is_ignored = force_new_cluster && before.had_force_flag == Some(false) && disk.has_peers;
                 let is_slowed = *host == before.host && before.host.has_check(command);
                 disk.data != 0 && is_tidy && is_kept && !is_ignored && !is_slowed
             }
-            (Command::Start { forces }, _) => forces && self.others_run && old.is_none_or(|it| it.data == 0),
+            (Command::Start { force_new_cluster }, _) => {
+                force_new_cluster && self.others_run && old.is_none_or(|it| it.data == 0)
+            }
         };
         found.require(PROCEDURES_SUCCEED, is_right, || format!("the command ends as {ending:?}, and leaves {host:?}"));
     }
@@ -317,7 +329,7 @@ impl World {
             _ => false,
         };
         let is_served = match self.host.store.and_then(|disk| disk.retired_for) {
-            None => serves(Command::Start { forces: false }),
+            None => serves(Command::Start { force_new_cluster: false }),
             Some(_) => (0..2).map(Command::StartRecovered).any(serves),
         };
         found.require(DATA_SURVIVES, is_served || self.is_mishandled, || {
