@@ -24,7 +24,7 @@ use crate::storage::{Store, refuse_network};
 use crate::telemetry::trace::Trace;
 use crate::tls::{self, Tls};
 use crate::transport::thread::PeerThread;
-use crate::transport::{self, AddressBook, Network, Own, Roster, tcp, udp};
+use crate::transport::{self, AddressBook, Network, OwnNode, Roster, tcp, udp};
 use crate::wire::codec::{Hello, PROTOCOL};
 use crate::wire::versions::digests_of;
 use paxos_model::identity::Opened;
@@ -176,7 +176,7 @@ impl<M: Hosted> Running<M> {
         // A node that stays out runs on an empty placeholder store, which no peer must see.
         let stays_out = config.stays_out;
         let addresses = member_addresses.chain(config.details(index).peers).filter(|_| !stays_out).collect();
-        pins.roster = Roster::new(Own {
+        pins.roster = Roster::new(OwnNode {
             joins: file.is_empty(),
             follows_log: true,
             number,

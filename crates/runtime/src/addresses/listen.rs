@@ -47,7 +47,7 @@ impl From<Sockets> for NodeSockets {
 }
 
 /// Why an attempt to listen has failed.
-enum Fault {
+enum ListenError {
     /// Retrying cannot help: the configuration is wrong, or a port is in use.
     Fatal(String),
     /// The host does not have the address.
@@ -88,9 +88,9 @@ impl NodeSockets {
             loop {
                 let why = match try_bind(config, index).await {
                     Ok(sockets) => return Ok(sockets),
-                    Err(Fault::Fatal(why)) => return Err(why),
-                    Err(Fault::AddressMissing(why)) if begun.elapsed() > MISSING_TIME => return Err(why),
-                    Err(Fault::AddressMissing(why) | Fault::Unresolved(why)) => why,
+                    Err(ListenError::Fatal(why)) => return Err(why),
+                    Err(ListenError::AddressMissing(why)) if begun.elapsed() > MISSING_TIME => return Err(why),
+                    Err(ListenError::AddressMissing(why) | ListenError::Unresolved(why)) => why,
                 };
                 if logged.as_ref().is_none_or(|(last, at)| *last != why || at.elapsed() > LOG_AGAIN) {
                     tracing::warn!(%why, "cannot listen yet; trying again");
@@ -117,8 +117,8 @@ struct ListenAddress {
 }
 
 impl ListenAddress {
-    async fn look_up(config: &Options, index: usize, name: &str) -> Result<ListenAddress, Fault> {
-        let node = config.node(index).map_err(|error| Fault::Fatal(error.to_string()))?;
+    async fn look_up(config: &Options, index: usize, name: &str) -> Result<ListenAddress, ListenError> {
+        let node = config.node(index).map_err(|error| ListenError::Fatal(error.to_string()))?;
         let advertised = if name == "rpc" { &node.rpc } else { &node.store };
         let (is_advertised, (field, text)) = match config.listen(index, name) {
             Some(listen) => (false, listen),
@@ -127,13 +127,13 @@ impl ListenAddress {
         ListenAddress::resolve(field, text, is_advertised).await
     }
 
-    async fn resolve(field: String, text: String, is_advertised: bool) -> Result<ListenAddress, Fault> {
+    async fn resolve(field: String, text: String, is_advertised: bool) -> Result<ListenAddress, ListenError> {
         match all_addresses(text.clone()).await {
             Ok(addresses) => Ok(ListenAddress { field, text, is_advertised, addresses, is_shared: false }),
             Err(error) if is_ip_address(&text) => {
-                Err(Fault::Fatal(format!("{field}: cannot listen on {text}: {error}")))
+                Err(ListenError::Fatal(format!("{field}: cannot listen on {text}: {error}")))
             }
-            Err(error) => Err(Fault::Unresolved(format!("{field}: {text} has no address: {error}"))),
+            Err(error) => Err(ListenError::Unresolved(format!("{field}: {text} has no address: {error}"))),
         }
     }
 
@@ -162,14 +162,14 @@ impl ListenAddress {
     }
 }
 
-async fn try_bind_ports(ports: &[Port]) -> Result<NodeSockets, Fault> {
+async fn try_bind_ports(ports: &[Port]) -> Result<NodeSockets, ListenError> {
     let mut sockets = NodeSockets { peers: Vec::new().into(), datagrams: Vec::new(), clients: Vec::new().into() };
     let mut bound = Vec::new();
     // A node whose peer URL is a Unix socket has no peers, so nobody would connect to it.
     for port in ports.iter().filter(|port| port.is_unix && port.audience != Audience::Peers) {
         let path = &port.address;
         let cannot_listen =
-            |error| Fault::Fatal(format!("cannot listen for clients on the Unix socket {path}: {error}"));
+            |error| ListenError::Fatal(format!("cannot listen for clients on the Unix socket {path}: {error}"));
         sockets.clients.add_unix(UnixSocket::bind(path.as_ref()).map_err(cannot_listen)?, port);
     }
     for port in ports.iter().filter(|port| !port.is_unix) {
@@ -189,7 +189,7 @@ async fn try_bind_ports(ports: &[Port]) -> Result<NodeSockets, Fault> {
     Ok(sockets)
 }
 
-async fn try_bind(config: &Options, index: usize) -> Result<NodeSockets, Fault> {
+async fn try_bind(config: &Options, index: usize) -> Result<NodeSockets, ListenError> {
     let ports = config.serving.ports.clone();
     if !ports.is_empty() {
         return try_bind_ports(&ports).await;
@@ -210,7 +210,7 @@ async fn try_bind(config: &Options, index: usize) -> Result<NodeSockets, Fault> 
             }
             PeerLocation::Unknown if has_name_on_loopback => {
                 let listen = if rpc.has_name_on_loopback() { rpc } else { http };
-                return Err(Fault::Unresolved(format!(
+                return Err(ListenError::Unresolved(format!(
                     "{}: {} is a loopback address of this host, and no peer's host name resolves yet",
                     listen.field, listen.text
                 )));
@@ -224,11 +224,11 @@ async fn try_bind(config: &Options, index: usize) -> Result<NodeSockets, Fault> 
 }
 
 /// The sockets that are bound for one [`ListenAddress`].
-type Listening = (Listeners, Vec<Arc<UdpSocket>>);
+type BoundSockets = (Listeners, Vec<Arc<UdpSocket>>);
 
 /// Listens at each address of `listen` that this host has. If the port is 0, it picks one port that
 /// is free at all of these addresses.
-fn listen_on(listen: &ListenAddress, whom: &str, datagrams: bool) -> Result<Listening, Fault> {
+fn listen_on(listen: &ListenAddress, whom: &str, datagrams: bool) -> Result<BoundSockets, ListenError> {
     let mut listening = listen_once(listen, whom, datagrams);
     if listen.addresses.iter().all(|address| address.port() == 0) {
         // The system picks a port that is free at the first address. It may be in use at the
@@ -243,7 +243,7 @@ fn listen_on(listen: &ListenAddress, whom: &str, datagrams: bool) -> Result<List
     listening
 }
 
-fn listen_once(listen: &ListenAddress, whom: &str, datagrams: bool) -> Result<Listening, Fault> {
+fn listen_once(listen: &ListenAddress, whom: &str, datagrams: bool) -> Result<BoundSockets, ListenError> {
     let mut addresses = listen.addresses.clone();
     // The address `[::]` stands for those of IPv4, too.
     if let [SocketAddr::V6(only)] = *addresses
@@ -260,16 +260,16 @@ fn listen_once(listen: &ListenAddress, whom: &str, datagrams: bool) -> Result<Li
         at.set_port(port);
         match bind(at, datagrams, listen.is_shared) {
             Ok((listener, datagrams)) => {
-                port = listener.local_addr().map_err(|error| Fault::Fatal(why(at, error)))?.port();
+                port = listener.local_addr().map_err(|error| ListenError::Fatal(why(at, error)))?.port();
                 listeners.push(listener);
                 sockets.extend(datagrams.map(Arc::new));
             }
             Err(error) if is_missing(&error) => missing.push(why(at, error)),
-            Err(error) => return Err(Fault::Fatal(why(at, error))),
+            Err(error) => return Err(ListenError::Fatal(why(at, error))),
         }
     }
     if listeners.is_empty() {
-        return Err(Fault::AddressMissing(missing.join("; ")));
+        return Err(ListenError::AddressMissing(missing.join("; ")));
     }
     missing.iter().for_each(|why| tracing::info!("{why}; other addresses of that name work"));
     Ok((listeners.into(), sockets))

@@ -17,4 +17,4 @@ pub use listen::NodeSockets;
 #[doc(hidden)]
 pub use listeners::ClientStream;
 pub use listeners::Listeners;
-pub(crate) use names::Name;
+pub(crate) use names::HostName;

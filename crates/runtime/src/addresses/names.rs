@@ -13,23 +13,23 @@ use tokio::time::timeout;
 /// A lookup cannot be cancelled, and it blocks while the name server does not answer. To keep
 /// blocked lookups from piling up, only one runs at a time. Callers wait for it with a timeout.
 #[derive(Debug)]
-pub(crate) struct Name {
+pub(crate) struct HostName {
     /// `host:port`.
     text: String,
     known: Vec<SocketAddr>,
     look_up: Option<JoinHandle<io::Result<Vec<SocketAddr>>>>,
 }
 
-impl Name {
+impl HostName {
     /// Creates a name from `text`, which is `host:port`.
-    pub(crate) fn new(text: String) -> Name {
-        Name { text, known: Vec::new(), look_up: None }
+    pub(crate) fn new(text: String) -> HostName {
+        HostName { text, known: Vec::new(), look_up: None }
     }
 
     /// Creates a name whose next lookup returns `addresses`.
     #[cfg(test)]
-    pub(crate) fn with(addresses: Vec<SocketAddr>) -> Name {
-        Name { look_up: Some(tokio::spawn(async { Ok(addresses) })), ..Name::new("test".into()) }
+    pub(crate) fn with(addresses: Vec<SocketAddr>) -> HostName {
+        HostName { look_up: Some(tokio::spawn(async { Ok(addresses) })), ..HostName::new("test".into()) }
     }
 
     /// Looks the name up again, and waits at most `time_limit` for the answer. If the lookup fails
@@ -100,7 +100,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_last_addresses_are_used_while_the_name_server_is_silent() {
-        let mut name = Name::new("localhost:7".into());
+        let mut name = HostName::new("localhost:7".into());
         let found = name.addresses(Duration::from_secs(20)).await.unwrap().to_vec();
         assert!(!found.is_empty() && found.iter().all(|address| address.ip().is_loopback() && address.port() == 7));
         name.look_up = Some(tokio::spawn(std::future::pending()));

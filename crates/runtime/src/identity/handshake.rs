@@ -6,8 +6,8 @@
 //! | part | since |
 //! |---|---|
 //! | [`Hello`] | the first release |
-//! | [`Versions`], [`Told`] | protocol 4 |
-//! | [`Addendum`] | the rules of [`paxos_model::identity`] |
+//! | [`Versions`], [`Advertisement`] | protocol 4 |
+//! | [`IdentityPart`] | the rules of [`paxos_model::identity`] |
 //! | [`Hosts`] | certificates that name only hosts |
 //! | the draft of the highest feature level, the request for a repair | feature level 3 |
 //! | whether the sender reads space reports, its cluster's [`Predecessors`] | feature level 3 |
@@ -17,11 +17,11 @@
 //! | whether it reads delegations, the kind of its digests | release 0.5.0 |
 //!
 //! An answer is either `Ok` followed by a handshake, or a [`Rejection`]. A rejection is followed by
-//! a full handshake, which the dialer may use as evidence, if the dialer sent an [`Addendum`] and is
+//! a full handshake, which the dialer may use as evidence, if the dialer sent an [`IdentityPart`] and is
 //! refused because of a disk ID, by a recovered cluster, or by another cluster of the same name.
 
 use crate::identity::pins::id;
-use crate::identity::roster::{Hosts, Told};
+use crate::identity::roster::{Advertisement, Hosts};
 use crate::machine::DataSummary;
 use crate::wire::codec::Hello;
 use crate::wire::rejection::Rejection;
@@ -35,7 +35,7 @@ use serde::{Deserialize, Serialize};
 
 /// The part of a handshake that the identity rules need.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Addendum {
+pub(crate) struct IdentityPart {
     pub(crate) testimony: Testimony,
     /// Whether the dialer only wants to know who answers. No messages follow a probe.
     pub(crate) is_probe: bool,
@@ -50,8 +50,8 @@ pub(crate) struct Addendum {
 pub(crate) struct Handshake {
     pub(crate) hello: Hello,
     pub(crate) versions: Versions,
-    pub(crate) advertised: Told,
-    pub(crate) addendum: Option<Addendum>,
+    pub(crate) advertised: Advertisement,
+    pub(crate) identity_part: Option<IdentityPart>,
     /// The hosts of the members, as far as the sender knows them. Only nodes with TLS send any.
     pub(crate) hosts: Hosts,
     /// The draft number of the sender's highest feature level; 0 if that level is released.
@@ -92,13 +92,13 @@ impl Handshake {
         let rest = &mut &*bytes;
         let hello = take(rest)?;
         let versions = if rest.is_empty() { Versions::RELEASED } else { take(rest)? };
-        let advertised = take::<Told>(rest).filter(|advertised| advertised.address.len() <= TEXT_MAX);
+        let advertised = take::<Advertisement>(rest).filter(|advertised| advertised.address.len() <= TEXT_MAX);
         let rest = if advertised.is_some() { rest } else { &mut &[][..] };
         Some(Handshake {
             hello,
             versions,
             advertised: advertised.unwrap_or_default(),
-            addendum: take(rest),
+            identity_part: take(rest),
             hosts: take(rest).unwrap_or_default(),
             draft: take(rest).unwrap_or_default(),
             successor: take(rest).unwrap_or_default(),
@@ -116,8 +116,8 @@ impl Handshake {
     /// Appends the handshake to `bytes`.
     pub(crate) fn write(&self, bytes: Vec<u8>) -> Vec<u8> {
         let bytes = append(bytes, &(&self.hello, self.versions, &self.advertised));
-        let Some(addendum) = &self.addendum else { return bytes };
-        let bytes = append(bytes, addendum);
+        let Some(identity_part) = &self.identity_part else { return bytes };
+        let bytes = append(bytes, identity_part);
         // Peers refuse a handshake that is too long, so drop hosts until it fits. Drop the lowest
         // node numbers first: peers are least likely to know the newest members.
         let mut hosts = self.hosts.clone();
@@ -149,14 +149,14 @@ impl Handshake {
     /// Returns the part of the handshake that the identity rules read.
     pub(crate) fn greeting(&self) -> Greeting {
         let cluster = Some(self.advertised.cluster_id).filter(|cluster| *cluster != 0);
-        let testimony = self.addendum.as_ref().map(|addendum| addendum.testimony.clone());
+        let testimony = self.identity_part.as_ref().map(|identity_part| identity_part.testimony.clone());
         let mut greeting = Greeting::new(id(self.hello.from), self.hello.store.0, cluster, testimony);
         (greeting.successor, greeting.lacks_quorum) = (self.successor, self.lacks_quorum);
         greeting
     }
 
     pub(crate) fn is_probe(&self) -> bool {
-        self.addendum.as_ref().is_some_and(|addendum| addendum.is_probe)
+        self.identity_part.as_ref().is_some_and(|identity_part| identity_part.is_probe)
     }
 }
 
@@ -179,12 +179,12 @@ mod tests {
         assert_eq!(Handshake::read(&bytes).as_ref(), Some(&own), "a later version may append more");
         let of_0_4 = Handshake::read(&bytes[..bytes.len() - 4]);
         assert_eq!(of_0_4, Some(Handshake { reads_delegations: false, ..own.clone() }));
-        let (released, _) = postcard::take_from_bytes::<(Hello, Versions, Told)>(&bytes).unwrap();
+        let (released, _) = postcard::take_from_bytes::<(Hello, Versions, Advertisement)>(&bytes).unwrap();
         assert_eq!(released, (me.clone(), Versions::OWN, own.advertised.clone()));
         assert_eq!(
             Handshake::read(&append(Vec::new(), &released)),
             Some(Handshake {
-                addendum: None,
+                identity_part: None,
                 reads_reports: false,
                 reads_probes: false,
                 reads_delegations: false,

@@ -144,7 +144,7 @@ pub struct Pins {
     pub(crate) is_restored: bool,
     /// Read-locked by each handshake that must finish before this node's initial listening period
     /// ends.
-    pub(crate) first_calls: tokio::sync::RwLock<()>,
+    pub(crate) initial_handshakes: tokio::sync::RwLock<()>,
 }
 
 /// Returns why the node with the data in `directory` is fenced, if it is. This may be called while
@@ -214,7 +214,7 @@ impl Pins {
             tls: None,
             source: None,
             is_restored: false,
-            first_calls: Default::default(),
+            initial_handshakes: Default::default(),
         })
     }
 

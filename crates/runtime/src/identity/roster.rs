@@ -23,17 +23,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::watch;
 
 /// The maximum number of peers that this node connects to although the log does not list them.
-const UNNAMED_MAX: usize = 64;
+const UNLISTED_PEERS_MAX: usize = 64;
 
 /// The hosts of nodes, by their numbers.
 pub(crate) type Hosts = BTreeMap<u64, String>;
 
 /// The sources of this node's knowledge about its peers' addresses.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Known {
+pub(crate) struct PeerSources {
     pub(crate) log: Common,
     /// The addresses that peers advertised in their handshakes.
-    advertised: BTreeMap<u64, ToldAddress>,
+    advertised: BTreeMap<u64, AdvertisedAddress>,
     /// The hosts that the peer with the newest settings reported.
     vouched_hosts: Hosts,
     /// The slot since which that peer's settings apply.
@@ -46,7 +46,7 @@ pub(crate) struct Known {
 
 /// The address that a peer advertised in its handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct ToldAddress {
+struct AdvertisedAddress {
     address: String,
     /// Whether the address was not yet in the log, as far as the peer knew.
     is_new: bool,
@@ -59,15 +59,15 @@ struct ToldAddress {
 /// The peers of this node.
 #[derive(Debug, Default)]
 pub struct Roster {
-    pub(crate) known: watch::Sender<Known>,
-    own: Own,
+    pub(crate) known: watch::Sender<PeerSources>,
+    own: OwnNode,
     /// Whether the log has this node's address.
     is_registered: AtomicBool,
 }
 
 /// The facts about this node that are fixed at startup.
 #[derive(Debug, Default)]
-pub(crate) struct Own {
+pub(crate) struct OwnNode {
     /// Whether the node joins a running cluster, and so takes its members only from the log.
     pub(crate) joins: bool,
     /// Whether the roster is updated from the log that this node applies.
@@ -88,7 +88,7 @@ pub(crate) struct Own {
 
 /// What a node advertises about itself in its handshake, besides its versions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Told {
+pub(crate) struct Advertisement {
     /// Its address for peers.
     pub(crate) address: String,
     /// Whether the log has another address, as far as the node knows.
@@ -102,7 +102,7 @@ pub(crate) struct Told {
 }
 
 impl Roster {
-    pub(crate) fn new(own: Own) -> Roster {
+    pub(crate) fn new(own: OwnNode) -> Roster {
         Roster { known: watch::Sender::default(), own, is_registered: AtomicBool::new(false) }
     }
 
@@ -159,15 +159,15 @@ impl Roster {
     }
 
     /// Returns what this node advertises about itself. `cluster_id` is 0 if it is not known.
-    pub(crate) fn advertisement(&self, cluster_id: u64) -> Told {
+    pub(crate) fn advertisement(&self, cluster_id: u64) -> Advertisement {
         let is_new = !self.is_registered.load(Ordering::Relaxed);
-        let Own { number, address, snapshot_every_max, .. } = &self.own;
+        let OwnNode { number, address, snapshot_every_max, .. } = &self.own;
         let known = self.known.borrow();
         // Prefer the address in the log: the operator may have set one at which others reach this
         // node. But skip an abandoned address, since a copy must not direct its peers to the
         // original.
         let in_log = known.registered(*number).filter(|address| !is_new && known.calling.calls(*number, address));
-        Told {
+        Advertisement {
             address: in_log.unwrap_or_else(|| address.clone()),
             is_new,
             snapshot_every_max: *snapshot_every_max,
@@ -226,7 +226,7 @@ impl Roster {
     }
 
     /// Records the address that the admitted peer `node` has advertised.
-    pub(crate) fn record_advertised(&self, node: u64, advertised: &Told, book: &AddressBook) {
+    pub(crate) fn record_advertised(&self, node: u64, advertised: &Advertisement, book: &AddressBook) {
         if advertised.address.is_empty() {
             return;
         }
@@ -235,19 +235,19 @@ impl Roster {
             // Until the log lists the members, only the configuration file does.
             let is_in_file = !self.own.joins && known.log.settings.is_none() && advertised.cluster_id == 0;
             let should_record = !is_in_file
-                && (is_named || known.advertised.len() < UNNAMED_MAX || known.advertised.contains_key(&node));
+                && (is_named || known.advertised.len() < UNLISTED_PEERS_MAX || known.advertised.contains_key(&node));
             let before = known.addresses(book).remove(&node);
             if should_record {
-                let Told { address, is_new, since, .. } = advertised.clone();
+                let Advertisement { address, is_new, since, .. } = advertised.clone();
                 let in_log = known.registered(node);
-                known.advertised.insert(node, ToldAddress { address, is_new, since, before: in_log });
+                known.advertised.insert(node, AdvertisedAddress { address, is_new, since, before: in_log });
             }
             known.addresses(book).remove(&node) != before
         });
     }
 }
 
-impl Known {
+impl PeerSources {
     /// Returns the members, and the nodes that the latest change has removed. Once the change is
     /// complete, removed nodes are refused. They are still dialed, so that the handshake informs
     /// them.
@@ -360,7 +360,11 @@ mod tests {
         roster.known.send_modify(|known| known.log = log(3));
         assert_eq!(addresses(), ["file:1", "log:2"]);
         let advertise = |node, is_new| {
-            roster.record_advertised(node, &Told { address: format!("told:{node}"), is_new, ..Told::default() }, &book)
+            roster.record_advertised(
+                node,
+                &Advertisement { address: format!("told:{node}"), is_new, ..Advertisement::default() },
+                &book,
+            )
         };
         advertise(3, false);
         advertise(2, false);
@@ -370,7 +374,11 @@ mod tests {
         assert_eq!(roster.address_after(2, "told:2", &book).as_deref(), Some("log:2"));
         assert_eq!(roster.address_after(2, "file:2", &book).as_deref(), Some("told:2"));
         // The peer has registered it meanwhile, and this node has not applied that yet.
-        roster.record_advertised(2, &Told { address: "later:2".into(), since: 9, ..Told::default() }, &book);
+        roster.record_advertised(
+            2,
+            &Advertisement { address: "later:2".into(), since: 9, ..Advertisement::default() },
+            &book,
+        );
         assert_eq!(addresses(), ["file:1", "later:2", "told:3"]);
         let mut later = log(3);
         if let Some(settings) = &mut later.settings {
@@ -389,9 +397,13 @@ mod tests {
     #[test]
     fn the_host_of_a_peer_comes_from_the_newest_source_and_never_from_its_own_claim() {
         let hosts = |node, host: &str| Hosts::from([(node, host.to_owned())]);
-        let roster = Roster::new(Own { joins: true, peer_hosts: hosts(2, "command"), ..Own::default() });
+        let roster = Roster::new(OwnNode { joins: true, peer_hosts: hosts(2, "command"), ..OwnNode::default() });
         let host = |node| roster.host(node, &book(0));
-        roster.record_advertised(3, &Told { address: "claimed:1".into(), ..Told::default() }, &book(0));
+        roster.record_advertised(
+            3,
+            &Advertisement { address: "claimed:1".into(), ..Advertisement::default() },
+            &book(0),
+        );
         assert_eq!((host(2).as_deref(), host(3)), (Some("command"), None));
         roster.known.send_modify(|known| known.log = log(3));
         assert_eq!(host(2).as_deref(), Some("log"));
@@ -404,12 +416,16 @@ mod tests {
 
     #[test]
     fn a_joining_node_accepts_advertised_addresses_up_to_a_limit() {
-        let roster = Roster::new(Own { joins: true, ..Own::default() });
+        let roster = Roster::new(OwnNode { joins: true, ..OwnNode::default() });
         let book = AddressBook { addresses: BTreeMap::new(), ..book(0) };
         assert!(roster.is_in_log());
         for node in 1..100 {
-            roster.record_advertised(node, &Told { address: "told:1".into(), ..Told::default() }, &book);
+            roster.record_advertised(
+                node,
+                &Advertisement { address: "told:1".into(), ..Advertisement::default() },
+                &book,
+            );
         }
-        assert_eq!(roster.known.borrow().addresses(&book).len(), UNNAMED_MAX);
+        assert_eq!(roster.known.borrow().addresses(&book).len(), UNLISTED_PEERS_MAX);
     }
 }

@@ -11,7 +11,7 @@ use super::pins::RECORD_FILE;
 use super::pins::{Pins, id, now_ms};
 use super::refused_stores::Reason;
 use crate::identity::address_book::AddressBook;
-use crate::identity::handshake::{Addendum, Handshake};
+use crate::identity::handshake::{Handshake, IdentityPart};
 use crate::machine::DataSummary;
 use crate::storage::identity::StoreId;
 use crate::wire::codec::{Hello, PROTOCOL};
@@ -22,7 +22,7 @@ use paxos_model::identity::{Contact, Greeting, History, Refusal};
 use stateright::actor::Id;
 
 /// The maximum number of remembered handshakes, since anybody can claim an unassigned node number.
-const SESSIONS_MAX: usize = 128;
+const HANDSHAKES_MAX: usize = 128;
 
 /// Why a handshake is refused.
 #[derive(Clone, Debug)]
@@ -68,7 +68,7 @@ impl AddressBook {
             hello: Hello { to: peer, ..self.me.clone() },
             versions: pins.versions.own(),
             advertised: pins.roster.advertisement(greeting.cluster.unwrap_or(0)),
-            addendum: greeting.testimony.map(|testimony| Addendum {
+            identity_part: greeting.testimony.map(|testimony| IdentityPart {
                 testimony,
                 is_probe: false,
                 refusal: None,
@@ -112,7 +112,7 @@ impl AddressBook {
 
     /// Checks a peer's handshake, and records what it advertises. If this node dialed the peer,
     /// `verdict` is the peer's verdict on this node.
-    pub(crate) fn check_all(
+    pub(crate) fn check_handshake(
         &self,
         peer: &Handshake,
         verdict: Option<Result<(), Refusal>>,
@@ -138,7 +138,7 @@ impl AddressBook {
         pins.versions.admit(hello.from, *versions).map_err(Refused::Outright)?;
         let mut state = pins.lock();
         let has_capacity =
-            state.handshakes.len() < SESSIONS_MAX || state.identity.record().pins.contains_key(&greeting.node);
+            state.handshakes.len() < HANDSHAKES_MAX || state.identity.record().pins.contains_key(&greeting.node);
         let before = has_capacity.then(|| state.handshakes.insert(hello.from, (greeting, Ok(())))).flatten();
         drop(state);
         if before.is_some() {
@@ -146,8 +146,8 @@ impl AddressBook {
             // again.
             pins.admission.send_modify(|_| ());
         }
-        if let Some(addendum) = &peer.addendum {
-            adopt_abandoned_addresses(hello.from, &advertised.address, &addendum.abandoned, pins);
+        if let Some(identity_part) = &peer.identity_part {
+            adopt_abandoned_addresses(hello.from, &advertised.address, &identity_part.abandoned, pins);
         }
         pins.roster.record_hosts(advertised.since, &peer.hosts);
         pins.roster.record_advertised(hello.from, advertised, self);

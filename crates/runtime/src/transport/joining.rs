@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// The first field of a join request, where a handshake has its protocol version. No version has
 /// this number.
-const MARK: u16 = u16::MAX;
+const JOIN_REQUEST_TAG: u16 = u16::MAX;
 /// The initial timeout for one member's answer. It doubles while no member answers in time.
 const ANSWER_TIME: Duration = Duration::from_secs(3);
 /// The pause between two rounds of requests.
@@ -35,11 +35,11 @@ const ASKING_TIME: Duration = Duration::from_secs(60);
 /// The minimum time for which a node that restores alone looks for the other initial members.
 const FOUNDERS_TIME: Duration = Duration::from_secs(2);
 /// How many requests a node answers concurrently before it has started.
-const CALLERS_MAX: usize = 16;
+const CONCURRENT_REQUESTS_MAX: usize = 16;
 
 /// A member's answer to a join request.
 #[derive(Serialize, Deserialize)]
-struct Answer {
+struct JoinResponse {
     vacancy: JoinAnswer,
     cluster: String,
     /// The hosts of members, which their certificates must name.
@@ -48,7 +48,7 @@ struct Answer {
 
 /// A join request. The order of the fields is that on the wire.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Question {
+pub(super) struct JoinRequest {
     /// The peer address whose member the sender asks for.
     pub(super) address: String,
     /// The digest of the sender's list of initial members, or 0 if it is not one of them.
@@ -57,14 +57,14 @@ pub(super) struct Question {
     number: u64,
 }
 
-impl Question {
-    fn new(address: &str, (members_digest, number): (u64, u64)) -> Question {
-        Question { address: address.to_owned(), members_digest, number }
+impl JoinRequest {
+    fn new(address: &str, (members_digest, number): (u64, u64)) -> JoinRequest {
+        JoinRequest { address: address.to_owned(), members_digest, number }
     }
 
     /// Returns a request whose sender does not claim to be an initial member.
-    fn about(address: &str) -> Question {
-        Question::new(address, (0, 0))
+    fn about(address: &str) -> JoinRequest {
+        JoinRequest::new(address, (0, 0))
     }
 }
 
@@ -82,14 +82,14 @@ pub struct JoinInfo {
 }
 
 /// Decodes `frame` as a join request. Returns `None` if it is something else.
-pub(super) fn question_in(frame: &[u8]) -> Option<Question> {
-    let ((mark, question), rest): ((u16, Question), _) = postcard::take_from_bytes(frame).ok()?;
-    (mark == MARK && rest.is_empty()).then_some(question)
+pub(super) fn decode_request(frame: &[u8]) -> Option<JoinRequest> {
+    let ((mark, question), rest): ((u16, JoinRequest), _) = postcard::take_from_bytes(frame).ok()?;
+    (mark == JOIN_REQUEST_TAG && rest.is_empty()).then_some(question)
 }
 
 /// Returns this node's encoded answer to a join request.
-pub(super) fn answer(request: &Question, book: &AddressBook, pins: &Pins) -> Vec<u8> {
-    let Question { address, members_digest, number } = request;
+pub(super) fn answer(request: &JoinRequest, book: &AddressBook, pins: &Pins) -> Vec<u8> {
+    let JoinRequest { address, members_digest, number } = request;
     let is_initial_member = *members_digest == pins.roster.founders() && *members_digest != 0;
     let initial_member = is_initial_member.then(|| (*number as usize).into());
     let vacancy = pins.apply(|identity, view| identity.vacancy(address, initial_member, view));
@@ -97,7 +97,7 @@ pub(super) fn answer(request: &Question, book: &AddressBook, pins: &Pins) -> Vec
         pins.roster.host(book.me.from, book).or_else(|| Some(split(&pins.roster.own_address())?.0.to_owned()));
     let encode_with = |mut hosts: BTreeMap<u64, String>| {
         hosts.extend(own_host.clone().map(|host| (book.me.from, host)));
-        let answer = Answer { vacancy: vacancy.clone(), cluster: book.me.cluster.clone(), hosts };
+        let answer = JoinResponse { vacancy: vacancy.clone(), cluster: book.me.cluster.clone(), hosts };
         postcard::to_stdvec(&answer).expect("an answer can be serialized")
     };
     let whole = pins.tls.as_ref().map(|_| encode_with(pins.roster.hosts(book)));
@@ -109,12 +109,17 @@ fn peer_tls(config: &Options, own: &str) -> Result<Option<Tls>, String> {
     config.serving.peer_tls.clone().map(|(options, rules)| tls::open(config, (&options, rules), 0, own)).transpose()
 }
 
-async fn ask(member: &str, request: Question, tls: Option<&Tls>, config: &Options) -> Result<Answer, String> {
+async fn ask(member: &str, request: JoinRequest, tls: Option<&Tls>, config: &Options) -> Result<JoinResponse, String> {
     let stream = connect_by_name(member, config.serving.peer_source).await.map_err(|error| error.to_string())?;
     ask_on(stream, member, request, tls).await
 }
 
-async fn ask_on(stream: TcpStream, member: &str, request: Question, tls: Option<&Tls>) -> Result<Answer, String> {
+async fn ask_on(
+    stream: TcpStream,
+    member: &str,
+    request: JoinRequest,
+    tls: Option<&Tls>,
+) -> Result<JoinResponse, String> {
     let mut stream = match tls {
         Some(tls) => tls
             .connect(stream, &tls.accepted_names(0, split(member).map(|(host, _)| host)))
@@ -122,7 +127,7 @@ async fn ask_on(stream: TcpStream, member: &str, request: Question, tls: Option<
             .map_err(|it| of_io(&it))?,
         None => Secured::plain(stream),
     };
-    let request = postcard::to_stdvec(&(MARK, request)).expect("a join request can be serialized");
+    let request = postcard::to_stdvec(&(JOIN_REQUEST_TAG, request)).expect("a join request can be serialized");
     write(&mut stream, &request).await.map_err(|error| of_io(&error))?;
     let answer = read(&mut stream, Seal::NONE, HELLO_MAX).await.ok();
     let not_a_node = "it does not answer as a node of this store does. It may be etcd, with which this store forms no \
@@ -148,14 +153,14 @@ pub async fn find_join_info(
     loop {
         let asked_at = Instant::now();
         let asked = questions.iter().map(async |(member, own)| {
-            timeout(answer_timeout, ask(member, Question::new(own, initial_member), tls.as_ref(), config)).await
+            timeout(answer_timeout, ask(member, JoinRequest::new(own, initial_member), tls.as_ref(), config)).await
         });
         let mut reasons = Vec::new();
         let mut answers = Vec::new();
         for ((member, own), answer) in questions.iter().zip(join_all(asked).await) {
             let answer = answer.unwrap_or_else(|_| Err("no answer in time".into()));
             reasons.push(match &answer {
-                Ok(Answer { vacancy: JoinAnswer::Unmet { others, .. }, .. }) => format!(
+                Ok(JoinResponse { vacancy: JoinAnswer::Unmet { others, .. }, .. }) => format!(
                     "{member} has never seen this initial member, but all {} other members must confirm that. If one \
                      is down, start it. If members were added since, remove this member and add it again",
                     others.len()
@@ -173,11 +178,11 @@ pub async fn find_join_info(
         }
         let taken = match JoinAnswer::combine(&Vec::from_iter(answers.iter().map(|answer| answer.vacancy.clone()))) {
             JoinAnswer::Open(node, cluster_id) => {
-                let is_from_that_cluster = |answer: &Answer| match answer.vacancy {
+                let is_from_that_cluster = |answer: &JoinResponse| match answer.vacancy {
                     JoinAnswer::Open(_, id) | JoinAnswer::Unmet { place: (_, id), .. } => id == cluster_id,
                     JoinAnswer::Taken(_) | JoinAnswer::Unknown => false,
                 };
-                let Answer { cluster, hosts, .. } =
+                let JoinResponse { cluster, hosts, .. } =
                     answers.into_iter().find(is_from_that_cluster).expect("one of the answers has this cluster ID");
                 return Ok(JoinInfo { cluster, cluster_id, node: usize::from(node) as u64, hosts });
             }
@@ -217,7 +222,9 @@ pub async fn find_initial_member(
     }
     let tls = peer_tls(config, own)?;
     let until_found = async |other: &String| {
-        while !ask(other, Question::about(own), tls.as_ref(), config).await.is_ok_and(|it| it.cluster == config.cluster)
+        while !ask(other, JoinRequest::about(own), tls.as_ref(), config)
+            .await
+            .is_ok_and(|it| it.cluster == config.cluster)
         {
             sleep(PAUSE).await;
         }
@@ -226,7 +233,7 @@ pub async fn find_initial_member(
     // On a slow link, a member may accept the connection in time but answer much later.
     let ask_once = async |other: &String| {
         let stream = timeout(FOUNDERS_TIME, connect_by_name(other, config.serving.peer_source)).await.ok()?.ok()?;
-        let answer = timeout(2 * ANSWER_TIME, ask_on(stream, other, Question::about(own), tls.as_ref())).await;
+        let answer = timeout(2 * ANSWER_TIME, ask_on(stream, other, JoinRequest::about(own), tls.as_ref())).await;
         (answer.ok()?.ok()?.cluster == config.cluster).then(|| other.clone())
     };
     let asked_once = async { tokio::join!(join_all(others.iter().map(ask_once)), sleep(FOUNDERS_TIME)).0 };
@@ -245,13 +252,16 @@ async fn answer_before_start(own: &str, listeners: &Listeners, config: &Options,
             Some(tls) => tls.accept_peer(stream).await.ok()?,
             None => Secured::plain(stream),
         };
-        question_in(&read(&mut stream, Seal::NONE, HELLO_MAX).await.ok()?)?;
-        let answer = Answer { vacancy: JoinAnswer::Unknown, cluster: config.cluster.clone(), hosts: BTreeMap::new() };
+        decode_request(&read(&mut stream, Seal::NONE, HELLO_MAX).await.ok()?)?;
+        let answer =
+            JoinResponse { vacancy: JoinAnswer::Unknown, cluster: config.cluster.clone(), hosts: BTreeMap::new() };
         write(&mut stream, &postcard::to_stdvec(&answer).ok()?).await.ok()
     };
     let callers = stream::unfold((), async |()| Some((listeners.accept().await.ok()?.0, ())));
     // The timeout keeps a silent connection from occupying one of the places for ever.
-    callers.for_each_concurrent(CALLERS_MAX, async |stream| _ = timeout(ASKING_TIME / 4, answer(stream)).await).await;
+    callers
+        .for_each_concurrent(CONCURRENT_REQUESTS_MAX, async |stream| _ = timeout(ASKING_TIME / 4, answer(stream)).await)
+        .await;
     format!("cannot accept connections at {own}")
 }
 
@@ -270,8 +280,8 @@ pub async fn is_new_to_all(
     let tls = peer_tls(config, own)?;
     let is_new_to = async |member: &String| {
         // Ask the member about its own address: only a node that belongs to a cluster knows it.
-        let of_itself = ask(member, Question::about(member), tls.as_ref(), config).await?.vacancy;
-        Ok(match ask(member, Question::new(own, initial_member), tls.as_ref(), config).await?.vacancy {
+        let of_itself = ask(member, JoinRequest::about(member), tls.as_ref(), config).await?.vacancy;
+        Ok(match ask(member, JoinRequest::new(own, initial_member), tls.as_ref(), config).await?.vacancy {
             // The others have already bootstrapped, and are waiting for this node.
             JoinAnswer::Unmet { .. } => true,
             JoinAnswer::Unknown => of_itself == JoinAnswer::Unknown,

@@ -1,11 +1,11 @@
 //! Checks whether a peer is alive. An open connection does not prove that, but a new handshake
 //! does.
 
-use crate::addresses::Name;
+use crate::addresses::HostName;
 use crate::identity::address_book::AddressBook;
 use crate::identity::handshake::Handshake;
 use crate::identity::pins::{Pins, id};
-use crate::transport::peers::reach::{Call, reach};
+use crate::transport::peers::dial::{DialTarget, dial};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use paxos_model::replica::configuration::{Configuration, Role};
@@ -18,10 +18,10 @@ use std::time::Duration;
 const PROBE_TIME: Duration = Duration::from_millis(1500);
 
 async fn probe(node: u64, address: String, book: &AddressBook, pins: &Pins) -> Result<Handshake, String> {
-    let call = Call { node, address: &address, is_probe: true };
+    let call = DialTarget { node, address: &address, is_probe: true };
     // A probe may run during another handshake, and must end before that handshake times out.
     let time = pins.timeouts.get().extend(PROBE_TIME).min(2 * PROBE_TIME);
-    let reached = reach(call, &mut Name::new(address.clone()), None, time, book, pins).await;
+    let reached = dial(call, &mut HostName::new(address.clone()), None, time, book, pins).await;
     reached.map(|reached| reached.peer).map_err(|not| not.why)
 }
 
@@ -65,6 +65,6 @@ pub(crate) async fn rival_answers(peer: &Handshake, book: &AddressBook, pins: &P
     if address == peer.advertised.address && !pins.versions.is_connected(node) {
         return false;
     }
-    let answer = probe(node, address, book, pins).await.ok().and_then(|answer| answer.addendum);
+    let answer = probe(node, address, book, pins).await.ok().and_then(|answer| answer.identity_part);
     answer.is_some_and(|answer| answer.testimony.runs.latest() == Some(rival))
 }

@@ -7,9 +7,9 @@
 //! reason why it rejects the node. After that come frames, each with one message.
 
 use super::joining;
+use super::peers::dial::{DialFailure, DialTarget, PeerConnection, dial, limit_stalls};
 use super::peers::peer_queue::{PeerQueueEnd, PeerQueues};
-use super::peers::reach::{Call, NotReached, Reached, limit_stalls, reach};
-use crate::addresses::{Listeners, Name};
+use crate::addresses::{HostName, Listeners};
 pub use crate::compat::start::connect_tcp as connect;
 use crate::identity::address_book::AddressBook;
 use crate::identity::handshake::Handshake;
@@ -46,10 +46,10 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The maximum time for connecting and completing the handshake.
-const HELLO_TIME: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The initial timeout for connecting and for the reply to the handshake. It is short, so that a
 /// lost reply leads to a quick retry. It doubles after each attempt that times out, up to
-/// [`HELLO_TIME`], so that a slow peer is still reached. Any other outcome resets it.
+/// [`HANDSHAKE_TIMEOUT`], so that a slow peer is still reached. Any other outcome resets it.
 const ANSWER_TIME: Duration = Duration::from_millis(500);
 /// This many round trips, as measured on the last connection, are added to that timeout.
 const HANDSHAKE_ROUND_TRIPS: u32 = 3;
@@ -78,7 +78,7 @@ pub(crate) fn queues(book: &Arc<AddressBook>, pins: &Arc<Pins>, memory: Gauge) -
 /// Connects to one peer, and sends what is queued for it. Connects again whenever the connection
 /// breaks. Ends when the queue is closed.
 async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: Arc<AddressBook>, pins: Arc<Pins>) {
-    let mut name = Name::new(address.clone());
+    let mut name = HostName::new(address.clone());
     let mut pause = BACKOFF_MIN;
     let mut answer_timeout = ANSWER_TIME;
     let mut reasons = DisconnectReasons::default();
@@ -91,11 +91,11 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
         metrics::counter!("paxos_peer_connect_failures_total", group::labels(&[("node", &own), ("peer", &peer)]));
     failures.increment(0);
     loop {
-        let call = Call { node, address: &address, is_probe: false };
+        let call = DialTarget { node, address: &address, is_probe: false };
         let time = answer_timeout + HANDSHAKE_ROUND_TRIPS * links.round_trip(id(node));
         let dialed_at = Instant::now();
-        let (why, moved_to) = match reach(call, &mut name, reached_at, time, &book, &pins).await {
-            Ok(Reached { stream, peer, at, failed }) => {
+        let (why, moved_to) = match dial(call, &mut name, reached_at, time, &book, &pins).await {
+            Ok(PeerConnection { stream, peer, at, failed }) => {
                 answer_timeout = ANSWER_TIME;
                 reasons.connected();
                 reached_at = Some(at);
@@ -144,12 +144,12 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
                     }
                 }
             }
-            Err(NotReached { why, timed_out }) => {
+            Err(DialFailure { why, timed_out }) => {
                 failures.increment(1);
                 // A distant peer that has paused because of this node must also receive the next
                 // handshake, so allow twice the time that this attempt took.
-                answer_timeout =
-                    (2 * if timed_out { answer_timeout } else { dialed_at.elapsed() }).clamp(ANSWER_TIME, HELLO_TIME);
+                answer_timeout = (2 * if timed_out { answer_timeout } else { dialed_at.elapsed() })
+                    .clamp(ANSWER_TIME, HANDSHAKE_TIMEOUT);
                 (why, pins.roster.address_after(node, &address, &book))
             }
         };
@@ -157,7 +157,7 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
             tracing::warn!(node, %address, %why, "not connected");
         }
         if let Some(next) = moved_to.filter(|next| *next != address) {
-            name = Name::new(next.clone());
+            name = HostName::new(next.clone());
             address = next;
         }
         if queue.receiver.is_closed() {
@@ -288,7 +288,7 @@ impl Drop for Connections {
 }
 
 /// The state that the tasks of all incoming connections share.
-struct Listening<M: Hosted> {
+struct ListenerState<M: Hosted> {
     book: Arc<AddressBook>,
     pins: Arc<Pins>,
     node: NodeHandle<M>,
@@ -304,7 +304,7 @@ pub async fn listen<M: Hosted>(
 ) {
     let listeners = listeners.into();
     pins.roster.until_started().await;
-    let listening = Arc::new(Listening { book, pins, node, connections: Mutex::default() });
+    let listening = Arc::new(ListenerState { book, pins, node, connections: Mutex::default() });
     loop {
         let (stream, from) = match listeners.accept().await {
             Ok(accepted) => accepted,
@@ -346,7 +346,7 @@ pub async fn listen<M: Hosted>(
 }
 
 /// Why a connection was closed: a label for metrics, and a sentence for the log.
-type Fault = (&'static str, String);
+type DropReason = (&'static str, String);
 
 /// Receives the messages of one connection until it ends. Returns the reason if the handshake
 /// fails, or if this node rejects the peer or one of its frames. Returns `None` if the connection
@@ -355,11 +355,11 @@ async fn receive<M: Hosted>(
     stream: TcpStream,
     from: SocketAddr,
     number: u64,
-    to: &Weak<Listening<M>>,
-) -> Option<Fault> {
+    to: &Weak<ListenerState<M>>,
+) -> Option<DropReason> {
     let (peer, stream) = {
         let listening = to.upgrade()?;
-        match timeout(HELLO_TIME, accept_handshake(stream, &listening.book, &listening.pins)).await {
+        match timeout(HANDSHAKE_TIMEOUT, accept_handshake(stream, &listening.book, &listening.pins)).await {
             Ok(Ok(None)) => return None,
             Ok(Ok(Some((peer, stream)))) => {
                 let node = peer.hello.from;
@@ -372,7 +372,7 @@ async fn receive<M: Hosted>(
                 (peer, stream)
             }
             Ok(Err(fault)) => return Some(fault),
-            Err(_) => return Some(("introduction", format!("it sent no handshake within {HELLO_TIME:?}"))),
+            Err(_) => return Some(("introduction", format!("it sent no handshake within {HANDSHAKE_TIMEOUT:?}"))),
         }
     };
     let (book, pins) = to.upgrade().map(|listening| (listening.book.clone(), listening.pins.clone()))?;
@@ -395,8 +395,8 @@ async fn receive<M: Hosted>(
 async fn receive_frames<M: Hosted>(
     stream: Secured<TcpStream>,
     handshake: &Handshake,
-    to: &Weak<Listening<M>>,
-) -> Option<Result<Fault, Refused>> {
+    to: &Weak<ListenerState<M>>,
+) -> Option<Result<DropReason, Refused>> {
     let peer = handshake.hello.from;
     let seal = Seal::of(&handshake.hello);
     let (book, pins, mut log) = to.upgrade().map(|to| (to.book.clone(), to.pins.clone(), to.node.common()))?;
@@ -453,7 +453,7 @@ async fn accept_handshake(
     stream: TcpStream,
     book: &AddressBook,
     pins: &Pins,
-) -> Result<Option<(Handshake, Secured<TcpStream>)>, Fault> {
+) -> Result<Option<(Handshake, Secured<TcpStream>)>, DropReason> {
     let fault = |error: io::Error| ("introduction", tls::of_io(&error));
     stream.set_nodelay(true).map_err(fault)?;
     let caller = stream.peer_addr().map_err(fault)?.ip();
@@ -480,7 +480,7 @@ async fn accept_handshake(
         (Some(tls), Some(chain)) => tls.resolves_to_caller(chain, caller).await,
         _ => false,
     };
-    if let Some(question) = joining::question_in(&hello) {
+    if let Some(question) = joining::decode_request(&hello) {
         let address = &question.address;
         // A node that asks whether this one has a cluster names this node's address.
         let asks_about_this_node = *address == pins.roster.own_address();
@@ -542,7 +542,7 @@ async fn accept_handshake(
         Ok(()) if peer.is_probe() => book.would_admit(&peer.greeting(), pins),
         Ok(()) => {
             contact.rival_answers = rival_answers(&peer, book, pins).await;
-            let checked = book.check_all(&peer, None, contact, pins);
+            let checked = book.check_handshake(&peer, None, contact, pins);
             pins.until_saved().await;
             checked
         }
@@ -563,12 +563,14 @@ async fn accept_handshake(
     }
     let own = match &checked {
         Ok(()) => Some(book.handshake(hello.from, contact, pins)),
-        Err(Refused::Store(refusal)) if peer.addendum.is_some() => {
+        Err(Refused::Store(refusal)) if peer.identity_part.is_some() => {
             let mut own = book.handshake(hello.from, contact, pins);
-            own.addendum.iter_mut().for_each(|addendum| addendum.refusal = Some(*refusal));
+            own.identity_part.iter_mut().for_each(|identity_part| identity_part.refusal = Some(*refusal));
             Some(own)
         }
-        Err(Refused::Outright(_)) if peer.addendum.is_some() && (is_relative || !pins.predecessors().is_empty()) => {
+        Err(Refused::Outright(_))
+            if peer.identity_part.is_some() && (is_relative || !pins.predecessors().is_empty()) =>
+        {
             Some(book.handshake(hello.from, contact, pins))
         }
         Err(_) => None,

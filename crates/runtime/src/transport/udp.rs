@@ -1,7 +1,7 @@
 //! Messages over UDP: each datagram holds a [`Hello`] and one message.
 
 use super::peers::peer_queue::{PeerQueueEnd, PeerQueues};
-use crate::addresses::Name;
+use crate::addresses::HostName;
 pub use crate::compat::start::connect_udp as connect;
 use crate::identity::address_book::AddressBook;
 use crate::identity::pins::Pins;
@@ -80,7 +80,7 @@ pub(crate) fn queues(book: &Arc<AddressBook>, sockets: UdpSockets, memory: Gauge
 /// Sends what is queued for one peer, until the queue is closed.
 async fn send_to(address: String, mut queue: PeerQueueEnd, hello: Hello, sockets: UdpSockets) {
     let hello = postcard::to_stdvec(&hello).expect("a hello can be serialized");
-    let mut name = Name::new(address.clone());
+    let mut name = HostName::new(address.clone());
     let sent_bytes = metrics::counter!("paxos_peer_sent_bytes_total", group::labels(&[]));
     // Use the first resolved address until a TCP connection shows which one works.
     let mut first: Option<SocketAddr> = None;
@@ -125,9 +125,9 @@ pub async fn listen<M: Hosted>(socket: Arc<UdpSocket>, book: Arc<AddressBook>, p
 }
 
 /// Why a datagram was dropped: a label for metrics, and a sentence for the log.
-type Fault = (&'static str, String);
+type DropReason = (&'static str, String);
 
-fn fault(reason: &'static str, why: &str) -> impl FnOnce() -> Fault {
+fn fault(reason: &'static str, why: &str) -> impl FnOnce() -> DropReason {
     move || (reason, why.to_owned())
 }
 
@@ -138,7 +138,7 @@ fn deliver_datagram<M: Hosted>(
     pins: &Pins,
     node: &NodeHandle<M>,
     received: &metrics::Counter,
-) -> Result<(), Fault> {
+) -> Result<(), DropReason> {
     let (header, body) = datagram.split_first_chunk::<HEADER>().ok_or_else(fault("frame", "it is too short"))?;
     let altered = fault("frame", "the checksum of its length does not match");
     let (length, checksum) = codec::header(Seal::NONE, *header).ok_or_else(altered)?;

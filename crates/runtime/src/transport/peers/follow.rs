@@ -100,7 +100,7 @@ fn init_dialing(book: &AddressBook, named: Addresses, pins: &Pins, stored: &Comm
 }
 
 /// Ends the initial wait to be dialed, or warns if this node must keep waiting.
-fn stop_awaiting_call(pins: &Pins) {
+fn end_wait_for_dial(pins: &Pins) {
     let known = &pins.roster.known;
     known.send_if_modified(|known| known.calling.listened());
     if known.borrow().calling.awaits_call() {
@@ -130,9 +130,9 @@ pub(crate) async fn follow_store(pins: Arc<Pins>) {
                     pins.apply(|identity, view| identity.end_listening_period(view));
                 }
                 if listened == LISTEN_TIME {
-                    let _ended = pins.first_calls.write().await;
+                    let _ended = pins.initial_handshakes.write().await;
                     pins.apply(|identity, _| identity.listened());
-                    stop_awaiting_call(&pins);
+                    end_wait_for_dial(&pins);
                 }
             }
         }

@@ -66,7 +66,7 @@ struct PeerQueue {
     sender: mpsc::Sender<Encoded>,
     queued: Arc<QueuedBytes>,
     writer: Arc<DirectWriter>,
-    connected_address: ReachedAddress,
+    connected_address: ConnectedAddress,
     urgent: UrgentQueue,
 }
 
@@ -75,10 +75,10 @@ type UrgentQueue = Arc<Mutex<Option<mpsc::Sender<Encoded>>>>;
 
 /// The address at which the peer is connected over TCP. UDP datagrams go to the same address,
 /// because UDP itself does not reveal which of the peer's addresses works.
-type ReachedAddress = Arc<AtomicCell<Option<SocketAddr>>>;
+type ConnectedAddress = Arc<AtomicCell<Option<SocketAddr>>>;
 
 /// Starts the task that connects to the peer with this number and address, and sends its queue.
-type Begin = dyn Fn(u64, String, PeerQueueEnd) + Send + Sync;
+type StartTask = dyn Fn(u64, String, PeerQueueEnd) + Send + Sync;
 
 /// The queues to all peers, for one transport. Clones share the queues.
 #[derive(Clone)]
@@ -88,7 +88,7 @@ pub struct PeerQueues {
     node: u64,
     /// The address and the queue of each peer.
     queues: Arc<RwLock<BTreeMap<Id, (String, PeerQueue)>>>,
-    start_task: Arc<Begin>,
+    start_task: Arc<StartTask>,
     pub(crate) links: Arc<Links>,
 }
 
@@ -172,7 +172,7 @@ pub(crate) struct PeerQueueEnd {
     pub(crate) receiver: mpsc::Receiver<Encoded>,
     writer: Arc<DirectWriter>,
     queued: Arc<QueuedBytes>,
-    pub(crate) connected_address: ReachedAddress,
+    pub(crate) connected_address: ConnectedAddress,
     urgent: UrgentQueue,
     pub(crate) links: Arc<Links>,
 }
@@ -190,7 +190,7 @@ impl PeerQueue {
         let gauge = crate::telemetry::metrics::peer_queue_bytes(node, peer);
         let queued = Arc::new(QueuedBytes { bytes: 0.into(), gauge });
         let writer = Arc::new(DirectWriter::default());
-        let connected_address = ReachedAddress::default();
+        let connected_address = ConnectedAddress::default();
         let urgent = UrgentQueue::default();
         let end = PeerQueueEnd { receiver, writer, queued, connected_address, urgent, links };
         let queued = end.queued.clone();

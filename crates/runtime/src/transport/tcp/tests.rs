@@ -1,5 +1,5 @@
 use super::*;
-use crate::identity::roster::{Own, Told};
+use crate::identity::roster::{Advertisement, OwnNode};
 use crate::storage::identity::StoreId;
 use crate::transport::Roster;
 use crate::wire::codec::PROTOCOL;
@@ -24,8 +24,12 @@ async fn a_peer_is_dialed_first_at_the_address_that_worked_last() {
     let [in_file, advertised] = [&old, &new].map(|listener| listener.local_addr().unwrap());
     let book = Arc::new(AddressBook { me: hello(0, 0), addresses: BTreeMap::from([(1, in_file.to_string())]) });
     let mut pins = Pins::open(None, 2, false).unwrap();
-    pins.roster = Roster::new(Own { joins: true, ..Own::default() });
-    pins.roster.record_advertised(1, &Told { address: advertised.to_string(), ..Told::default() }, &book);
+    pins.roster = Roster::new(OwnNode { joins: true, ..OwnNode::default() });
+    pins.roster.record_advertised(
+        1,
+        &Advertisement { address: advertised.to_string(), ..Advertisement::default() },
+        &book,
+    );
     drop(old);
     let _queues = connect(&book, &Arc::new(pins));
     accept_and_close(&new).await;

@@ -1,6 +1,6 @@
 //! Dials a peer: finds an address at which it answers, and performs the handshake.
 
-use crate::addresses::{Name, connect};
+use crate::addresses::{HostName, connect};
 use crate::identity::address_book::AddressBook;
 use crate::identity::explanation;
 use crate::identity::handshake::Handshake;
@@ -31,7 +31,7 @@ use tokio::time::{sleep, timeout};
 /// The connect timeout for each of several addresses. It allows for one lost SYN.
 const CONNECT_TIME: Duration = Duration::from_millis(1500);
 /// The handshake timeout of a restored node that has not voted yet.
-const FIRST_CALL_TIME: Duration = Duration::from_secs(5);
+const INITIAL_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A connection is closed if sent data stays unacknowledged, or the peer's receive window stays
 /// full, for this time plus [`STALL_ROUND_TRIPS`] round trips. TCP by itself would retry for a
 /// quarter of an hour, with ever longer pauses, and so notice the end of an outage much too late.
@@ -61,7 +61,7 @@ pub(crate) fn limit_stalls(
 
 /// The peer that this node dials, and the purpose of the connection.
 #[derive(Clone, Copy)]
-pub(crate) struct Call<'a> {
+pub(crate) struct DialTarget<'a> {
     pub(crate) node: u64,
     /// The peer's address, as `host:port`.
     pub(crate) address: &'a str,
@@ -70,7 +70,7 @@ pub(crate) struct Call<'a> {
 }
 
 /// A new connection to a peer.
-pub(crate) struct Reached {
+pub(crate) struct PeerConnection {
     pub(crate) stream: Secured<TcpStream>,
     pub(crate) peer: Handshake,
     pub(crate) at: SocketAddr,
@@ -81,25 +81,25 @@ pub(crate) struct Reached {
 /// Why one address of a peer does not work.
 #[derive(Debug, PartialEq, thiserror::Error)]
 #[error("{0}")]
-enum CallError {
+enum DialError {
     Revoked(String),
     Other(String),
 }
 
-impl From<String> for CallError {
-    fn from(why: String) -> CallError {
-        CallError::Other(why)
+impl From<String> for DialError {
+    fn from(why: String) -> DialError {
+        DialError::Other(why)
     }
 }
 
-impl From<io::Error> for CallError {
-    fn from(error: io::Error) -> CallError {
-        if is_revocation(&error) { CallError::Revoked(of_io(&error)) } else { of_io(&error).into() }
+impl From<io::Error> for DialError {
+    fn from(error: io::Error) -> DialError {
+        if is_revocation(&error) { DialError::Revoked(of_io(&error)) } else { of_io(&error).into() }
     }
 }
 
 /// Why no address of a peer works.
-pub(crate) struct NotReached {
+pub(crate) struct DialFailure {
     pub(crate) why: String,
     /// Whether an address timed out, so that a longer timeout may help.
     pub(crate) timed_out: bool,
@@ -107,15 +107,15 @@ pub(crate) struct NotReached {
 
 /// Tries a peer's addresses in turn, starting with `last_address`, the one that worked last. Each
 /// has its own timeout, so a silent address cannot block the rest.
-pub(crate) async fn reach(
-    call: Call<'_>,
-    name: &mut Name,
+pub(crate) async fn dial(
+    call: DialTarget<'_>,
+    name: &mut HostName,
     last_address: Option<SocketAddr>,
     time_limit: Duration,
     book: &AddressBook,
     pins: &Pins,
-) -> Result<Reached, NotReached> {
-    let found = name.addresses(time_limit).await.map_err(|why| NotReached { why, timed_out: false })?;
+) -> Result<PeerConnection, DialFailure> {
+    let found = name.addresses(time_limit).await.map_err(|why| DialFailure { why, timed_out: false })?;
     let mut addresses = found.to_vec();
     addresses.sort_by_key(|address| Some(*address) != last_address);
     let connect_timeout = if addresses.len() > 1 { time_limit.min(CONNECT_TIME) } else { time_limit };
@@ -124,15 +124,15 @@ pub(crate) async fn reach(
     let is_listening =
         pins.is_restored && !call.is_probe && pins.admission.borrow().participation == Participation::Listening;
     let (connect_timeout, time_limit) =
-        if is_listening { (CONNECT_TIME, FIRST_CALL_TIME) } else { (connect_timeout, time_limit) };
+        if is_listening { (CONNECT_TIME, INITIAL_HANDSHAKE_TIMEOUT) } else { (connect_timeout, time_limit) };
     let mut failed = Vec::new();
     let mut timed_out = false;
     for at in addresses {
         let attempt = async |encrypts| {
             let connected = timeout(connect_timeout, connect(at, pins.source)).await?;
-            let _awaited = is_listening.then(|| pins.first_calls.try_read());
+            let _awaited = is_listening.then(|| pins.initial_handshakes.try_read());
             Ok::<_, Elapsed>(match connected {
-                Ok(stream) => timeout(time_limit, introduce(stream, encrypts, call, book, pins)).await?,
+                Ok(stream) => timeout(time_limit, perform_handshake(stream, encrypts, call, book, pins)).await?,
                 Err(error) => Err(error.to_string().into()),
             })
         };
@@ -140,7 +140,7 @@ pub(crate) async fn reach(
         let mut result = attempt(mode != TlsMode::Off).await;
         // Never fall back to plain text after a revoked certificate: that would bypass the
         // revocation.
-        let is_revoked = matches!(&result, Ok(Err(CallError::Revoked(_))));
+        let is_revoked = matches!(&result, Ok(Err(DialError::Revoked(_))));
         if mode == TlsMode::Optional && !is_revoked && !matches!(result, Ok(Ok(_))) {
             let encrypted = std::mem::replace(&mut result, attempt(false).await);
             match (&mut result, encrypted) {
@@ -153,7 +153,7 @@ pub(crate) async fn reach(
             }
         }
         let why = match result {
-            Ok(Ok((stream, peer))) => return Ok(Reached { stream, peer, at, failed }),
+            Ok(Ok((stream, peer))) => return Ok(PeerConnection { stream, peer, at, failed }),
             Ok(Err(why)) => why.to_string(),
             Err(_) => {
                 timed_out = true;
@@ -162,17 +162,17 @@ pub(crate) async fn reach(
         };
         failed.push(format!("{at}: {why}"));
     }
-    Err(NotReached { why: failed.join("; "), timed_out })
+    Err(DialFailure { why: failed.join("; "), timed_out })
 }
 
 /// Sends this node's handshake, and checks the answer.
-async fn introduce(
+async fn perform_handshake(
     stream: TcpStream,
     encrypts: bool,
-    Call { node, address, is_probe }: Call<'_>,
+    DialTarget { node, address, is_probe }: DialTarget<'_>,
     book: &AddressBook,
     pins: &Pins,
-) -> Result<(Secured<TcpStream>, Handshake), CallError> {
+) -> Result<(Secured<TcpStream>, Handshake), DialError> {
     stream.set_nodelay(true).map_err(|error| error.to_string())?;
     let mut stream = match pins.tls.as_ref().filter(|_| encrypts) {
         Some(tls) => {
@@ -187,7 +187,7 @@ async fn introduce(
     };
     let contact = Contact::new(pins.roster.is_address_of(node, address, book), false);
     let mut own = book.handshake(node, contact, pins);
-    own.addendum.iter_mut().for_each(|addendum| addendum.is_probe = is_probe);
+    own.identity_part.iter_mut().for_each(|identity_part| identity_part.is_probe = is_probe);
     write(&mut stream, &own.write(Vec::new())).await?;
     let answer = read(&mut stream, Seal::NONE, HELLO_MAX).await?;
     let no_handshake = || "the answer is not a handshake".to_owned();
@@ -208,7 +208,7 @@ async fn introduce(
     }
     if let Some(peer) = peer.as_ref().filter(|peer| peer.hello.cluster == book.me.cluster && pins.is_restored) {
         let founders = [pins.roster.founders(), peer.founders];
-        let has_voted = peer.addendum.as_ref().is_some_and(|it| it.testimony.history != History::Blank);
+        let has_voted = peer.identity_part.as_ref().is_some_and(|it| it.testimony.history != History::Blank);
         pins.apply(|identity, view| identity.compare_initial_members((id(node), has_voted), founders, view));
     }
     let is_of_other_cluster = matches!(verdict, Err(Rejection::Cluster(_)))
@@ -219,14 +219,15 @@ async fn introduce(
         pins.refused.note_displaced(node);
     }
     // A handshake that follows a rejection of the names only serves as the evidence above.
-    let peer = peer.filter(|peer| verdict.is_ok() || peer.addendum.as_ref().is_some_and(|it| it.refusal.is_some()));
+    let peer =
+        peer.filter(|peer| verdict.is_ok() || peer.identity_part.as_ref().is_some_and(|it| it.refusal.is_some()));
     if let Some(from) = peer.as_ref().map(|peer| peer.hello.from).filter(|from| *from != node) {
         return Err(format!("node {from} answers at this address").into());
     }
-    let refusal = peer.as_ref().and_then(|peer| peer.addendum.as_ref()?.refusal);
+    let refusal = peer.as_ref().and_then(|peer| peer.identity_part.as_ref()?.refusal);
     let checked = match &peer {
         Some(peer) if is_probe => book.would_admit(&peer.greeting(), pins),
-        Some(peer) => book.check_all(peer, Some(refusal.map_or(Ok(()), Err)), contact, pins),
+        Some(peer) => book.check_handshake(peer, Some(refusal.map_or(Ok(()), Err)), contact, pins),
         None => Ok(()),
     };
     if let Some(peer) = peer.as_ref().filter(|peer| peer.successor.is_some() && !is_probe) {
@@ -315,18 +316,19 @@ mod tests {
             }
         });
         let time_limit = Duration::from_millis(300);
-        let call = Call { node: 1, address: "test", is_probe: false };
+        let call = DialTarget { node: 1, address: "test", is_probe: false };
         let mut last_address = None;
         for failed in [2, 0] {
-            let mut name = Name::with(addresses.to_vec());
-            let reached = reach(call, &mut name, last_address, time_limit, &book, &pins).await;
+            let mut name = HostName::with(addresses.to_vec());
+            let reached = dial(call, &mut name, last_address, time_limit, &book, &pins).await;
             let reached = reached.unwrap_or_else(|not| panic!("{}", not.why));
             assert_eq!((reached.at, reached.failed.len()), (addresses[2], failed), "{:?}", reached.failed);
             last_address = Some(reached.at);
         }
         answering.await.unwrap();
-        let none = reach(call, &mut Name::with(addresses[..2].to_vec()), last_address, time_limit, &book, &pins).await;
-        let Err(NotReached { why, timed_out: true }) = none else { panic!("nobody answers there") };
+        let none =
+            dial(call, &mut HostName::with(addresses[..2].to_vec()), last_address, time_limit, &book, &pins).await;
+        let Err(DialFailure { why, timed_out: true }) = none else { panic!("nobody answers there") };
         assert!(why.contains(&format!("{}: ", addresses[0])) && why.contains("no answer in time"), "{why}");
     }
 }
