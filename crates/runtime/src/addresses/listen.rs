@@ -21,9 +21,9 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// How long the node waits for its configured address to appear on this host while the network
 /// starts. The wait is bounded so that a wrong address is reported.
-const MISSING_TIME: Duration = Duration::from_secs(30);
+const MISSING_ADDRESS_TIMEOUT: Duration = Duration::from_secs(30);
 /// The same reason for waiting is logged again after this time.
-const LOG_AGAIN: Duration = Duration::from_secs(30);
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// How many connections may wait to be accepted.
 const BACKLOG: i32 = 1024;
 /// How many times the system is asked for a port that is free at all addresses.
@@ -89,10 +89,12 @@ impl NodeSockets {
                 let why = match try_bind(config, index).await {
                     Ok(sockets) => return Ok(sockets),
                     Err(ListenError::Fatal(why)) => return Err(why),
-                    Err(ListenError::AddressMissing(why)) if begun.elapsed() > MISSING_TIME => return Err(why),
+                    Err(ListenError::AddressMissing(why)) if begun.elapsed() > MISSING_ADDRESS_TIMEOUT => {
+                        return Err(why);
+                    }
                     Err(ListenError::AddressMissing(why) | ListenError::Unresolved(why)) => why,
                 };
-                if logged.as_ref().is_none_or(|(last, at)| *last != why || at.elapsed() > LOG_AGAIN) {
+                if logged.as_ref().is_none_or(|(last, at)| *last != why || at.elapsed() > LOG_INTERVAL) {
                     tracing::warn!(%why, "cannot listen yet; trying again");
                     logged = Some((why, Instant::now()));
                 }

@@ -31,13 +31,13 @@ const STUCK_PAUSE: Duration = Duration::from_secs(1);
 /// The time between two compactions while writes wait for the space that the history occupies.
 const SHORT_PAUSE: Duration = Duration::from_millis(200);
 /// How long one attempt of a full follower to free space by compacting lasts.
-const TRY_TIME: Duration = Duration::from_secs(5);
+const ATTEMPT_DURATION: Duration = Duration::from_secs(5);
 /// A full follower begins another attempt after this time, or earlier if keys were deleted.
 const RETRY_PAUSE: Duration = Duration::from_secs(300);
 /// How long a nearly full store is given to free space from its log or from the last compaction.
 const FREEING_TIME: Duration = Duration::from_secs(1);
 /// The minimum time for which the revision that a client compacted to stays readable.
-const DELETED_TIME: Duration = Duration::from_secs(5);
+const DELETED_VALUES_DELAY: Duration = Duration::from_secs(5);
 /// That revision is then compacted too, but only if it deleted at least this many bytes, and at
 /// least a quarter of the size of the current keys.
 const DELETED_BYTES_MIN: u64 = 16 << 20;
@@ -64,7 +64,7 @@ impl Tries {
             return true;
         }
         let attempt = self.0.get_or_insert(CompactionAttempt { present_bytes, began_at: now });
-        now < attempt.began_at + TRY_TIME
+        now < attempt.began_at + ATTEMPT_DURATION
     }
 }
 
@@ -184,7 +184,7 @@ impl Policy {
         let revision = self.is_leader.then(|| state.machine.compacted_by_client())?;
         if self.client_compaction != revision {
             self.client_compaction = revision;
-            self.check_deleted_at = Some(now + DELETED_TIME);
+            self.check_deleted_at = Some(now + DELETED_VALUES_DELAY);
         }
         self.check_deleted_at.filter(|due| now >= *due && revision == state.machine.compacted())?;
         let threshold = DELETED_BYTES_MIN.max(state.machine.present_bytes() / 4);

@@ -44,7 +44,7 @@ const SAVED_AFTER: Slot = 2;
 /// [`fill_until_snapshot`] to free space. A node keeps its log while a peer is receiving a snapshot
 /// from it, so an earlier retry might free nothing. The node releases that log once the transfer
 /// has stalled for this long.
-const FILL_AGAIN: Duration = Duration::from_secs(20);
+const FILL_RETRY_INTERVAL: Duration = Duration::from_secs(20);
 /// The minimum timeout of one command, in milliseconds.
 const TIMEOUT_MS: u32 = 5000;
 
@@ -111,12 +111,12 @@ pub async fn run<M: Hosted>(node: NodeHandle<M>, limits: Limits) {
             collect_tombstones(&node, limits.tombstones_max).await;
         }
         // If the store is nearly full, force a snapshot to free log space. If nothing was applied
-        // since the last forced snapshot, wait `FILL_AGAIN` before repeating it. Until then the
+        // since the last forced snapshot, wait `FILL_RETRY_INTERVAL` before repeating it. Until then the
         // node may be keeping its log for a peer, so another snapshot might free nothing.
         let can_compact_log = node.vitals().space().1.is_some();
         if full
             && !can_compact_log
-            && last_fill.is_none_or(|(at, slot)| slot != applied || now.duration_since(at) >= FILL_AGAIN)
+            && last_fill.is_none_or(|(at, slot)| slot != applied || now.duration_since(at) >= FILL_RETRY_INTERVAL)
         {
             last_fill = fill_until_snapshot(&node, limits.snapshot_every).await.map(|slot| (now, slot));
         }

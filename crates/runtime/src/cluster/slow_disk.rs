@@ -12,12 +12,12 @@ use stateright::actor::Id;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of consecutive checks after which a disk counts as slow, counts as fast again, or
 /// causes a handover. Checks without a new sync do not count.
-const LOOKS_UNTIL_SLOW: u32 = 3;
-const LOOKS_UNTIL_FAST: u32 = 10;
-const LOOKS_UNTIL_HAND_OVER: u32 = 10;
+const CHECKS_UNTIL_SLOW: u32 = 3;
+const CHECKS_UNTIL_FAST: u32 = 10;
+const CHECKS_UNTIL_HAND_OVER: u32 = 10;
 /// A peer is much faster if its round trip takes at most this fraction of the leader's sync time.
 const FASTER: f64 = 0.25;
 /// The minimum time between two handovers of one node. It doubles each time, because the cause may
@@ -47,7 +47,7 @@ impl Verdict {
     fn check(&mut self, sync_ms: f64) -> bool {
         let is_contrary = (sync_ms >= in_ms(SLOW_SYNC)) != self.is_slow;
         self.contrary_checks = if is_contrary { self.contrary_checks + 1 } else { 0 };
-        let changes = self.contrary_checks == if self.is_slow { LOOKS_UNTIL_FAST } else { LOOKS_UNTIL_SLOW };
+        let changes = self.contrary_checks == if self.is_slow { CHECKS_UNTIL_FAST } else { CHECKS_UNTIL_SLOW };
         if changes {
             *self = Verdict { is_slow: !self.is_slow, contrary_checks: 0 };
         }
@@ -67,7 +67,7 @@ impl Damper {
     /// Records whether a successor exists at this check, and returns whether to hand over now.
     fn check(&mut self, has_successor: bool, now: Instant) -> bool {
         self.checks = if has_successor { self.checks + 1 } else { 0 };
-        if self.checks < LOOKS_UNTIL_HAND_OVER || self.last.is_some_and(|(at, pause)| now < at + pause) {
+        if self.checks < CHECKS_UNTIL_HAND_OVER || self.last.is_some_and(|(at, pause)| now < at + pause) {
             return false;
         }
         let recent = self.last.filter(|(at, _)| now < *at + 2 * PAUSE_MAX);
@@ -84,7 +84,7 @@ pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, this_node: u64) {
     let mut damper = Damper::default();
     let mut previous_sync = None;
     loop {
-        sleep(LOOK_EVERY).await;
+        sleep(CHECK_INTERVAL).await;
         let reading = vitals.read();
         let last_sync = vitals.last_sync();
         let is_new = std::mem::replace(&mut previous_sync, last_sync) != last_sync;
@@ -130,7 +130,7 @@ mod tests {
         let hand_overs = |is_slow: fn(u32) -> bool| {
             let mut damper = Damper::default();
             let start = Instant::now();
-            (1..8000).filter(|check| damper.check(is_slow(*check), start + *check * LOOK_EVERY)).collect::<Vec<_>>()
+            (1..8000).filter(|check| damper.check(is_slow(*check), start + *check * CHECK_INTERVAL)).collect::<Vec<_>>()
         };
         assert_eq!(hand_overs(|_| true), [10, 70, 190, 430, 910, 1870, 3790, 7390]);
         assert!(hand_overs(|check| check % 10 != 0).is_empty());

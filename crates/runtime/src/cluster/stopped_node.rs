@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The minimum timeout of a `/readyz` request.
-const READY_TIME: Duration = Duration::from_secs(1);
+const READY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The error code of a node that is up to date, but whose store a peer refuses.
 const STORE_REFUSED: &str = "store_refused";
@@ -31,7 +31,7 @@ const STORE_REFUSED: &str = "store_refused";
 /// but that some peer still refuses its new store.
 fn is_up_to_date(address: &str, asker: &Asker) -> Result<(), String> {
     let allowance = ask(address, "/status", asker).map(|status| allowance_in(&status)).unwrap_or_default();
-    let path = format!("/readyz?timeout_ms={}", (READY_TIME + allowance).as_millis());
+    let path = format!("/readyz?timeout_ms={}", (READY_TIMEOUT + allowance).as_millis());
     match get(address, &path, &Asker { allowance, ..asker.clone() })? {
         (200, _) => Ok(()),
         (_, body) if body["code"] == STORE_REFUSED => Ok(()),

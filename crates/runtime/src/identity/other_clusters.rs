@@ -1,7 +1,7 @@
 //! Tracks recent handshakes with nodes of other clusters that have the same name. Two such clusters
 //! merely refuse each other, so each must show the operator enough to see which one has the data.
 
-use super::refused_stores::REPEATED_WITHIN;
+use super::refused_stores::REFUSAL_TTL;
 use crate::advice::Setup;
 use crate::machine::{DataSummary, Hosted};
 use crate::node::NodeHandle;
@@ -59,7 +59,7 @@ pub struct OtherClusters {
 impl OtherClusters {
     fn recent(&self) -> MutexGuard<'_, Heard> {
         let mut sightings = self.sightings.lock();
-        sightings.others.retain(|(at, _)| at.elapsed() < REPEATED_WITHIN);
+        sightings.others.retain(|(at, _)| at.elapsed() < REFUSAL_TTL);
         sightings
     }
 
@@ -71,17 +71,14 @@ impl OtherClusters {
             let Ok(state) = node.applied().await else { return };
             let data_summary = spawn_blocking(move || state.machine.extent()).await.ok().flatten();
             self.recent().data_summary = data_summary.map(|data_summary| (Instant::now(), data_summary));
-            sleep(REPEATED_WITHIN / 2).await;
+            sleep(REFUSAL_TTL / 2).await;
         }
     }
 
     /// Returns the summary of this node's data, if it is recent. An outdated one could make the
     /// real cluster look empty.
     pub fn own_data_summary(&self) -> Option<DataSummary> {
-        self.recent()
-            .data_summary
-            .filter(|(at, _)| at.elapsed() < REPEATED_WITHIN)
-            .map(|(_, data_summary)| data_summary)
+        self.recent().data_summary.filter(|(at, _)| at.elapsed() < REFUSAL_TTL).map(|(_, data_summary)| data_summary)
     }
 
     /// Requests a summary of this node's data for the next handshakes.

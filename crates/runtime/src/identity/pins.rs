@@ -37,7 +37,7 @@ pub const FILE: &str = "peers.json";
 /// The file in a node's data directory that holds the whole record. Earlier releases ignore it.
 pub const RECORD_FILE: &str = "identity.json";
 /// How long a handshake waits for the record to be saved. The dialer's timeout is longer.
-const SAVE_TIME: Duration = Duration::from_millis(250);
+const SAVE_TIMEOUT: Duration = Duration::from_millis(250);
 
 pub(crate) fn id(node: u64) -> Id {
     Id::from(node as usize)
@@ -426,7 +426,7 @@ impl Pins {
         let mut tried = self.save_tried.subscribe();
         if self.has_replica() && self.is_unsaved() {
             self.save_requested.notify_one();
-            let _ = timeout(SAVE_TIME, tried.changed()).await;
+            let _ = timeout(SAVE_TIMEOUT, tried.changed()).await;
         }
     }
 

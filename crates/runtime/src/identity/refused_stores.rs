@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 /// A refusal is forgotten if it was not repeated for this long. On a slow network, a refused node's
 /// attempts to connect are up to six seconds apart.
-pub(super) const REPEATED_WITHIN: Duration = Duration::from_secs(10);
+pub(super) const REFUSAL_TTL: Duration = Duration::from_secs(10);
 
 const MOVE_ASIDE: &str = "move its data directory aside (`kv backup --data DIR -` prints the keys in it)";
 
@@ -58,7 +58,7 @@ impl<T: Copy> Notes<T> {
     /// Returns the observations that have not expired at `now`.
     fn at(&self, now: Instant) -> Vec<(u64, T)> {
         let notes = self.lock();
-        let recent = notes.iter().filter(|(_, (_, noted))| now.saturating_duration_since(*noted) < REPEATED_WITHIN);
+        let recent = notes.iter().filter(|(_, (_, noted))| now.saturating_duration_since(*noted) < REFUSAL_TTL);
         recent.map(|(node, (note, _))| (*node, *note)).collect()
     }
 }
@@ -207,7 +207,7 @@ mod tests {
         refused.record_answer(1, true);
         assert!(matches!(&*refused.of_peers(0), [(2, why)] if why.contains("`node replace CONFIG 0 2`")));
         assert_eq!(refused.by_peers(), [1]);
-        let later = Instant::now() + REPEATED_WITHIN;
+        let later = Instant::now() + REFUSAL_TTL;
         assert!(refused.of_peers.at(later).is_empty() && refused.by_peers.at(later).is_empty());
         refused.admit(2);
         refused.record_answer(1, false);

@@ -268,12 +268,12 @@ fn error<T>(why: impl Into<String>) -> Result<T, ConfigError> {
 
 /// How long a node keeps a snapshot for a receiver that makes no progress. The receiver may be busy
 /// with a large commit, or starting.
-const TRANSFER_PATIENCE_MS: u64 = 20_000;
+const TRANSFER_TIMEOUT_MS: u64 = 20_000;
 /// How long a node that is receiving a snapshot waits for the next chunk before it accepts a
 /// snapshot from another node instead. Too short a wait would abandon a sender that is only busy
 /// with a large commit. Too long a wait can stall a cluster that needs the receiver's vote, because
 /// the receiver is too far behind to vote until it has a snapshot.
-const SOURCE_PATIENCE_MS: u64 = 1500;
+const SOURCE_TIMEOUT_MS: u64 = 1500;
 
 impl Options {
     /// Reads and checks the configuration in `file`.
@@ -440,8 +440,8 @@ impl Options {
             tail_bytes: defaults.tail_bytes.min(self.store_max_mib << 20 >> 3),
             kept_bytes: defaults.kept_bytes.min(self.store_max_mib << 20 >> 2),
             requests_max: self.requests_max,
-            patience: resends(TRANSFER_PATIENCE_MS),
-            source_patience: resends(SOURCE_PATIENCE_MS),
+            patience: resends(TRANSFER_TIMEOUT_MS),
+            source_patience: resends(SOURCE_TIMEOUT_MS),
             ..defaults
         }
     }

@@ -25,15 +25,15 @@ use tokio::time::{Instant, sleep, timeout};
 /// this number.
 const JOIN_REQUEST_TAG: u16 = u16::MAX;
 /// The initial timeout for one member's answer. It doubles while no member answers in time.
-const ANSWER_TIME: Duration = Duration::from_secs(3);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause between two rounds of requests.
 const PAUSE: Duration = Duration::from_millis(250);
 /// How long a node keeps asking if its number is taken, since the members that answer may lag.
-const TAKEN_TIME: Duration = Duration::from_secs(3);
+const NUMBER_TAKEN_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a node tries to join before it gives up.
-const ASKING_TIME: Duration = Duration::from_secs(60);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The minimum time for which a node that restores alone looks for the other initial members.
-const FOUNDERS_TIME: Duration = Duration::from_secs(2);
+const INITIAL_MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many requests a node answers concurrently before it has started.
 const CONCURRENT_REQUESTS_MAX: usize = 16;
 
@@ -149,7 +149,7 @@ pub async fn find_join_info(
     let tls = peer_tls(config, first)?;
     let begin = Instant::now();
     let mut logged = String::new();
-    let mut answer_timeout = ANSWER_TIME;
+    let mut answer_timeout = ANSWER_TIMEOUT;
     loop {
         let asked_at = Instant::now();
         let asked = questions.iter().map(async |(member, own)| {
@@ -174,7 +174,7 @@ pub async fn find_join_info(
             answers.extend(answer);
         }
         if answers.is_empty() && asked_at.elapsed() >= answer_timeout {
-            answer_timeout = (2 * answer_timeout).min(ASKING_TIME / 4);
+            answer_timeout = (2 * answer_timeout).min(JOIN_TIMEOUT / 4);
         }
         let taken = match JoinAnswer::combine(&Vec::from_iter(answers.iter().map(|answer| answer.vacancy.clone()))) {
             JoinAnswer::Open(node, cluster_id) => {
@@ -191,14 +191,14 @@ pub async fn find_join_info(
         };
         let reasons = reasons.join("; ");
         match taken {
-            Some(node) if begin.elapsed() >= TAKEN_TIME => {
+            Some(node) if begin.elapsed() >= NUMBER_TAKEN_TIMEOUT => {
                 return Err(format!(
                     "the member at {first}, node {node}, has already been bootstrapped on another data directory. If \
                      its disk is not mounted, mount it. If the disk is lost, run `etcdctl member remove` and `etcdctl \
                      member add`, and start again"
                 ));
             }
-            _ if begin.elapsed() >= ASKING_TIME => return Err(format!("cannot join the cluster: {reasons}")),
+            _ if begin.elapsed() >= JOIN_TIMEOUT => return Err(format!("cannot join the cluster: {reasons}")),
             None if reasons != logged => tracing::warn!(why = reasons, "cannot join the cluster yet; asking again"),
             _ => {}
         }
@@ -232,11 +232,12 @@ pub async fn find_initial_member(
     };
     // On a slow link, a member may accept the connection in time but answer much later.
     let ask_once = async |other: &String| {
-        let stream = timeout(FOUNDERS_TIME, connect_by_name(other, config.serving.peer_source)).await.ok()?.ok()?;
-        let answer = timeout(2 * ANSWER_TIME, ask_on(stream, other, JoinRequest::about(own), tls.as_ref())).await;
+        let stream =
+            timeout(INITIAL_MEMBERS_TIMEOUT, connect_by_name(other, config.serving.peer_source)).await.ok()?.ok()?;
+        let answer = timeout(2 * ANSWER_TIMEOUT, ask_on(stream, other, JoinRequest::about(own), tls.as_ref())).await;
         (answer.ok()?.ok()?.cluster == config.cluster).then(|| other.clone())
     };
-    let asked_once = async { tokio::join!(join_all(others.iter().map(ask_once)), sleep(FOUNDERS_TIME)).0 };
+    let asked_once = async { tokio::join!(join_all(others.iter().map(ask_once)), sleep(INITIAL_MEMBERS_TIMEOUT)).0 };
     tokio::select! {
             (found, ..) = select_all(others.iter().map(|other| Box::pin(until_found(other)))) => Ok(Some(found)),
     why = answer_before_start(own, listeners, config, tls.as_ref()) => Err(why),
@@ -260,7 +261,9 @@ async fn answer_before_start(own: &str, listeners: &Listeners, config: &Options,
     let callers = stream::unfold((), async |()| Some((listeners.accept().await.ok()?.0, ())));
     // The timeout keeps a silent connection from occupying one of the places for ever.
     callers
-        .for_each_concurrent(CONCURRENT_REQUESTS_MAX, async |stream| _ = timeout(ASKING_TIME / 4, answer(stream)).await)
+        .for_each_concurrent(CONCURRENT_REQUESTS_MAX, async |stream| {
+            _ = timeout(JOIN_TIMEOUT / 4, answer(stream)).await
+        })
         .await;
     format!("cannot accept connections at {own}")
 }
@@ -292,7 +295,7 @@ pub async fn is_new_to_all(
         let mut logged = String::new();
         loop {
             let answer: Result<bool, String> =
-                timeout(ASKING_TIME / 4, is_new_to(member)).await.unwrap_or_else(|_| Err("no answer in time".into()));
+                timeout(JOIN_TIMEOUT / 4, is_new_to(member)).await.unwrap_or_else(|_| Err("no answer in time".into()));
             match answer {
                 Ok(is_new) => return is_new,
                 Err(why) if why != logged => {

@@ -15,12 +15,12 @@ use std::time::Duration;
 
 /// How long a peer may take to accept a connection, and again to answer. It allows for one lost
 /// SYN.
-const PROBE_TIME: Duration = Duration::from_millis(1500);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 
 async fn probe(node: u64, address: String, book: &AddressBook, pins: &Pins) -> Result<Handshake, String> {
     let call = DialTarget { node, address: &address, is_probe: true };
     // A probe may run during another handshake, and must end before that handshake times out.
-    let time = pins.timeouts.get().extend(PROBE_TIME).min(2 * PROBE_TIME);
+    let time = pins.timeouts.get().extend(PROBE_TIMEOUT).min(2 * PROBE_TIMEOUT);
     let reached = dial(call, &mut HostName::new(address.clone()), None, time, book, pins).await;
     reached.map(|reached| reached.peer).map_err(|not| not.why)
 }

@@ -50,7 +50,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The initial timeout for connecting and for the reply to the handshake. It is short, so that a
 /// lost reply leads to a quick retry. It doubles after each attempt that times out, up to
 /// [`HANDSHAKE_TIMEOUT`], so that a slow peer is still reached. Any other outcome resets it.
-const ANSWER_TIME: Duration = Duration::from_millis(500);
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 /// This many round trips, as measured on the last connection, are added to that timeout.
 const HANDSHAKE_ROUND_TRIPS: u32 = 3;
 /// The first pause between two attempts to connect. It doubles up to [`BACKOFF_MAX`].
@@ -80,7 +80,7 @@ pub(crate) fn queues(book: &Arc<AddressBook>, pins: &Arc<Pins>, memory: Gauge) -
 async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: Arc<AddressBook>, pins: Arc<Pins>) {
     let mut name = HostName::new(address.clone());
     let mut pause = BACKOFF_MIN;
-    let mut answer_timeout = ANSWER_TIME;
+    let mut answer_timeout = ANSWER_TIMEOUT;
     let mut reasons = DisconnectReasons::default();
     let arrived = pins.arrivals.signal_for(node);
     pins.roster.until_started().await;
@@ -96,7 +96,7 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
         let dialed_at = Instant::now();
         let (why, moved_to) = match dial(call, &mut name, reached_at, time, &book, &pins).await {
             Ok(PeerConnection { stream, peer, at, failed }) => {
-                answer_timeout = ANSWER_TIME;
+                answer_timeout = ANSWER_TIMEOUT;
                 reasons.connected();
                 reached_at = Some(at);
                 queue.connected_address.store(reached_at);
@@ -149,7 +149,7 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
                 // A distant peer that has paused because of this node must also receive the next
                 // handshake, so allow twice the time that this attempt took.
                 answer_timeout = (2 * if timed_out { answer_timeout } else { dialed_at.elapsed() })
-                    .clamp(ANSWER_TIME, HANDSHAKE_TIMEOUT);
+                    .clamp(ANSWER_TIMEOUT, HANDSHAKE_TIMEOUT);
                 (why, pins.roster.address_after(node, &address, &book))
             }
         };

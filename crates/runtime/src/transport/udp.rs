@@ -27,9 +27,9 @@ const SENT_MAX: usize = 1200;
 /// The largest datagram that is received, in bytes. The first release sends datagrams of this size.
 const RECEIVED_MAX: usize = 65_507;
 /// The time between two look-ups of a peer's name, until the peer is reached over TCP.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a look-up may hold up the messages for the peer.
-const LOOK_UP_TIME: Duration = Duration::from_secs(1);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after a receive error.
 const PAUSE: Duration = Duration::from_millis(20);
 /// The largest `Hello` in a datagram, in bytes. The cluster's name takes up to 64 bytes, and the
@@ -88,8 +88,8 @@ async fn send_to(address: String, mut queue: PeerQueueEnd, hello: Hello, sockets
     while let Some(message) = queue.receiver.recv().await {
         queue.mark_dequeued(&message);
         let connected_address = queue.connected_address.load();
-        if connected_address.is_none() && looked_up.is_none_or(|at| at.elapsed() > LOOK_AGAIN) {
-            first = name.addresses(LOOK_UP_TIME).await.ok().and_then(|found| found.first().copied());
+        if connected_address.is_none() && looked_up.is_none_or(|at| at.elapsed() > LOOKUP_INTERVAL) {
+            first = name.addresses(LOOKUP_TIMEOUT).await.ok().and_then(|found| found.first().copied());
             looked_up = Some(Instant::now());
         }
         let mut framed = Vec::with_capacity(HEADER + hello.len() + message.len());

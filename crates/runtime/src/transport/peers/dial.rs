@@ -29,7 +29,7 @@ use tokio::time::error::Elapsed;
 use tokio::time::{sleep, timeout};
 
 /// The connect timeout for each of several addresses. It allows for one lost SYN.
-const CONNECT_TIME: Duration = Duration::from_millis(1500);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The handshake timeout of a restored node that has not voted yet.
 const INITIAL_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A connection is closed if sent data stays unacknowledged, or the peer's receive window stays
@@ -118,13 +118,13 @@ pub(crate) async fn dial(
     let found = name.addresses(time_limit).await.map_err(|why| DialFailure { why, timed_out: false })?;
     let mut addresses = found.to_vec();
     addresses.sort_by_key(|address| Some(*address) != last_address);
-    let connect_timeout = if addresses.len() > 1 { time_limit.min(CONNECT_TIME) } else { time_limit };
+    let connect_timeout = if addresses.len() > 1 { time_limit.min(CONNECT_TIMEOUT) } else { time_limit };
     // A distant initial member may have restored the snapshot alone. This node must learn that
     // before its listening period ends, so it uses longer timeouts.
     let is_listening =
         pins.is_restored && !call.is_probe && pins.admission.borrow().participation == Participation::Listening;
     let (connect_timeout, time_limit) =
-        if is_listening { (CONNECT_TIME, INITIAL_HANDSHAKE_TIMEOUT) } else { (connect_timeout, time_limit) };
+        if is_listening { (CONNECT_TIMEOUT, INITIAL_HANDSHAKE_TIMEOUT) } else { (connect_timeout, time_limit) };
     let mut failed = Vec::new();
     let mut timed_out = false;
     for at in addresses {
