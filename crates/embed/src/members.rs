@@ -4,7 +4,7 @@ use crate::{Error, Handle, Ticket};
 use paxos_model::replica::message::Request;
 use paxos_model::replica::registration::Promotion;
 use paxos_model::replica::settings::Settings;
-use paxos_runtime::cluster::desired::{Desired, Step, new_voters, of_replica};
+use paxos_runtime::cluster::desired::{Desired, Step, for_other_machine, new_voters};
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::Common;
 use paxos_runtime::options::{check_advertised, split};
@@ -131,7 +131,7 @@ impl<M: Hosted> Handle<M> {
                     *has_begun = true;
                     // The write is conditional on these settings, so repeating it has no effect.
                     let request =
-                        Request::Write { session: None, act: of_replica(act).expect("no step has a command") };
+                        Request::Write { session: None, act: for_other_machine(act).expect("no step has a command") };
                     self.ask(request, |_| true).await.map_err(|(Error::NotDone(why) | Error::Unknown(why))| why)?;
                     if !changes.has_changed().unwrap_or(true) {
                         return Err(

@@ -9,7 +9,7 @@ use crate::cluster::Member;
 use crate::cluster::level;
 use crate::cluster::maintenance;
 use crate::cluster::replacement;
-use crate::cluster::scrubbing::Scrubbing;
+use crate::cluster::scrubbing::ScrubThread;
 use crate::cluster::{Members, promote, register, removal, repair, slow_disk};
 pub use crate::compat::start::{cluster_of, limit_store, open_store};
 use crate::errors::Failure;
@@ -74,7 +74,8 @@ pub fn open_directory<M: Hosted>(
         refuse_network(data, allow_network_disk)?;
         let bytes_max = config.store_max_mib << 20;
         repair::finish::<M>(config, index, (number, joins))?;
-        let store = DiskStore::with_memory(data, &config.cluster_of::<M>(), number, bytes_max, config.of_storage());
+        let store =
+            DiskStore::with_memory(data, &config.cluster_of::<M>(), number, bytes_max, config.storage_options());
         let mut store = store?;
         let is_store_used = store.is_used()?;
         let is_first_start = !joins && level::prepare_store(&mut store, data, config.initial_level())?;
@@ -134,7 +135,7 @@ pub struct Running<M: Hosted> {
 
     /// The tasks that receive peer messages, and the maintenance tasks.
     background: Vec<Task<()>>,
-    scrubbing: Option<Scrubbing>,
+    scrubbing: Option<ScrubThread>,
     peer_thread: PeerThread,
 }
 
@@ -218,7 +219,7 @@ impl<M: Hosted> Running<M> {
         pins.follow(node.view.clone());
         pins.timeouts.follow(node.vitals());
         let remedy = if M::IS_EMBEDDED { EMBEDDED_WITHOUT_DISK } else { "`kv doctor` says what to do" };
-        let scrubbing = scrub.map(|scrub| Scrubbing::start(scrub, node.vitals(), number, remedy)).transpose()?;
+        let scrubbing = scrub.map(|scrub| ScrubThread::start(scrub, node.vitals(), number, remedy)).transpose()?;
         let members = Members::new(&file, &node);
         // A state machine without an HTTP API registers no client address.
         let http = file.get(index).map_or(&own.store, |member| &member.store);
@@ -291,7 +292,7 @@ impl<M: Hosted> Running<M> {
             let ended = (&mut self.ended).await;
             self.result =
                 Some(ended.unwrap_or_else(|_| Err("the node's thread ended without a result".to_owned().into())));
-            self.scrubbing.iter().for_each(Scrubbing::after_close);
+            self.scrubbing.iter().for_each(ScrubThread::after_close);
         }
         self.result.clone().unwrap_or(Ok(()))
     }

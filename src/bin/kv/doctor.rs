@@ -7,7 +7,7 @@ use paxos::diagnosis::{self, Answer, Diagnosis, Finding, Severity};
 use paxos::join_command::as_installed;
 use paxos_client::answer;
 use paxos_client::nodes::Client;
-use paxos_runtime::cluster::questions::allowance_in;
+use paxos_runtime::cluster::peer_client::allowance_in;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -3,7 +3,7 @@
 use super::output;
 use paxos_client::answer::{self, Failure};
 use paxos_client::nodes::{Client, Endpoint};
-use paxos_runtime::cluster::questions::allowance_in;
+use paxos_runtime::cluster::peer_client::allowance_in;
 use serde_json::Value;
 use std::thread;
 use std::time::Duration;

@@ -9,7 +9,7 @@ use super::members::{ListedMember, Standing, id, standing};
 use super::unfinished::Unfinished;
 use crate::service::auth::Audited;
 use crate::service::level::require_settings;
-use crate::service::node::{State, of_replica};
+use crate::service::node::{State, for_other_machine};
 use crate::service::request::{Context, Error, Unavailable};
 use futures_util::future::OptionFuture;
 use paxos_model::mvcc::{Command, Mvcc, Required};
@@ -293,7 +293,7 @@ impl Cluster {
                     }
                 }
                 Step::Act(act) => {
-                    let act = of_replica(act).ok_or_else(|| Error::unexpected(&desired))?;
+                    let act = for_other_machine(act).ok_or_else(|| Error::unexpected(&desired))?;
                     let checked = async {
                         has_waited |= self.check_step(&desired, (settings, &act), options, quorum_check.take()).await?;
                         // The caller's permission may have been revoked during the wait.

@@ -6,7 +6,7 @@
 //! anything else changes the settings.
 
 use super::cluster::Cluster;
-use crate::service::node::{OWN_TIMEOUT, of_replica};
+use crate::service::node::{OWN_TIMEOUT, for_other_machine};
 use crate::service::request::{Context, Error, Unavailable};
 use paxos_model::mvcc::{Command, Label, LabelKind, Maintenance};
 use paxos_model::replica::message::{Act, Done};
@@ -160,7 +160,7 @@ impl Change {
                     return Some(());
                 }
                 Step::Act(act) => {
-                    let act = of_replica(act)?;
+                    let act = for_other_machine(act)?;
                     if let Some(voters) = new_voters(&settings, &act).filter(|_| !self.is_forced) {
                         self.cluster.has_quorum(&voters).await.then_some(())?;
                     }

@@ -4,7 +4,7 @@
 //! `Kv` behaves like an [`Mvcc`] that stays below level 2. Only this module converts its requests,
 //! answers and states.
 
-use crate::service::node::{Link, MachineHandle, Queued, State, of_replica, states_of};
+use crate::service::node::{Link, MachineHandle, Queued, State, for_other_machine, states_of};
 use futures_util::future::{BoxFuture, Either};
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};
@@ -101,7 +101,7 @@ fn request_for_kv(request: RequestOf<Mvcc>) -> Option<RequestOf<Kv>> {
         Request::Write { session, act } => {
             let act = match act {
                 Act::Apply(command) => Act::Apply(command.released()?),
-                act => of_replica(act)?,
+                act => for_other_machine(act)?,
             };
             Request::Write { session, act }
         }

@@ -7,7 +7,7 @@ use super::diagnosis::{self, Answer, Diagnosis};
 use super::status::{CachedDiagnosis, Monitor, NodeStatus};
 use crate::service::request::{Context, Error};
 use paxos_model::mvcc::Required;
-use paxos_runtime::cluster::questions::{self, Asker};
+use paxos_runtime::cluster::peer_client::{self, PeerClient};
 use paxos_runtime::machine::users::peer_token;
 use paxos_runtime::node::Consistency;
 use serde_json::Value;
@@ -55,12 +55,12 @@ impl Monitor {
         let mut members = self.node.members.all();
         let mut asked = Vec::new();
         let address = members.remove(&self.node.about.node).map_or("this address".into(), |own| own.store);
-        let asker = Asker { tls: self.node.deployment.tls.clone(), token, allowance };
+        let asker = PeerClient { tls: self.node.deployment.tls.clone(), token, allowance };
         // Peers do not accept a fenced or removed node, so it does not query them.
         for (node, member) in members.into_iter().filter(|_| !self.is_excluded()) {
             let asker = asker.clone();
             let address = member.store.clone();
-            let status = spawn_blocking(move || diagnosis::ask(|path| questions::ask(&address, path, &asker)));
+            let status = spawn_blocking(move || diagnosis::ask(|path| peer_client::ask(&address, path, &asker)));
             asked.push((node, member.store, status));
         }
         let read_status = self.own_status(true).await;

@@ -11,7 +11,7 @@ mod reads;
 mod submit;
 mod turns;
 
-pub(crate) use link::{Link, MachineHandle, Queued, State, of_replica, states_of};
+pub(crate) use link::{Link, MachineHandle, Queued, State, for_other_machine, states_of};
 pub use local::About;
 pub(crate) use local::{Deployment, Node};
 pub(crate) use submit::OWN_TIMEOUT;

@@ -317,7 +317,7 @@ pub fn new_voters<C: Value>(settings: &Settings, act: &Act<C>) -> Option<Vec<(Id
 
 /// Converts the operation to another state machine type. Returns `None` for application commands.
 #[doc(hidden)]
-pub fn of_replica<A: Value, B: Value>(act: Act<A>) -> Option<Act<B>> {
+pub fn for_other_machine<A: Value, B: Value>(act: Act<A>) -> Option<Act<B>> {
     Some(match act {
         Act::Apply(_) => return None,
         Act::OpenSession => Act::OpenSession,

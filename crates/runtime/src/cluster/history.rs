@@ -45,7 +45,7 @@ const DELETED_BYTES_MIN: u64 = 16 << 20;
 /// Limits how often a follower with a full disk compacts. Otherwise it would keep the history of
 /// all nodes empty, which would break paged listings and resumed watches.
 #[derive(Default)]
-struct Tries(Option<CompactionAttempt>);
+struct CompactionThrottle(Option<CompactionAttempt>);
 
 /// A period in which a full follower may compact.
 struct CompactionAttempt {
@@ -54,7 +54,7 @@ struct CompactionAttempt {
     began_at: Instant,
 }
 
-impl Tries {
+impl CompactionThrottle {
     /// Returns whether this node may compact for space at `now`.
     fn allow(&mut self, is_full_follower: bool, present_bytes: u64, now: Instant) -> bool {
         self.0.take_if(|last| {
@@ -77,8 +77,8 @@ enum Shortage {
 }
 
 /// The command that a rule wants proposed, if any, and the shortage that forces it.
-type Due = Option<(Maintenance, Option<Shortage>)>;
-type State = Arc<Executor<Mvcc>>;
+type DueCommand = Option<(Maintenance, Option<Shortage>)>;
+type AppliedState = Arc<Executor<Mvcc>>;
 
 /// The state that the rules keep between two evaluations.
 #[derive(Default)]
@@ -95,7 +95,7 @@ pub struct Policy {
     freed_memory_at: Option<Instant>,
     /// The revision at the previous space check. Watchers that keep up have read it by now.
     earlier_revision: Option<Revision>,
-    tries: Tries,
+    throttle: CompactionThrottle,
     nearly_full_since: Option<Instant>,
     /// The revision of the last compaction by a client.
     client_compaction: Revision,
@@ -117,7 +117,7 @@ impl Policy {
     }
 
     /// The retention rule. Also publishes the oldest revision that the operator wants to keep.
-    fn retention(&mut self, node: &NodeHandle<Mvcc>, store: &Mvcc, now_ms: u64) -> Due {
+    fn retention(&mut self, node: &NodeHandle<Mvcc>, store: &Mvcc, now_ms: u64) -> DueCommand {
         store.ceiling()?;
         self.ages.observe(now_ms, store.revision());
         let due = self.auto_compaction.as_mut().and_then(|it| it.due(now_ms, store));
@@ -127,7 +127,7 @@ impl Policy {
     }
 
     /// The memory rule.
-    async fn memory(&mut self, node: &NodeHandle<Mvcc>, state: State, now_ms: u64) -> Due {
+    async fn memory(&mut self, node: &NodeHandle<Mvcc>, state: AppliedState, now_ms: u64) -> DueCommand {
         let number = state.machine.ceiling().and(self.number)?;
         let pressure = node.memory.pressure();
         if pressure >= Pressure::Short || Mvcc::lacks_memory(&state) {
@@ -155,13 +155,13 @@ impl Policy {
 
     /// The space rule. A delete frees no space until it is compacted. The rule also keeps the
     /// history from filling a small store.
-    fn space(&mut self, node: &NodeHandle<Mvcc>, store: &Mvcc, now: Instant) -> Due {
+    fn space(&mut self, node: &NodeHandle<Mvcc>, store: &Mvcc, now: Instant) -> DueCommand {
         let (usage, reserve) = node.vitals().space();
         let is_full = node.status().borrow().full;
         let is_tight = is_full || reserve.is_some_and(|reserve| reserve.is_tight);
         let is_full_follower = is_full && !self.is_leader;
         // Compacting cannot help a follower whose store is too small even for the current keys.
-        let may_help = self.tries.allow(is_full_follower, store.present_bytes(), now)
+        let may_help = self.throttle.allow(is_full_follower, store.present_bytes(), now)
             && !(is_full_follower && store.present_bytes() > usage.limit);
         let last = self.earlier_revision.replace(store.revision()).filter(|_| may_help && store.history_bytes() > 0)?;
         let lacks_disk = is_tight && (usage.limit < self.store_bytes_max || !usage.is_nearly_full());
@@ -180,7 +180,7 @@ impl Policy {
 
     /// The rule for deleted values. A client's compaction keeps the values that were deleted in the
     /// revision that it compacts to. This rule frees them if they are large.
-    async fn deleted_values(&mut self, state: State, now: Instant) -> Due {
+    async fn deleted_values(&mut self, state: AppliedState, now: Instant) -> DueCommand {
         let revision = self.is_leader.then(|| state.machine.compacted_by_client())?;
         if self.client_compaction != revision {
             self.client_compaction = revision;
@@ -247,12 +247,12 @@ mod tests {
 
     #[test]
     fn a_follower_that_stays_full_compacts_only_after_deletes_or_a_long_time() {
-        let mut tries = Tries::default();
+        let mut throttle = CompactionThrottle::default();
         let start = Instant::now();
         let steps =
             [(true, 9, 0), (true, 9, 6), (true, 12, 7), (true, 8, 8), (true, 8, 14), (true, 8, 308), (false, 8, 320)];
         let allowed =
-            steps.map(|(is_full, bytes, seconds)| tries.allow(is_full, bytes, start + Duration::from_secs(seconds)));
+            steps.map(|(is_full, bytes, seconds)| throttle.allow(is_full, bytes, start + Duration::from_secs(seconds)));
         assert_eq!(allowed, [true, false, false, true, false, true, true]);
     }
 }

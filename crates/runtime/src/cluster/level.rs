@@ -9,7 +9,7 @@
 //! `raise_level_after_ms` without interruption, it requests the change. Its replica then asks every
 //! member to confirm its support, and only then proposes the change.
 
-use crate::cluster::maintenance::submit_apart;
+use crate::cluster::maintenance::submit_in_own_session;
 use crate::identity::pins;
 use crate::machine::Hosted;
 use crate::node::{Common, NodeHandle};
@@ -134,7 +134,7 @@ pub(crate) async fn run<M: Hosted>(
                 supported.take_if(|(level, _)| *level != settings.level);
                 let (_, since) = supported.get_or_insert_with(|| (settings.level, Instant::now()));
                 if since.elapsed() >= time {
-                    submit_apart(&node, Act::RaiseLevel(settings)).await;
+                    submit_in_own_session(&node, Act::RaiseLevel(settings)).await;
                 }
             }
             Next::Ready(_) | Next::Behind(_) => supported = None,

@@ -189,7 +189,7 @@ pub async fn submit<M: Hosted>(node: &NodeHandle<M>, act: Act<M::Command>) -> Op
 
 /// Like [`submit`], but in a temporary session: see [`apart`].
 #[doc(hidden)]
-pub async fn submit_apart<M: Hosted>(node: &NodeHandle<M>, act: Act<M::Command>) -> Option<Done<M::Reply>> {
+pub async fn submit_in_own_session<M: Hosted>(node: &NodeHandle<M>, act: Act<M::Command>) -> Option<Done<M::Reply>> {
     apart(node, act, |session, act| async move { submit_in(node, session, act).await.ok_or(()) }.boxed()).await.ok()
 }
 

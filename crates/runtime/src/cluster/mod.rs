@@ -13,10 +13,10 @@ pub mod leases;
 pub mod level;
 pub mod maintenance;
 mod members;
-pub mod promote;
 #[doc(hidden)]
 #[cfg(feature = "server")]
-pub mod questions;
+pub mod peer_client;
+pub mod promote;
 #[doc(hidden)]
 pub mod quotas;
 #[doc(hidden)]

@@ -4,7 +4,7 @@
 //! It first tries to promote all connected learners in one change. If a lagging learner stalls that
 //! change, it tries them one at a time.
 
-use crate::cluster::maintenance::submit_apart;
+use crate::cluster::maintenance::submit_in_own_session;
 use crate::identity::pins::Pins;
 use crate::machine::Hosted;
 use crate::node::{Common, NodeHandle};
@@ -68,7 +68,7 @@ pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, book: Arc<AddressBook>, 
             }
             let members = members_after_promotion(&settings, &ready);
             if !ready.is_empty() && has_quorum(&members, &book, &pins).await {
-                let done = submit_apart(&node, Act::ChangeMembers { based_on: settings.since, members }).await;
+                let done = submit_in_own_session(&node, Act::ChangeMembers { based_on: settings.since, members }).await;
                 let is_done = matches!(done, Some(Done::Set { allowed: true, .. }));
                 failed_attempts = if is_done { 0 } else { failed_attempts + 1 };
                 if is_done {

@@ -1,6 +1,6 @@
 //! Registers the addresses and the disk ID of a starting node in the log, if the log's differ.
 
-use crate::cluster::maintenance::submit_apart;
+use crate::cluster::maintenance::submit_in_own_session;
 use crate::identity::pins::Pins;
 use crate::machine::Hosted;
 use crate::node::{Common, NodeHandle};
@@ -50,7 +50,7 @@ pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, id: Id, own: Registratio
             return pins.roster.mark_registered();
         };
         if may_register {
-            submit_apart(&node, Act::Register { based_on, node: id, registration: registration.into() }).await;
+            submit_in_own_session(&node, Act::Register { based_on, node: id, registration: registration.into() }).await;
         }
         // Wait until the settings change, whether by this registration or by another operation.
         let has_changed = |common: &Common| common.settings.as_ref().is_none_or(|settings| settings.since != based_on);

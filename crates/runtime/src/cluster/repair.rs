@@ -3,9 +3,9 @@
 //! files.
 
 use crate::advice::Setup;
-use crate::cluster::maintenance::submit_apart;
+use crate::cluster::maintenance::submit_in_own_session;
 use crate::errors::{Failure, LOST_VOTES};
-use crate::identity::identity_files::{self, Content, Files, version};
+use crate::identity::identity_files::{self, IdentityContent, IdentityFiles, version};
 use crate::identity::pins::{self, Pins};
 use crate::machine::Hosted;
 use crate::node::NodeHandle;
@@ -25,7 +25,7 @@ use tokio::sync::watch;
 /// The repair of this node's store. It holds the lock of the data directory.
 pub struct Repair {
     data: PathBuf,
-    content: Content,
+    content: IdentityContent,
     granted: watch::Receiver<Option<Record>>,
     _lock: Lock,
 }
@@ -58,7 +58,7 @@ impl Repair {
             Failure::Lost(_) => return Err(advise_replacement("")),
             Failure::OutOfMemory(_) | Failure::Other(_) => return Err(error),
         };
-        let Ok(Some(content)) = Files::new(data).read_record() else { return Err(advise_replacement("")) };
+        let Ok(Some(content)) = IdentityFiles::new(data).read_record() else { return Err(advise_replacement("")) };
         let damage = Damage {
             may_repair: is_enabled,
             has_files_aside: data.join(set_aside::DIRECTORY).try_exists().unwrap_or(true),
@@ -70,7 +70,7 @@ impl Repair {
         // Read the files again: the damage counts only if a second read confirms it.
         let cluster = config.cluster_of::<M>();
         let opened =
-            DiskStore::<M>::with_memory(data, &cluster, number, config.store_max_mib << 20, config.of_storage());
+            DiskStore::<M>::with_memory(data, &cluster, number, config.store_max_mib << 20, config.storage_options());
         let loaded = opened.and_then(|mut store| store.load());
         let loaded =
             loaded.and_then(|_| damage_in_disk_ids.map_or(Ok(()), |why| Err(OpenError::Damaged(data.clone(), why))));
@@ -83,7 +83,7 @@ impl Repair {
         };
         tracing::error!(path = %data.display(), why, "the store is damaged, so this node asks its peers for a repair");
         let store = StoreIdentity { store: StoreId(content.record.store), ..StoreIdentity::new(&cluster, number) };
-        let pins = Pins::of_damaged(number, identity, content.clone())?;
+        let pins = Pins::for_repair(number, identity, content.clone())?;
         let repair = Repair { data: data.clone(), content, granted: pins.successor.subscribe(), _lock: lock };
         Ok((repair, MemoryStore::with_identity(store), pins))
     }
@@ -104,9 +104,9 @@ impl Repair {
         if !set_aside::second_store_fits(&data) {
             return Err(format!("{} is damaged. {}", data.display(), explain(NoRepair::NoSpace)));
         }
-        let content = Content { record, opened_by: None, awaits_store: true, ..content };
+        let content = IdentityContent { record, opened_by: None, awaits_store: true, ..content };
         let saved = set_aside::prepare(&data, &[pins::RECORD_FILE, pins::FILE]);
-        let saved = saved.and_then(|()| Files::new(&data).write_record(&content));
+        let saved = saved.and_then(|()| IdentityFiles::new(&data).write_record(&content));
         saved.map_err(|error| format!("{} is damaged, and its files cannot be set aside: {error}", data.display()))
     }
 }
@@ -114,7 +114,7 @@ impl Repair {
 /// If a repair was accepted, sets the damaged files aside and creates the new store.
 pub(crate) fn finish<M: Hosted>(config: &Options, index: usize, (number, joins): (u64, bool)) -> Result<(), String> {
     let data = &config.nodes[index].data;
-    let accepted = || Files::new(data).read_record().ok().flatten().filter(|content| content.awaits_store);
+    let accepted = || IdentityFiles::new(data).read_record().ok().flatten().filter(|content| content.awaits_store);
     let Some(_lock) = accepted().map(|_| lock(data)).transpose().map_err(|error| error.to_string())? else {
         return Ok(());
     };
@@ -124,7 +124,8 @@ pub(crate) fn finish<M: Hosted>(config: &Options, index: usize, (number, joins):
         StoreIdentity { store: StoreId(content.record.store), ..StoreIdentity::new(&config.cluster_of::<M>(), number) };
     set_aside::finish(data, &store, config.store_max_mib << 20).map_err(|error| error.to_string())?;
     let nodes = if joins { 0 } else { config.nodes.len() as u64 };
-    let saved = Files::new(data).begin_again(nodes, &Content { awaits_store: false, ..content });
+    let saved =
+        IdentityFiles::new(data).write_for_new_store(nodes, &IdentityContent { awaits_store: false, ..content });
     saved.map_err(|error| format!("{} cannot be written: {error}", pins::RECORD_FILE))?;
     let path = data.join(set_aside::DIRECTORY);
     tracing::warn!(path = %path.display(), "the damaged files are set aside. Move them elsewhere once this node votes");
@@ -164,7 +165,7 @@ pub(crate) async fn run<M: Hosted>(pins: Arc<Pins>, node: NodeHandle<M>) {
         });
         for request in taken.into_values() {
             if let Some(act) = pins.apply(|identity, view| identity.repair(&request, view)) {
-                submit_apart(&node, act).await;
+                submit_in_own_session(&node, act).await;
             }
         }
     }

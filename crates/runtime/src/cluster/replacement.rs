@@ -6,7 +6,7 @@
 
 #[cfg(feature = "server")]
 pub use super::stopped_node::StoppedNode;
-use crate::cluster::maintenance::{submit, submit_apart};
+use crate::cluster::maintenance::{submit, submit_in_own_session};
 #[cfg(feature = "server")]
 pub use crate::compat::start::check;
 use crate::identity::pins::Pins;
@@ -65,7 +65,7 @@ async fn admit<M: Hosted>(peer: u64, store: StoreId, barrier: Slot, pins: &Pins,
         match pins.apply(|identity, view| identity.replace(Id::from(peer as usize), store.0, barrier, view)) {
             Step::Wait => sleep(PAUSE).await,
             Step::Save => fill_two_slots(node).await,
-            Step::Submit(act) => drop(submit_apart(node, act).await),
+            Step::Submit(act) => drop(submit_in_own_session(node, act).await),
             _ => return,
         }
     }

@@ -18,21 +18,21 @@ const PAUSE_FACTOR: u32 = 4;
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 
 /// The handle of the scrub thread. Dropping it ends the thread.
-pub(crate) struct Scrubbing {
+pub(crate) struct ScrubThread {
     scrub: Arc<Scrub>,
     vitals: Arc<Vitals>,
     _keep_alive: Sender<()>,
 }
 
-impl Scrubbing {
+impl ScrubThread {
     pub(crate) fn start(
         scrub: Scrub,
         vitals: Arc<Vitals>,
         node: u64,
         remedy: &'static str,
-    ) -> Result<Scrubbing, String> {
+    ) -> Result<ScrubThread, String> {
         let (keep_alive, stop) = bounded(0);
-        let scrubbing = Scrubbing { scrub: Arc::new(scrub), vitals: vitals.clone(), _keep_alive: keep_alive };
+        let scrubbing = ScrubThread { scrub: Arc::new(scrub), vitals: vitals.clone(), _keep_alive: keep_alive };
         let scrub = scrubbing.scrub.clone();
         // Register the metric now, because the first scrape may come before the thread runs.
         let passes = metrics::counter!("paxos_scrubs_total", group::labels(&[("node", &node)]));

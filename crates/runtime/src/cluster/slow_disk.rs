@@ -19,7 +19,7 @@ const CHECKS_UNTIL_SLOW: u32 = 3;
 const CHECKS_UNTIL_FAST: u32 = 10;
 const CHECKS_UNTIL_HAND_OVER: u32 = 10;
 /// A peer is much faster if its round trip takes at most this fraction of the leader's sync time.
-const FASTER: f64 = 0.25;
+const FASTER_RATIO: f64 = 0.25;
 /// The minimum time between two handovers of one node. It doubles each time, because the cause may
 /// be the leader's extra load, which any leader would have.
 const PAUSE_MIN: Duration = Duration::from_secs(60);
@@ -30,26 +30,26 @@ const PAUSE_MAX: Duration = Duration::from_secs(3600);
 fn successor(sync_ms: f64, peers: &[Contact], members: &Configuration) -> Option<Id> {
     let responsive = peers.iter().filter(|peer| !peer.silent);
     let timed = responsive.filter_map(|peer| Some((Id::from(peer.node as usize), peer.round_trip_ms?)));
-    let faster = timed.filter(|(peer, ms)| members.is_voter(*peer) && *ms <= FASTER * sync_ms);
+    let faster = timed.filter(|(peer, ms)| members.is_voter(*peer) && *ms <= FASTER_RATIO * sync_ms);
     let is_due = sync_ms >= in_ms(SLOW_SYNC) && members.is_quorum(&faster.clone().map(|(peer, _)| peer).collect());
     faster.min_by(|a, b| a.1.total_cmp(&b.1)).map(|(peer, _)| peer).filter(|_| is_due)
 }
 
 /// Whether the disk currently counts as slow. The state changes only after several checks agree.
 #[derive(Default)]
-struct Verdict {
+struct DiskSpeed {
     is_slow: bool,
     contrary_checks: u32,
 }
 
-impl Verdict {
+impl DiskSpeed {
     /// Records one sync time, and returns whether `is_slow` has changed.
     fn check(&mut self, sync_ms: f64) -> bool {
         let is_contrary = (sync_ms >= in_ms(SLOW_SYNC)) != self.is_slow;
         self.contrary_checks = if is_contrary { self.contrary_checks + 1 } else { 0 };
         let changes = self.contrary_checks == if self.is_slow { CHECKS_UNTIL_FAST } else { CHECKS_UNTIL_SLOW };
         if changes {
-            *self = Verdict { is_slow: !self.is_slow, contrary_checks: 0 };
+            *self = DiskSpeed { is_slow: !self.is_slow, contrary_checks: 0 };
         }
         changes
     }
@@ -57,13 +57,13 @@ impl Verdict {
 
 /// Keeps the leadership from flapping.
 #[derive(Default)]
-struct Damper {
+struct HandoverDamper {
     checks: u32,
     /// The time of the last handover, and the minimum pause after it.
     last: Option<(Instant, Duration)>,
 }
 
-impl Damper {
+impl HandoverDamper {
     /// Records whether a successor exists at this check, and returns whether to hand over now.
     fn check(&mut self, has_successor: bool, now: Instant) -> bool {
         self.checks = if has_successor { self.checks + 1 } else { 0 };
@@ -72,7 +72,7 @@ impl Damper {
         }
         let recent = self.last.filter(|(at, _)| now < *at + 2 * PAUSE_MAX);
         let pause = recent.map_or(PAUSE_MIN, |(_, pause)| PAUSE_MAX.min(2 * pause));
-        *self = Damper { checks: 0, last: Some((now, pause)) };
+        *self = HandoverDamper { checks: 0, last: Some((now, pause)) };
         true
     }
 }
@@ -80,8 +80,8 @@ impl Damper {
 /// Checks the sync times of this node periodically. Runs until the task is aborted.
 pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, this_node: u64) {
     let vitals = node.vitals();
-    let mut disk_state = Verdict::default();
-    let mut damper = Damper::default();
+    let mut disk_state = DiskSpeed::default();
+    let mut damper = HandoverDamper::default();
     let mut previous_sync = None;
     loop {
         sleep(CHECK_INTERVAL).await;
@@ -128,7 +128,7 @@ mod tests {
     #[test]
     fn a_node_that_is_slow_whenever_it_leads_hands_over_ever_more_rarely() {
         let hand_overs = |is_slow: fn(u32) -> bool| {
-            let mut damper = Damper::default();
+            let mut damper = HandoverDamper::default();
             let start = Instant::now();
             (1..8000).filter(|check| damper.check(is_slow(*check), start + *check * CHECK_INTERVAL)).collect::<Vec<_>>()
         };
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn a_disk_near_the_limit_is_logged_once() {
-        let mut disk_state = Verdict::default();
+        let mut disk_state = DiskSpeed::default();
         let syncs = [[60.0, 60.0, 60.0, 40.0].repeat(5), vec![1.0; 20]].concat();
         assert_eq!((0..40).filter(|check| disk_state.check(syncs[*check])).collect::<Vec<_>>(), [2, 28]);
     }

@@ -2,7 +2,7 @@
 //! other nodes over HTTP.
 
 use crate::StoredOf;
-use crate::cluster::questions::{Asker, allowance_in, ask, get, why_refused};
+use crate::cluster::peer_client::{PeerClient, allowance_in, ask, error_message, get};
 use crate::machine::Hosted;
 use crate::options::{NodeConfig, Options};
 use crate::storage::identity::StoreId;
@@ -29,13 +29,13 @@ const STORE_REFUSED: &str = "store_refused";
 ///
 /// The error code [`STORE_REFUSED`] counts as success: it means that the asked node is up to date,
 /// but that some peer still refuses its new store.
-fn is_up_to_date(address: &str, asker: &Asker) -> Result<(), String> {
-    let allowance = ask(address, "/status", asker).map(|status| allowance_in(&status)).unwrap_or_default();
+fn is_up_to_date(address: &str, client: &PeerClient) -> Result<(), String> {
+    let allowance = ask(address, "/status", client).map(|status| allowance_in(&status)).unwrap_or_default();
     let path = format!("/readyz?timeout_ms={}", (READY_TIMEOUT + allowance).as_millis());
-    match get(address, &path, &Asker { allowance, ..asker.clone() })? {
+    match get(address, &path, &PeerClient { allowance, ..client.clone() })? {
         (200, _) => Ok(()),
         (_, body) if body["code"] == STORE_REFUSED => Ok(()),
-        (status, body) => Err(why_refused(status, &body)),
+        (status, body) => Err(error_message(status, &body)),
     }
 }
 
@@ -97,10 +97,10 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
 
     /// Returns the first client address at which `node` answers, and its status. Several are tried,
     /// because the configuration file may have the old address of a node that has moved.
-    fn find_status(&self, node: usize, asker: &Asker) -> Result<(String, Value), String> {
+    fn find_status(&self, node: usize, client: &PeerClient) -> Result<(String, Value), String> {
         let mut tried = Vec::new();
         for (_, address) in self.addresses(node) {
-            match ask(&address, "/status", asker) {
+            match ask(&address, "/status", client) {
                 Ok(status) => return Ok((address, status)),
                 Err(why) => tried.push(format!("{address} ({why})")),
             }
@@ -108,17 +108,17 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
         Err(if tried.is_empty() { "any known address".into() } else { tried.join(" or at ") })
     }
 
-    fn asker(&self) -> Result<Asker, String> {
+    fn client(&self) -> Result<PeerClient, String> {
         let (address, _) = self.addresses(self.number).next().unwrap_or_default();
         let open =
             |options| tls::open(self.config, (options, self.config.serving.tls.clone()), self.number as u64, &address);
         let tls = self.config.tls.as_ref().map(open).transpose()?.map(Arc::new);
-        Ok(Asker { tls, token: self.state.executor.machine.peer_token(), ..Asker::default() })
+        Ok(PeerClient { tls, token: self.state.executor.machine.peer_token(), ..PeerClient::default() })
     }
 
     /// Returns the status of `peer`, if it is running with the disk ID `known`.
     pub fn status_on(&self, peer: usize, known: StoreId) -> Result<Option<Value>, String> {
-        let status = self.find_status(peer, &self.asker()?).ok().map(|(_, status)| status);
+        let status = self.find_status(peer, &self.client()?).ok().map(|(_, status)| status);
         Ok(status.filter(|status| status["store"] == known.to_string()))
     }
 
@@ -142,11 +142,11 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
             return Err(format!("node {peer} was removed, and comes back under a new number: see `kv member add`"));
         }
         self.check_is_lost(peer, known)?;
-        let asker = &self.asker()?;
+        let client = &self.client()?;
         let others: Vec<usize> =
             members.voters().map(usize::from).filter(|other| ![index, peer].contains(other)).collect();
         for other in &others {
-            let (address, status) = self.find_status(*other, asker).map_err(|tried| {
+            let (address, status) = self.find_status(*other, client).map_err(|tried| {
                 let why = "and may be the only one that has some writes";
                 format!("node {other} does not answer at {tried}, {why}. Start it first")
             })?;
@@ -160,7 +160,7 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
             // form a majority. Otherwise, require that `other` is at most `window` decided slots
             // behind this node.
             if others.len() > members.voters().count() / 2 {
-                is_up_to_date(&address, asker)
+                is_up_to_date(&address, client)
                     .map_err(|why| format!("node {other} is not ready (it says: {why}): {catch_up}"))?;
             } else if status["decided"].as_u64().unwrap_or(0).saturating_add(self.config.window) < decided {
                 return Err(format!("node {other} lacks writes that node {index} has: {catch_up}"));

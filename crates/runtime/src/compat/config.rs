@@ -82,18 +82,18 @@ pub struct NodeDetails {
     /// Peer addresses that override outdated ones in the log: `host:port`, by node number.
     pub peers: BTreeMap<u64, String>,
     spelling: Spelling,
-    later: Later,
+    extra: ExtraOptions,
 }
 
 /// The options for which [`Config`] has no field; all others have their defaults here. They are
 /// stored in the first [`NodeDetails`], because that is the only part of a `Config` with private
 /// fields.
 #[derive(Clone, Debug, Default, Eq)]
-struct Later(Box<Options>);
+struct ExtraOptions(Box<Options>);
 
 /// Ignores `pipeline`, so that it makes no difference whether a file spells out its default.
-impl PartialEq for Later {
-    fn eq(&self, other: &Later) -> bool {
+impl PartialEq for ExtraOptions {
+    fn eq(&self, other: &ExtraOptions) -> bool {
         Options { pipeline: other.0.pipeline, ..*self.0.clone() } == *other.0
     }
 }
@@ -110,27 +110,27 @@ macro_rules! conversions {
         impl From<&Config> for Options {
             fn from(config: &Config) -> Options {
                 let Config { $($field,)* details, pipeline } = config.clone();
-                let later = *config.details(0).later.0;
+                let extra = *config.details(0).extra.0;
                 let inner = |NodeDetails { listen, peers, spelling, .. }| NodeOptions { listen, peers, spelling };
-                let pipeline = later.pipeline.and(Some(pipeline)).or(unless_default(pipeline));
-                Options { $($field,)* details: details.into_iter().map(inner).collect(), pipeline, ..later }
+                let pipeline = extra.pipeline.and(Some(pipeline)).or(unless_default(pipeline));
+                Options { $($field,)* details: details.into_iter().map(inner).collect(), pipeline, ..extra }
             }
         }
 
         impl Config {
             fn of(mut options: Options) -> Config {
                 let defaults = Options::default();
-                let later = Later::default();
-                let outer = |NodeOptions { listen, peers, spelling }| NodeDetails { listen, peers, spelling, later: later.clone() };
+                let extra = ExtraOptions::default();
+                let outer = |NodeOptions { listen, peers, spelling }| NodeDetails { listen, peers, spelling, extra: extra.clone() };
                 let mut config = Config {
                     $($field: replace(&mut options.$field, defaults.$field),)*
                     details: options.details.drain(..).map(outer).collect(),
                     pipeline: options.pipeline.unwrap_or(replica::Options::default().pipeline),
                 };
                 options.pipeline.take_if(|_| config.details.is_empty());
-                if options != *later.0 {
+                if options != *extra.0 {
                     config.details.resize_with(config.details.len().max(1), NodeDetails::default);
-                    config.details[0].later = Later(options.into());
+                    config.details[0].extra = ExtraOptions(options.into());
                 }
                 config
             }

@@ -8,7 +8,7 @@ use paxos_model::identity::{Fence, History, Holder, Identity, Origin, Refusal, V
 const JOIN_AGAIN: &str = "To bring it back, call `Handle::add` at a member, and `Node::join` with a new directory";
 
 /// If the node neither votes nor serves, returns the reason and the remedy.
-pub(crate) fn of_exclusion(identity: &Identity, view: &View, setup: &Setup) -> Option<String> {
+pub(crate) fn explain_exclusion(identity: &Identity, view: &View, setup: &Setup) -> Option<String> {
     let record = identity.record();
     if let Some(founder) = record.lone_founder.map(usize::from) {
         return Some(format!(
@@ -38,7 +38,7 @@ pub(crate) fn of_exclusion(identity: &Identity, view: &View, setup: &Setup) -> O
         });
     };
     if setup.is_embedded {
-        return Some(of_embedded(fence, identity.is_paused(view)));
+        return Some(explain_embedded_fence(fence, identity.is_paused(view)));
     }
     let is_in_log = matches!(fence, Fence::OtherStore { holder: Some(Holder::Registered(..)), .. });
     let how_to_replace = || setup.without_its_disk(record.cluster.is_none() && !is_in_log);
@@ -95,7 +95,7 @@ pub(crate) fn of_exclusion(identity: &Identity, view: &View, setup: &Setup) -> O
 
 /// Explains `fence` for commands that find it in a data directory, and do not know how the node is
 /// started.
-pub(crate) fn of_fence(fence: Fence) -> String {
+pub(crate) fn explain_fence(fence: Fence) -> String {
     format!("{}. While it runs, its log and `kv doctor` print the commands that lift the fence", cause(fence, false))
 }
 
@@ -124,7 +124,7 @@ fn cause(fence: Fence, is_embedded: bool) -> String {
 
 /// Explains a refusal of node `refused` by node `refuser`. Returns `None` if the text of the
 /// corresponding [`crate::transport::Rejection`] is sufficient.
-pub(crate) fn of_refusal(refusal: Refusal, refuser: u64, refused: u64) -> Option<String> {
+pub(crate) fn explain_refusal(refusal: Refusal, refuser: u64, refused: u64) -> Option<String> {
     Some(match refusal {
         Refusal::Copy => {
             format!("node {refused} runs on a copy of its data directory, and node {refuser} has met the original")
@@ -147,7 +147,7 @@ pub(crate) fn of_refusal(refusal: Refusal, refuser: u64, refused: u64) -> Option
 }
 
 /// Explains `fence` with the remedies of the embedding library.
-fn of_embedded(fence: Fence, is_paused: bool) -> String {
+fn explain_embedded_fence(fence: Fence, is_paused: bool) -> String {
     let remedy = match fence {
         Fence::Removed | Fence::Succeeded { .. } => JOIN_AGAIN,
         _ => &format!("If its own disk exists, start it on that. {EMBEDDED_WITHOUT_DISK}"),
@@ -158,7 +158,7 @@ fn of_embedded(fence: Fence, is_paused: bool) -> String {
 
 /// Explains `rejection`. Its own text suggests the server's commands, so an embedded node gets
 /// another text.
-pub(crate) fn of_rejection(rejection: &Rejection, setup: &Setup) -> String {
+pub(crate) fn explain_rejection(rejection: &Rejection, setup: &Setup) -> String {
     match rejection {
         _ if !setup.is_embedded => rejection.to_string(),
         Rejection::Certificate(node) => format!(

@@ -48,7 +48,7 @@ fn verify(stored: &str, content: &impl Serialize) -> Result<(), String> {
 /// The content of `peers.json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Peers {
+struct PeersFile {
     nodes: u64,
     stores: BTreeMap<u64, StoreId>,
     /// The CRC-32 of the other fields, in hexadecimal. Missing in files of early versions, and in
@@ -57,13 +57,13 @@ struct Peers {
     checksum: Option<String>,
 }
 
-impl Peers {
-    fn new(nodes: u64, stores: BTreeMap<u64, StoreId>) -> Peers {
-        Peers { checksum: Some(checksum(&(nodes, &stores))), nodes, stores }
+impl PeersFile {
+    fn new(nodes: u64, stores: BTreeMap<u64, StoreId>) -> PeersFile {
+        PeersFile { checksum: Some(checksum(&(nodes, &stores))), nodes, stores }
     }
 
-    fn read(bytes: &[u8]) -> Result<Peers, String> {
-        let Object::<Peers>(peers) = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
+    fn read(bytes: &[u8]) -> Result<PeersFile, String> {
+        let Object::<PeersFile>(peers) = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
         peers.checksum.as_ref().map_or(Ok(()), |stored| verify(stored, &(peers.nodes, &peers.stores)))?;
         Ok(peers)
     }
@@ -72,7 +72,7 @@ impl Peers {
 /// The content of `identity.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Content {
+pub(crate) struct IdentityContent {
     pub(crate) record: Record,
     /// The addresses that the configuration had at the last start, this node's included.
     pub(crate) addresses: BTreeMap<u64, String>,
@@ -105,14 +105,15 @@ pub(crate) fn damage(read: impl Fn(&str) -> io::Result<Vec<u8>>) -> Option<Strin
         };
         Some(format!("{name}: {why}"))
     };
-    check(FILE, |bytes| Peers::read(bytes).err()).or_else(|| check(RECORD_FILE, |bytes| RecordFile::read(bytes).err()))
+    check(FILE, |bytes| PeersFile::read(bytes).err())
+        .or_else(|| check(RECORD_FILE, |bytes| RecordFile::read(bytes).err()))
 }
 
-impl Default for Content {
+impl Default for IdentityContent {
     /// Returns a placeholder with the disk ID 0, which no real store has.
-    fn default() -> Content {
+    fn default() -> IdentityContent {
         let record = Record::new(0, Origin::Existing, false, 0);
-        Content {
+        IdentityContent {
             record,
             addresses: BTreeMap::new(),
             abandoned: Abandoned::new(),
@@ -125,12 +126,12 @@ impl Default for Content {
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RecordFile {
-    content: Content,
+    content: IdentityContent,
     checksum: String,
 }
 
 impl RecordFile {
-    fn read(bytes: &[u8]) -> Result<Content, String> {
+    fn read(bytes: &[u8]) -> Result<IdentityContent, String> {
         let Object(RecordFile { content, checksum }) =
             serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
         verify(&checksum, &content).map(|()| content)
@@ -139,25 +140,25 @@ impl RecordFile {
 
 /// The identity files of one data directory.
 #[derive(Debug)]
-pub(crate) struct Files {
+pub(crate) struct IdentityFiles {
     directory: PathBuf,
     /// The current content of `peers.json`.
-    peers: Peers,
+    peers: PeersFile,
 }
 
-impl Files {
-    pub(crate) fn new(directory: &Path) -> Files {
-        Files { directory: directory.into(), peers: Peers::default() }
+impl IdentityFiles {
+    pub(crate) fn new(directory: &Path) -> IdentityFiles {
+        IdentityFiles { directory: directory.into(), peers: PeersFile::default() }
     }
 
     /// Reads both files. Creates `peers.json` if it is missing and the store was never `used`. That
     /// file must record `nodes` nodes, unless the members come from the log (`in_log`).
-    pub(crate) fn open(&mut self, nodes: u64, used: bool, in_log: bool) -> Result<Content, Failure> {
+    pub(crate) fn open(&mut self, nodes: u64, used: bool, in_log: bool) -> Result<IdentityContent, Failure> {
         let file = self.directory.join(FILE);
         let path = file.display();
         match fs::read(&file) {
             Ok(bytes) => {
-                self.peers = Peers::read(&bytes)
+                self.peers = PeersFile::read(&bytes)
                     .map_err(|why| Failure::DamagedDiskIds(format!("{path} is damaged: {why}. {REMEDY}")))?
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound && used => {
@@ -166,7 +167,7 @@ impl Files {
                 )));
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let peers = Peers::new(nodes, BTreeMap::new());
+                let peers = PeersFile::new(nodes, BTreeMap::new());
                 self.write_peers(peers).map_err(|error| format!("{FILE} cannot be written: {error}"))?;
             }
             Err(error) => return Err(Failure::unreadable(path, &error, Failure::DamagedDiskIds)),
@@ -180,7 +181,7 @@ impl Files {
             )
             .into());
         }
-        if let Err(error) = self.write_peers(Peers::new(self.peers.nodes, self.peers.stores.clone())) {
+        if let Err(error) = self.write_peers(PeersFile::new(self.peers.nodes, self.peers.stores.clone())) {
             tracing::warn!(%error, "{FILE} has no checksum, and adding one failed");
         }
         let mut content = self.read_record()?.unwrap_or_default();
@@ -204,11 +205,11 @@ impl Files {
         let file = self.directory.join(FILE);
         let path = file.display();
         let bytes = fs::read(&file).map_err(|error| format!("{path} cannot be read: {error}"))?;
-        Ok(Peers::read(&bytes).map_err(|why| format!("{path} is damaged: {why}. {REMEDY}"))?.nodes)
+        Ok(PeersFile::read(&bytes).map_err(|why| format!("{path} is damaged: {why}. {REMEDY}"))?.nodes)
     }
 
     /// Reads `identity.json`. Returns `None` for a store that only earlier releases have used.
-    pub(crate) fn read_record(&self) -> Result<Option<Content>, Failure> {
+    pub(crate) fn read_record(&self) -> Result<Option<IdentityContent>, Failure> {
         let file = self.directory.join(RECORD_FILE);
         let path = file.display();
         let bytes = match fs::read(&file) {
@@ -225,25 +226,25 @@ impl Files {
 
     /// Writes and syncs both files. The record is written first, because a peer's disk ID must not
     /// take effect without its floor, which only the record has.
-    pub(crate) fn write(&mut self, content: &Content) -> io::Result<()> {
+    pub(crate) fn write(&mut self, content: &IdentityContent) -> io::Result<()> {
         self.write_record(content)?;
         let pins = content.record.pins.iter();
         let stores = pins.map(|(node, pin)| (usize::from(*node) as u64, disk_id_in_peers_file(pin.holder)));
-        self.write_peers(Peers::new(self.peers.nodes, stores.collect()))
+        self.write_peers(PeersFile::new(self.peers.nodes, stores.collect()))
     }
 
-    pub(crate) fn write_record(&self, content: &Content) -> io::Result<()> {
+    pub(crate) fn write_record(&self, content: &IdentityContent) -> io::Result<()> {
         self.write_file(RECORD_FILE, &RecordFile { checksum: checksum(content), content: content.clone() })
     }
 
     /// Writes both files for a new store, which knows no peer disk IDs. Its configuration has
     /// `nodes` nodes.
-    pub(crate) fn begin_again(&mut self, nodes: u64, content: &Content) -> io::Result<()> {
-        self.write_peers(Peers::new(nodes, BTreeMap::new()))?;
+    pub(crate) fn write_for_new_store(&mut self, nodes: u64, content: &IdentityContent) -> io::Result<()> {
+        self.write_peers(PeersFile::new(nodes, BTreeMap::new()))?;
         self.write_record(content)
     }
 
-    fn write_peers(&mut self, peers: Peers) -> io::Result<()> {
+    fn write_peers(&mut self, peers: PeersFile) -> io::Result<()> {
         if peers != self.peers {
             self.write_file(FILE, &peers)?;
             self.peers = peers;

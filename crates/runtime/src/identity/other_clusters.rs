@@ -40,7 +40,7 @@ impl fmt::Display for ClusterSummary {
 }
 
 #[derive(Debug, Default)]
-struct Heard {
+struct Sightings {
     own: Option<ClusterSummary>,
     /// The summary of this node's data, and the time when it was computed.
     data_summary: Option<(Instant, DataSummary)>,
@@ -51,13 +51,13 @@ struct Heard {
 /// The nodes of other clusters that this node has recently refused, or was refused by.
 #[derive(Debug, Default)]
 pub struct OtherClusters {
-    sightings: Mutex<Heard>,
+    sightings: Mutex<Sightings>,
     /// Wakes the task that counts this node's keys.
     summary_wanted: Notify,
 }
 
 impl OtherClusters {
-    fn recent(&self) -> MutexGuard<'_, Heard> {
+    fn recent(&self) -> MutexGuard<'_, Sightings> {
         let mut sightings = self.sightings.lock();
         sightings.others.retain(|(at, _)| at.elapsed() < REFUSAL_TTL);
         sightings
@@ -82,7 +82,7 @@ impl OtherClusters {
     }
 
     /// Requests a summary of this node's data for the next handshakes.
-    pub(crate) fn want_extent(&self) {
+    pub(crate) fn request_data_summary(&self) {
         self.summary_wanted.notify_one();
     }
 
@@ -116,7 +116,7 @@ impl OtherClusters {
     /// Returns `message`, followed by a description of both sides if another cluster was seen
     /// recently.
     pub fn appended_to(&self, message: &str) -> String {
-        let Heard { own, others, .. } = &*self.recent();
+        let Sightings { own, others, .. } = &*self.recent();
         match own.as_ref().zip(others.first()) {
             Some((own, (_, other))) => format!("{message}. This node is {own}; the other is {other}"),
             None => message.into(),

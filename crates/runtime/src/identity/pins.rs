@@ -5,7 +5,7 @@
 //! saves their changes (`identity_files.rs`). `verification.rs` applies them to handshakes.
 
 use super::explanation;
-use super::identity_files::{Content, Files, version};
+use super::identity_files::{IdentityContent, IdentityFiles, version};
 use super::predecessors::PredecessorFile;
 use super::refused_stores::RefusedStores;
 use crate::errors::Failure;
@@ -50,18 +50,18 @@ pub(crate) fn now_ms() -> u64 {
 }
 
 #[derive(Debug)]
-pub(crate) struct State {
+pub(crate) struct IdentityState {
     pub(crate) identity: Identity,
     pub(crate) node: u64,
     /// The history of the store when it was opened.
     history: History,
     /// The content of the identity files as last read or written.
-    pub(crate) saved: Content,
+    pub(crate) saved: IdentityContent,
     /// For each admitted peer, its last handshake and the current verdict on that handshake.
     pub(crate) handshakes: BTreeMap<u64, (Greeting, Result<(), Refusal>)>,
 }
 
-impl State {
+impl IdentityState {
     /// Changes the record directly, outside the identity rules, and rebuilds the identity from it.
     pub(crate) fn edit<T>(&mut self, change: impl FnOnce(&mut Record) -> T) -> T {
         let mut record = self.identity.record().clone();
@@ -102,8 +102,8 @@ impl State {
 #[derive(Debug)]
 pub struct Pins {
     /// Held while the files are written. Lock order: `files` before `state`.
-    files: Option<Mutex<Files>>,
-    state: Mutex<State>,
+    files: Option<Mutex<IdentityFiles>>,
+    state: Mutex<IdentityState>,
     /// The state of the replica, once it runs.
     view: OnceLock<watch::Receiver<View>>,
     /// Whether this node may vote and serve. Receivers are also notified when a peer's admission
@@ -150,7 +150,10 @@ pub struct Pins {
 /// Returns why the node with the data in `directory` is fenced, if it is. This may be called while
 /// the node is running.
 pub fn fence_in(directory: &Path) -> Result<Option<String>, String> {
-    Ok(Files::new(directory).read_record()?.and_then(|content| content.record.fence).map(explanation::of_fence))
+    Ok(IdentityFiles::new(directory)
+        .read_record()?
+        .and_then(|content| content.record.fence)
+        .map(explanation::explain_fence))
 }
 
 /// Does what `node init --force` does to the stopped node with the data in `directory`. Returns
@@ -164,39 +167,46 @@ pub fn unfence_in(directory: &Path) -> Result<bool, String> {
 /// Returns the peer address with which `node` last started on the data in `directory`.
 #[doc(hidden)]
 pub fn last_address_in(directory: &Path, node: u64) -> Option<String> {
-    Files::new(directory).read_record().ok()??.addresses.remove(&node)
+    IdentityFiles::new(directory).read_record().ok()??.addresses.remove(&node)
 }
 
 /// Whether a node has ever started on the data in `directory`.
 #[doc(hidden)]
 pub fn has_run_in(directory: &Path) -> Result<bool, String> {
-    Ok(Files::new(directory).read_record()?.is_some_and(|content| content.record.runs.latest().is_some()))
+    Ok(IdentityFiles::new(directory).read_record()?.is_some_and(|content| content.record.runs.latest().is_some()))
 }
 
 /// Whether the node with the data in `directory` joined a running cluster, and so is not listed in
 /// a configuration file.
 #[doc(hidden)]
 pub fn has_joined_in(directory: &Path) -> Result<bool, String> {
-    Ok(Files::new(directory).read_nodes()? == 0)
+    Ok(IdentityFiles::new(directory).read_nodes()? == 0)
 }
 
 impl Pins {
     /// Creates the state for a node that asks for a repair. It is never saved.
-    pub(crate) fn of_damaged(node: u64, identity: Identity, saved: Content) -> Result<Pins, String> {
+    pub(crate) fn for_repair(node: u64, identity: Identity, saved: IdentityContent) -> Result<Pins, String> {
         let pins = Pins::read(None, 0, false, true)?;
-        *pins.lock() = State { identity, node, history: History::Voted, saved, handshakes: BTreeMap::new() };
+        *pins.lock() = IdentityState { identity, node, history: History::Voted, saved, handshakes: BTreeMap::new() };
         Ok(pins)
     }
 
     /// Reads the identity files in `directory`. `used` says whether the store there has data, and
     /// `in_log` whether the members come from the log.
     pub(crate) fn read(directory: Option<&Path>, nodes: u64, used: bool, in_log: bool) -> Result<Pins, Failure> {
-        let mut files = directory.map(Files::new);
-        let saved = files.as_mut().map_or_else(|| Ok(Content::default()), |files| files.open(nodes, used, in_log))?;
+        let mut files = directory.map(IdentityFiles::new);
+        let saved =
+            files.as_mut().map_or_else(|| Ok(IdentityContent::default()), |files| files.open(nodes, used, in_log))?;
         let identity = Identity::start(id(0), saved.record.clone(), None);
         Ok(Pins {
             files: files.map(Mutex::new),
-            state: Mutex::new(State { identity, node: 0, history: History::Blank, saved, handshakes: BTreeMap::new() }),
+            state: Mutex::new(IdentityState {
+                identity,
+                node: 0,
+                history: History::Blank,
+                saved,
+                handshakes: BTreeMap::new(),
+            }),
             view: OnceLock::new(),
             admission: watch::Sender::default(),
             newcomers: watch::Sender::default(),
@@ -218,7 +228,7 @@ impl Pins {
         })
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, IdentityState> {
         self.state.lock()
     }
 
@@ -316,7 +326,7 @@ impl Pins {
         state.identity.observe(&view);
         let result = rule(&mut state.identity, &view);
         if state.identity != before {
-            self.tell_admitted(before.record(), state.identity.record());
+            self.report_admissions(before.record(), state.identity.record());
         }
         let must_save = state.must_save();
         drop(state);
@@ -339,7 +349,7 @@ impl Pins {
 
     /// For each peer whose disk ID changed from `before` to `record`: logs the admission, clears
     /// the refusal, and wakes the task that dials the peer.
-    fn tell_admitted(&self, before: &Record, record: &Record) {
+    fn report_admissions(&self, before: &Record, record: &Record) {
         for (node, pin) in &record.pins {
             let peer = usize::from(*node) as u64;
             let Some(store) = pin.holder.store().map(StoreId) else { continue };
@@ -354,8 +364,8 @@ impl Pins {
 
     /// Checks the admitted peers again, and notifies the node loop and the connections of any
     /// change.
-    fn publish(&self, state: &mut State, view: &View) {
-        let State { identity, handshakes, node, .. } = state;
+    fn publish(&self, state: &mut IdentityState, view: &View) {
+        let IdentityState { identity, handshakes, node, .. } = state;
         let mut has_changed = false;
         for (greeting, verdict) in handshakes.values_mut().filter(|_| self.has_replica()) {
             let again = identity.admit_again(greeting, view);
@@ -364,7 +374,7 @@ impl Pins {
         let admission = Admission {
             is_too_small: false,
             participation: identity.participation(view),
-            fenced: explanation::of_exclusion(identity, view, self.refused.setup_of(*node)).map(Arc::from),
+            fenced: explanation::explain_exclusion(identity, view, self.refused.setup_of(*node)).map(Arc::from),
             is_removed: identity.record().fence == Some(Fence::Removed),
         };
         self.admission.send_if_modified(|known| {
@@ -396,11 +406,11 @@ impl Pins {
     }
 
     /// Like [`Pins::save`], but first applies `change` to the content that is written.
-    pub(crate) fn save_with(&self, change: impl FnOnce(&mut Content)) -> io::Result<()> {
+    pub(crate) fn save_with(&self, change: impl FnOnce(&mut IdentityContent)) -> io::Result<()> {
         let mut files = self.files.as_ref().map(|files| files.lock());
         let (saved, mut content) = {
             let state = self.lock();
-            (state.saved.clone(), Content { record: state.identity.record().clone(), ..state.saved.clone() })
+            (state.saved.clone(), IdentityContent { record: state.identity.record().clone(), ..state.saved.clone() })
         };
         // A running replica proves that this version has read the whole store.
         if self.has_replica() && content.record.is_repairable {
@@ -440,7 +450,7 @@ impl Pins {
             return Ok(false);
         }
         if let (false, Some(fence)) = (state.edit(|record| record.init(force)), fence) {
-            return Err(format!("this node is fenced: {}", explanation::of_fence(fence)));
+            return Err(format!("this node is fenced: {}", explanation::explain_fence(fence)));
         }
         drop(state);
         self.save().map(|()| true).map_err(|error| format!("{RECORD_FILE} cannot be written: {error}"))

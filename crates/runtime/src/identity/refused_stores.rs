@@ -27,7 +27,7 @@ const MOVE_ASIDE: &str = "move its data directory aside (`kv backup --data DIR -
 
 /// Why this node refuses the disk of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reason {
+pub(crate) enum RefusalReason {
     /// The peer had another disk before, and no operator has declared it replaced.
     Unexpected,
     /// The peer was replaced, and acknowledged writes could be lost if its new disk voted now.
@@ -42,15 +42,15 @@ pub(crate) enum Reason {
 
 /// The latest observation about each node, with its time.
 #[derive(Debug)]
-struct Notes<T>(Mutex<BTreeMap<u64, (T, Instant)>>);
+struct Observations<T>(Mutex<BTreeMap<u64, (T, Instant)>>);
 
-impl<T> Default for Notes<T> {
+impl<T> Default for Observations<T> {
     fn default() -> Self {
-        Notes(Mutex::default())
+        Observations(Mutex::default())
     }
 }
 
-impl<T: Copy> Notes<T> {
+impl<T: Copy> Observations<T> {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, (T, Instant)>> {
         self.0.lock()
     }
@@ -67,13 +67,13 @@ impl<T: Copy> Notes<T> {
 #[derive(Debug, Default)]
 pub struct RefusedStores {
     /// The peers that this node refuses.
-    of_peers: Notes<Reason>,
+    of_peers: Observations<RefusalReason>,
     /// The peers that refuse this node.
-    by_peers: Notes<()>,
+    by_peers: Observations<()>,
     /// The peers that this node has refused since its start.
-    ever: Notes<()>,
+    ever: Observations<()>,
     /// The peers at whose addresses another cluster answers.
-    displaced: Notes<()>,
+    displaced: Observations<()>,
     /// Whether a client has connected to the peer port since the node's start.
     pub(crate) has_refused_client: AtomicBool,
     /// The nodes that are refused because they belong to another cluster.
@@ -108,7 +108,7 @@ impl RefusedStores {
     }
 
     /// Notes that this node has refused the store of `peer`.
-    pub(crate) fn refuse(&self, peer: u64, reason: Reason) {
+    pub(crate) fn refuse(&self, peer: u64, reason: RefusalReason) {
         self.of_peers.lock().insert(peer, (reason, Instant::now()));
         self.ever.lock().insert(peer, ((), Instant::now()));
     }
@@ -164,35 +164,37 @@ impl RefusedStores {
     }
 }
 
-fn advice(setup: &Setup, peer: u64, reason: Reason) -> String {
+fn advice(setup: &Setup, peer: u64, reason: RefusalReason) -> String {
     let this_node = setup.node;
     match reason {
-        Reason::Unexpected | Reason::NotEmpty | Reason::Copy if setup.is_embedded => format!(
+        RefusalReason::Unexpected | RefusalReason::NotEmpty | RefusalReason::Copy if setup.is_embedded => format!(
             "node {peer} has another disk than before, or a copy, and this node refuses it. Give it the disk that it \
              had. If that is lost, call `Handle::replace`"
         ),
-        Reason::Unexpected if setup.is_etcd() => format!(
+        RefusalReason::Unexpected if setup.is_etcd() => format!(
             "node {peer} has another store than before, and this node refuses it. Give it the disk that it had. If \
              that is lost, `kv doctor` prints the commands that replace the member"
         ),
-        Reason::Unexpected => format!(
+        RefusalReason::Unexpected => format!(
             "node {peer} has another store than before, and this node refuses it. If the disk of node {peer} was \
              replaced, give it a new number: `kv member replace {peer} HOST:PORT`. Or, if this node has a \
              configuration file, stop it, run `node replace CONFIG {this_node} {peer}`, and start it again. If \
              nothing was replaced, give node {peer} the disk that it had"
         ),
-        Reason::NotSafeYet => format!(
+        RefusalReason::NotSafeYet => format!(
             "node {peer} was replaced, and this node admits its new store as soon as it is up to date with a majority"
         ),
-        Reason::NotEmpty => format!(
+        RefusalReason::NotEmpty => format!(
             "node {peer} was replaced, but comes with data that may be another cluster's. Stop it, {MOVE_ASIDE}, and \
              start it again"
         ),
-        Reason::Copy => format!(
+        RefusalReason::Copy => format!(
             "two copies of the data directory of node {peer} were started, and this node refuses one. Stop that one \
              for good. If it is the only one left, {MOVE_ASIDE}, and replace node {peer} as one that lost its disk"
         ),
-        Reason::NotSaved => format!("this node refuses node {peer}, because it cannot write its file peers.json"),
+        RefusalReason::NotSaved => {
+            format!("this node refuses node {peer}, because it cannot write its file peers.json")
+        }
     }
 }
 
@@ -203,7 +205,7 @@ mod tests {
     #[test]
     fn a_refusal_is_forgotten_when_it_is_withdrawn_or_not_repeated() {
         let refused = RefusedStores::default();
-        refused.refuse(2, Reason::Unexpected);
+        refused.refuse(2, RefusalReason::Unexpected);
         refused.record_answer(1, true);
         assert!(matches!(&*refused.of_peers(0), [(2, why)] if why.contains("`node replace CONFIG 0 2`")));
         assert_eq!(refused.by_peers(), [1]);

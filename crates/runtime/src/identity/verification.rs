@@ -9,7 +9,7 @@ use super::explanation;
 use super::other_clusters::ClusterSummary;
 use super::pins::RECORD_FILE;
 use super::pins::{Pins, id, now_ms};
-use super::refused_stores::Reason;
+use super::refused_stores::RefusalReason;
 use crate::identity::address_book::AddressBook;
 use crate::identity::handshake::{Handshake, IdentityPart};
 use crate::machine::DataSummary;
@@ -209,13 +209,13 @@ impl AddressBook {
         let advice =
             pins.refused.of_peers(self.me.from).into_iter().find(|(node, _)| rejection == Rejection::Store(*node));
         let in_words = match refused {
-            Refused::Store(refusal) => explanation::of_refusal(*refusal, self.me.from, hello.from),
+            Refused::Store(refusal) => explanation::explain_refusal(*refusal, self.me.from, hello.from),
             Refused::Outright(_) => None,
         };
         advice
             .map(|(_, why)| why)
             .or(in_words)
-            .unwrap_or_else(|| explanation::of_rejection(&rejection, pins.refused.setup_of(self.me.from)))
+            .unwrap_or_else(|| explanation::explain_rejection(&rejection, pins.refused.setup_of(self.me.from)))
     }
 }
 
@@ -241,7 +241,7 @@ impl Pins {
         };
         // An empty node that this node fences also shows the summary to the operator.
         if is_foreign || !has_data {
-            self.refused.other_clusters.want_extent();
+            self.refused.other_clusters.request_data_summary();
         }
         if is_foreign {
             self.refused.other_clusters.note(
@@ -271,18 +271,18 @@ impl Pins {
             || self.lock().identity.record().pins.get(&peer.node).is_some_and(|pin| pin.holder.store().is_none());
         match verdict {
             Ok(()) if self.lock().is_unsaved_for(peer.node) => {
-                self.refused.refuse(node, Reason::NotSaved);
+                self.refused.refuse(node, RefusalReason::NotSaved);
                 return Err(Refused::Outright(Rejection::Store(node)));
             }
             Err(Refusal::NotAdmittedYet) => {
                 let store = StoreId(peer.store);
                 self.newcomers.send_if_modified(|newcomers| newcomers.insert(node, store) != Some(store));
                 self.wake_replacement_task.notify_one();
-                self.refused.refuse(node, Reason::NotSafeYet);
+                self.refused.refuse(node, RefusalReason::NotSafeYet);
             }
-            Err(Refusal::OtherCluster) if is_awaited() => self.refused.refuse(node, Reason::NotEmpty),
-            Err(Refusal::OtherStore) => self.refused.refuse(node, Reason::Unexpected),
-            Err(Refusal::Copy | Refusal::Displaced) => self.refused.refuse(node, Reason::Copy),
+            Err(Refusal::OtherCluster) if is_awaited() => self.refused.refuse(node, RefusalReason::NotEmpty),
+            Err(Refusal::OtherStore) => self.refused.refuse(node, RefusalReason::Unexpected),
+            Err(Refusal::Copy | Refusal::Displaced) => self.refused.refuse(node, RefusalReason::Copy),
             Err(Refusal::Removed) => self.refused.admit(node),
             Ok(()) | Err(_) => {}
         }
@@ -295,17 +295,17 @@ impl Pins {
 fn adopt_abandoned_addresses(node: u64, address: &str, abandoned: &Abandoned, pins: &Pins) {
     let known = &pins.roster.known;
     if known.send_if_modified(|known| known.calling.follow(abandoned) | known.calling.met_at(node, address)) {
-        warn_unless(pins.save_with(|content| content.abandoned.clone_from(known.borrow().calling.abandoned())));
+        warn_if_not_saved(pins.save_with(|content| content.abandoned.clone_from(known.borrow().calling.abandoned())));
     }
     if known.send_if_modified(|known| known.calling.was_called()) {
         let number = pins.roster.own_number();
         let address = pins.roster.own_address();
-        warn_unless(pins.save_with(|content| drop(content.addresses.insert(number, address))));
+        warn_if_not_saved(pins.save_with(|content| drop(content.addresses.insert(number, address))));
     }
 }
 
 /// Logs a warning if saving the identity files has failed.
-pub(crate) fn warn_unless(saved: std::io::Result<()>) {
+pub(crate) fn warn_if_not_saved(saved: std::io::Result<()>) {
     if let Err(error) = saved {
         tracing::warn!(%error, "{RECORD_FILE} cannot be written");
     }

@@ -4,7 +4,7 @@
 use std::net::Ipv6Addr;
 
 /// Characters that occur in URLs and lists, but in no address.
-const FOREIGN: &str = "/?#@,;";
+const FORBIDDEN_CHARACTERS: &str = "/?#@,;";
 
 /// Splits `host:port`.
 pub fn split(address: &str) -> Option<(&str, u16)> {
@@ -31,7 +31,7 @@ pub(super) fn check_text(text: &str) -> Result<(), String> {
         let address = if split(address).is_some() { format!("{address:?}") } else { "host:port".into() };
         return Err(format!("{text:?} is a URL, and an address is needed: write {address}"));
     }
-    match text.chars().find(|char| char.is_whitespace() || char.is_control() || FOREIGN.contains(*char)) {
+    match text.chars().find(|char| char.is_whitespace() || char.is_control() || FORBIDDEN_CHARACTERS.contains(*char)) {
         Some(wrong) => Err(format!("{text:?} is not an address: it contains {wrong:?}")),
         None => Ok(()),
     }

@@ -447,7 +447,7 @@ impl Options {
     }
 
     /// Returns the thresholds of the journal, and the memory gauge for loading the store.
-    pub(crate) fn of_storage(&self) -> (storage::Limits, Gauge) {
+    pub(crate) fn storage_options(&self) -> (storage::Limits, Gauge) {
         let limits = if self.has_small_journal { storage::Limits::SMALL } else { storage::Limits::PRODUCTION };
         (limits, self.memory)
     }

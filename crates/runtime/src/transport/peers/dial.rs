@@ -253,8 +253,9 @@ async fn perform_handshake(
         pins.until_saved().await;
     }
     verdict.map_err(|rejection| {
-        let why = refusal.and_then(|refusal| explanation::of_refusal(refusal, node, book.me.from));
-        let why = why.unwrap_or_else(|| explanation::of_rejection(&rejection, pins.refused.setup_of(book.me.from)));
+        let why = refusal.and_then(|refusal| explanation::explain_refusal(refusal, node, book.me.from));
+        let why =
+            why.unwrap_or_else(|| explanation::explain_rejection(&rejection, pins.refused.setup_of(book.me.from)));
         format!("this node was rejected: {why}")
     })?;
     let peer = peer.ok_or_else(no_handshake)?;

@@ -3,7 +3,7 @@
 use super::peer_queue::PeerQueues;
 use crate::identity::address_book::AddressBook;
 use crate::identity::pins::{Pins, RECORD_FILE};
-use crate::identity::verification::warn_unless;
+use crate::identity::verification::warn_if_not_saved;
 use crate::machine::Hosted;
 use crate::node::{Common, NodeHandle};
 use crate::telemetry::log_throttle;
@@ -96,7 +96,7 @@ fn init_dialing(book: &AddressBook, named: Addresses, pins: &Pins, stored: &Comm
         }
         pins.roster.known.send_modify(|known| (known.calling, known.named) = (calling, named));
     });
-    warn_unless(saved);
+    warn_if_not_saved(saved);
 }
 
 /// Ends the initial wait to be dialed, or warns if this node must keep waiting.

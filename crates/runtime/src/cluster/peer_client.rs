@@ -14,7 +14,7 @@ const ALLOWANCE_MAX: Duration = Duration::from_secs(60);
 
 /// The credentials and the timeout with which a node queries other nodes over HTTP.
 #[derive(Clone, Default)]
-pub struct Asker {
+pub struct PeerClient {
     pub tls: Option<Arc<Tls>>,
     /// The bearer token, which is required if the cluster has users.
     pub token: Option<String>,
@@ -22,12 +22,12 @@ pub struct Asker {
     pub allowance: Duration,
 }
 
-/// Returns the [`Asker::allowance`] that a node reports in its `/status`.
+/// Returns the [`PeerClient::allowance`] that a node reports in its `/status`.
 pub fn allowance_in(status: &Value) -> Duration {
     Duration::from_millis(status["allowance_ms"].as_u64().unwrap_or(0)).min(ALLOWANCE_MAX)
 }
 
-impl Asker {
+impl PeerClient {
     /// Returns the timeout of a request. It is in whole seconds, because error messages show it.
     fn timeout(&self) -> Duration {
         TIMEOUT + Duration::from_secs(self.allowance.as_secs())
@@ -35,29 +35,29 @@ impl Asker {
 }
 
 /// Sends a GET request, and returns the body if the status is 200. Otherwise returns the reason.
-pub fn ask(address: &str, path: &str, asker: &Asker) -> Result<Value, String> {
-    match get(address, path, asker)? {
+pub fn ask(address: &str, path: &str, client: &PeerClient) -> Result<Value, String> {
+    match get(address, path, client)? {
         (200, body) => Ok(body),
-        (status, body) => Err(why_refused(status, &body)),
+        (status, body) => Err(error_message(status, &body)),
     }
 }
 
 /// Returns the error message of a response whose status is not 200.
-pub(super) fn why_refused(status: u16, body: &Value) -> String {
+pub(super) fn error_message(status: u16, body: &Value) -> String {
     body["error"].as_str().map_or_else(|| format!("it answers with status {status}"), str::to_owned)
 }
 
 /// Sends a GET request to the node at `address`. Returns the status and the body of the answer.
-pub(super) fn get(address: &str, path: &str, asker: &Asker) -> Result<(u16, Value), String> {
+pub(super) fn get(address: &str, path: &str, client: &PeerClient) -> Result<(u16, Value), String> {
     // Disable proxies and redirects, so that the request cannot go to another host.
     let config = || {
         let config = Agent::config_builder().proxy(None).max_redirects(0).http_status_as_error(false);
-        config.timeout_global(Some(asker.timeout()))
+        config.timeout_global(Some(client.timeout()))
     };
-    let get_with_scheme = |scheme: &str, agent: Agent| get_url(&agent, &format!("{scheme}://{address}{path}"), asker);
+    let get_with_scheme = |scheme: &str, agent: Agent| get_url(&agent, &format!("{scheme}://{address}{path}"), client);
     let plain = || get_with_scheme("http", Agent::new_with_config(config().build()));
     let Some(tls) =
-        asker.tls.as_ref().filter(|tls| tls.clients() != TlsMode::Off && !tls.rules().queries_peers_without_tls)
+        client.tls.as_ref().filter(|tls| tls.clients() != TlsMode::Off && !tls.rules().queries_peers_without_tls)
     else {
         return plain();
     };
@@ -67,12 +67,12 @@ pub(super) fn get(address: &str, path: &str, asker: &Asker) -> Result<(u16, Valu
     }
 }
 
-fn get_url(agent: &Agent, url: &str, asker: &Asker) -> Result<(u16, Value), String> {
+fn get_url(agent: &Agent, url: &str, client: &PeerClient) -> Result<(u16, Value), String> {
     let mut request = agent.get(url);
-    if let Some(token) = &asker.token {
+    if let Some(token) = &client.token {
         request = request.header("authorization", format!("Bearer {token}"));
     }
-    let mut answer = request.call().map_err(|error| no_answer::in_words(&error, asker.timeout()))?;
+    let mut answer = request.call().map_err(|error| no_answer::in_words(&error, client.timeout()))?;
     let body = answer.body_mut().read_json();
     Ok((answer.status().as_u16(), body.map_err(|error| format!("its answer cannot be read as JSON: {error}"))?))
 }
