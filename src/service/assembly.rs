@@ -238,7 +238,7 @@ impl Service {
 
     /// Waits until the node may accept clients.
     pub(crate) async fn until_open(&self) {
-        seed::until_begun(&self.node).await;
+        seed::until_accepting_clients(&self.node).await;
     }
 
     /// Whether etcd's `Snapshot` RPC streams backups in etcd's file format.

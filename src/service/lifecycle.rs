@@ -37,7 +37,7 @@ pub(crate) enum Phase {
 /// Waits until a linearizable read succeeds, any restore or seeding is complete, and the member's
 /// own labels are published.
 async fn until_serving(node: &Arc<Node>) {
-    seed::until_begun(node).await;
+    seed::until_accepting_clients(node).await;
     let mut status = node.status().clone();
     let mut first_read = None;
     let labels = node.deployment.serving.labels.iter();

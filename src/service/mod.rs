@@ -50,7 +50,8 @@ mod watch;
 #[doc(hidden)]
 pub use admin::root_password::hash_of_file as hash_of_password_file;
 pub(crate) use admin::{
-    Changed, ClusterSettings, How, ListedMember, Login, NewMember, Prepared, SetUser, Standing, Token,
+    ChangeOptions, ClusterSettings, ListedMember, LoginOutcome, MemberChangeReport, MemberState, NewMember,
+    PreparedChange, TokenAction, UpdatedUser,
 };
 pub use admin::{first_token, join_command};
 pub use assembly::Service;

@@ -73,7 +73,7 @@ async fn raise(service: &Service, level: u32) {
 /// readiness check is left out, because it needs no token.
 async fn errors(service: &Service, context: &Context<'_>) -> Vec<(&'static str, Option<Error>)> {
     let key = Key::new("k").expect("a key");
-    let how = How::default();
+    let how = ChangeOptions::default();
     let local = Consistency::Local;
     let write = Write {
         key: key.clone(),
@@ -121,7 +121,7 @@ async fn errors(service: &Service, context: &Context<'_>) -> Vec<(&'static str, 
         ("set_addresses", service.cluster.set_addresses(context, 0, (None, None), how).map(Result::err).boxed()),
         ("remove_member", service.cluster.remove_member(context, 0, how).map(Result::err).boxed()),
         ("users", service.users.users(context).map(Result::err).boxed()),
-        ("set_user", service.users.set_user(context, "x", Some(vec![]), Token::Keep).map(Result::err).boxed()),
+        ("set_user", service.users.set_user(context, "x", Some(vec![]), TokenAction::Keep).map(Result::err).boxed()),
         ("remove_user", service.users.remove_user(context, "admin").map(Result::err).boxed()),
         ("remove_all_users", service.users.remove_all_users(context).map(Result::err).boxed()),
     ];
@@ -143,7 +143,8 @@ async fn every_operation_refuses_a_caller_without_credentials_or_permission() {
         let first = FirstToken { node: 0, number, name, hash: hash("secret").into(), secret, enforce: true };
         while service.gate.add_first_token(first.clone()).await.is_err() {}
         let admin = Caller::new(Credentials::Token("secret".into()));
-        let guest = service.users.set_user(&context(&admin), "guest", Some(vec![]), Token::New).await.expect("a user");
+        let guest =
+            service.users.set_user(&context(&admin), "guest", Some(vec![]), TokenAction::New).await.expect("a user");
         for level in 1..=mvcc::LEVEL {
             raise(&service, level).await;
             assert_eq!(service.gate.require_revisions(&context(&admin)).await.is_ok(), level == mvcc::LEVEL);

@@ -9,7 +9,7 @@ use super::messages::{
 };
 use super::status::{Code, Status, WRONG_PASSWORD};
 use crate::api::body::shared;
-use crate::service::Login;
+use crate::service::LoginOutcome;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use paxos_model::mvcc::{Access, Caller, Error, Grant, PasswordHash, Required, RoleChange, Users};
@@ -20,9 +20,11 @@ type Changed = Result<HeaderResponse, Status>;
 pub(super) async fn authenticate(call: &Call, request: AuthenticateRequest) -> Result<AuthenticateResponse, Status> {
     let login = call.service().users.log_in(&call.context(), &request.name, request.password).await?;
     match login.value {
-        Login::Token(token) => Ok(AuthenticateResponse { header: call.header(login.revision), token }),
-        Login::WrongPassword => Err(WRONG_PASSWORD),
-        Login::Needless => Err(Code::FailedPrecondition.with_text("etcdserver: authentication is not enabled")),
+        LoginOutcome::Token(token) => Ok(AuthenticateResponse { header: call.header(login.revision), token }),
+        LoginOutcome::WrongPassword => Err(WRONG_PASSWORD),
+        LoginOutcome::AuthDisabled => {
+            Err(Code::FailedPrecondition.with_text("etcdserver: authentication is not enabled"))
+        }
     }
 }
 

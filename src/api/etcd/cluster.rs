@@ -5,7 +5,7 @@ use super::messages::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberRequest,
 };
 use super::status::{Code, MEMBER_NOT_FOUND, Status};
-use crate::service::{Consistency, Desired, How, ListedMember, NewMember, Prepared, Standing};
+use crate::service::{ChangeOptions, Consistency, Desired, ListedMember, MemberState, NewMember, PreparedChange};
 use paxos_model::mvcc::LABEL_BYTES_MAX;
 use paxos_model::replica::configuration::Role;
 use paxos_runtime::options::check_address;
@@ -15,19 +15,19 @@ use std::sync::Arc;
 /// Returns the members, except those that are leaving and new learners that have no address yet.
 pub(super) async fn members(call: &Call, consistency: Consistency) -> Result<Vec<ListedMember>, Status> {
     let mut members = call.service().cluster.members_for_clients(&call.context(), consistency).await?;
-    members.retain(|member| match member.standing {
-        Standing::Voter => true,
-        Standing::Learner(_) => !member.addresses.rpc.is_empty(),
-        Standing::Leaving => false,
+    members.retain(|member| match member.member_state {
+        MemberState::Voter => true,
+        MemberState::Learner(_) => !member.addresses.rpc.is_empty(),
+        MemberState::Leaving => false,
     });
     Ok(members)
 }
 
-fn find_member(prepared: &Prepared, id: u64) -> Result<&ListedMember, Status> {
+fn find_member(prepared: &PreparedChange, id: u64) -> Result<&ListedMember, Status> {
     prepared
         .members
         .iter()
-        .find(|it| it.standing != Standing::Leaving && member_id(it.node) == id)
+        .find(|it| it.member_state != MemberState::Leaving && member_id(it.node) == id)
         .ok_or(MEMBER_NOT_FOUND)
 }
 
@@ -37,11 +37,11 @@ fn node_of(id: u64) -> Id {
     Id::from(id.wrapping_sub(member_id(0)) as usize)
 }
 
-fn to_member(call: &Call, ListedMember { node, standing, addresses, store, labels }: ListedMember) -> Member {
+fn to_member(call: &Call, ListedMember { node, member_state, addresses, store, labels }: ListedMember) -> Member {
     let url = |is_https, address: &str| format!("{}://{address}", if is_https { "https" } else { "http" });
     let list = |urls: Arc<str>| Vec::from_iter(urls.split(',').map(str::to_owned));
     let [name, peer_urls, client_urls] = labels;
-    let is_learner = standing != Standing::Voter;
+    let is_learner = member_state != MemberState::Voter;
     // `kv member set-address` changes the address but not the stored peer URLs, which may therefore
     // be outdated.
     let is_current = |urls: &Vec<String>| match peer_address(urls) {
@@ -87,8 +87,8 @@ fn peer_address(urls: &[String]) -> Result<String, Status> {
 }
 
 /// Fails if the peer address `rpc` belongs to a member other than `node`.
-fn refuse_taken(prepared: &Prepared, rpc: &str, node: Option<u64>) -> Result<(), Status> {
-    let mut known = prepared.members.iter().filter(|member| member.standing != Standing::Leaving);
+fn refuse_taken(prepared: &PreparedChange, rpc: &str, node: Option<u64>) -> Result<(), Status> {
+    let mut known = prepared.members.iter().filter(|member| member.member_state != MemberState::Leaving);
     if known.any(|member| member.addresses.rpc == rpc && Some(member.node) != node) {
         return Err(Code::FailedPrecondition.with_text("etcdserver: Peer URLs already exists"));
     }
@@ -104,10 +104,10 @@ pub(super) async fn add(call: &Call, request: MemberAddRequest) -> Result<Member
     let rpc = peer_address(&request.peer_urls)?;
     let new =
         NewMember { rpc: rpc.clone(), http: None, role: request.is_learner.then_some(Role::Learner), replaces: None };
-    let mut prepared = call.service().cluster.prepare_to_add(&call.context(), new, How::default()).await?;
+    let mut prepared = call.service().cluster.prepare_to_add(&call.context(), new, ChangeOptions::default()).await?;
     refuse_taken(&prepared, &rpc, None)?;
     prepared.peer_urls = Some(request.peer_urls.join(","));
-    let added = call.service().cluster.carry_out(&call.context(), prepared).await?;
+    let added = call.service().cluster.execute_change(&call.context(), prepared).await?;
     if let Some(command) = added.command.filter(|_| !call.service().is_like_etcd()) {
         tracing::info!("a member was added through etcd's API. Start it with: {command}");
     }
@@ -118,9 +118,9 @@ pub(super) async fn add(call: &Call, request: MemberAddRequest) -> Result<Member
 
 pub(super) async fn remove(call: &Call, request: MemberRequest) -> Result<MemberListResponse, Status> {
     let desired = Desired::Gone(node_of(request.id));
-    let prepared = call.service().cluster.prepare(&call.context(), desired, How::default()).await?;
+    let prepared = call.service().cluster.prepare(&call.context(), desired, ChangeOptions::default()).await?;
     find_member(&prepared, request.id)?;
-    call.service().cluster.carry_out(&call.context(), prepared).await?;
+    call.service().cluster.execute_change(&call.context(), prepared).await?;
     Ok(changed(call).await)
 }
 
@@ -129,25 +129,25 @@ pub(super) async fn update(call: &Call, request: MemberRequest) -> Result<Member
     let desired = Desired::At { node: node_of(request.id), rpc: Some(rpc.clone()), http: None };
     // With etcd, operators update the address first and restart the member there afterwards, so the
     // member cannot be required to answer at the new address yet.
-    let how = How { force: call.service().is_like_etcd(), ..How::default() };
+    let how = ChangeOptions { force: call.service().is_like_etcd(), ..ChangeOptions::default() };
     let mut prepared = call.service().cluster.prepare(&call.context(), desired, how).await?;
     refuse_taken(&prepared, &rpc, Some(find_member(&prepared, request.id)?.node))?;
     prepared.peer_urls = Some(request.peer_urls.join(","));
-    call.service().cluster.carry_out(&call.context(), prepared).await?;
+    call.service().cluster.execute_change(&call.context(), prepared).await?;
     Ok(changed(call).await)
 }
 
 pub(super) async fn promote(call: &Call, request: MemberRequest) -> Result<MemberListResponse, Status> {
     let desired = Desired::Votes(node_of(request.id));
-    let prepared = call.service().cluster.prepare(&call.context(), desired, How::default()).await?;
+    let prepared = call.service().cluster.prepare(&call.context(), desired, ChangeOptions::default()).await?;
     let member = find_member(&prepared, request.id)?;
-    if member.standing == Standing::Voter {
+    if member.member_state == MemberState::Voter {
         return Err(Code::FailedPrecondition.with_text("etcdserver: can only promote a learner member"));
     }
     if member.store.is_none() {
         let text = "etcdserver: can only promote a learner member which is in sync with leader";
         return Err(Code::FailedPrecondition.with_text(text));
     }
-    call.service().cluster.carry_out(&call.context(), prepared).await?;
+    call.service().cluster.execute_change(&call.context(), prepared).await?;
     Ok(changed(call).await)
 }

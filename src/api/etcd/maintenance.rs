@@ -12,7 +12,7 @@ use super::outbox::Outbox;
 use super::slow_reader::{UNREAD_MAX, until_outdated};
 use super::status::{Code, STOPPED, Status};
 use super::{MINOR_VERSION, VERSION};
-use crate::service::{BackupFormat, Consistency, Standing};
+use crate::service::{BackupFormat, Consistency, MemberState};
 use paxos_model::mvcc::{Alarm, AlarmKind, Revision};
 use sha2::{Digest, Sha256};
 use tokio::time::sleep;
@@ -58,7 +58,7 @@ pub(super) async fn status(call: &Call, _: Empty) -> Result<StatusResponse, Stat
         raft_applied_index: replica.applied,
         raft_term: service.leader.term(),
         errors: no_leader.into_iter().chain(alarm).collect(),
-        is_learner: members.iter().any(|member| member.node == own && member.standing != Standing::Voter),
+        is_learner: members.iter().any(|member| member.node == own && member.member_state != MemberState::Voter),
         storage_version: MINOR_VERSION.into(),
         db_size_quota: summary.quota_bytes as i64,
         downgrade_info: Some(Empty {}),
@@ -129,7 +129,7 @@ pub(super) async fn move_leader(call: &Call, request: MoveLeaderRequest) -> Resu
         return Err(Code::FailedPrecondition.with_text("etcdserver: not leader"));
     }
     let members = members(call, Consistency::Local).await?;
-    let to = members.iter().find(|it| member_id(it.node) == request.target_id && it.standing == Standing::Voter);
+    let to = members.iter().find(|it| member_id(it.node) == request.target_id && it.member_state == MemberState::Voter);
     let to = to.ok_or(Code::FailedPrecondition.with_text("etcdserver: bad leader transferee"))?;
     service.cluster.move_leader(&context, Some(to.node)).await?;
     Ok(Empty {})

@@ -3,7 +3,7 @@
 use super::errors::{ErrorCode, HttpError};
 use super::request::HttpRequest;
 use super::response::{Handled, HttpResponse, json_of};
-use crate::service::{Changed, How, ListedMember, NewMember, Service, Standing};
+use crate::service::{ChangeOptions, ListedMember, MemberChangeReport, MemberState, NewMember, Service};
 use paxos_model::replica::configuration::Role;
 use paxos_model::replica::registration::Promotion;
 use paxos_runtime::util::strict_json::{Object, present};
@@ -56,13 +56,15 @@ impl From<RoleName> for Role {
 pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> Handled {
     request.allow_parameters(&["settled"])?;
     let membership = service.cluster.members(&request.context(), request.flag("settled")?).await?;
-    let member = |ListedMember { node, standing, addresses, store, .. }| {
-        let (role, then) = match standing {
-            Standing::Voter => ("voter", None),
-            Standing::Leaving => ("leaving", None),
-            Standing::Learner(Promotion::Never) => ("learner", None),
-            Standing::Learner(Promotion::Votes) => ("learner", Some("votes".into())),
-            Standing::Learner(Promotion::Replaces(old)) => ("learner", Some(format!("replaces {}", usize::from(old)))),
+    let member = |ListedMember { node, member_state, addresses, store, .. }| {
+        let (role, then) = match member_state {
+            MemberState::Voter => ("voter", None),
+            MemberState::Leaving => ("leaving", None),
+            MemberState::Learner(Promotion::Never) => ("learner", None),
+            MemberState::Learner(Promotion::Votes) => ("learner", Some("votes".into())),
+            MemberState::Learner(Promotion::Replaces(old)) => {
+                ("learner", Some(format!("replaces {}", usize::from(old))))
+            }
         };
         json!({"node": node, "role": role, "then": then, "rpc": addresses.rpc, "http": addresses.store, "store": store})
     };
@@ -103,7 +105,9 @@ pub(super) async fn remove(service: &Service, request: &HttpRequest, node: &str)
     Ok(to_response(service.cluster.remove_member(&request.context(), node, how).await?))
 }
 
-fn to_response(Changed { voters, may_fail, not_voting_yet, node, command, is_like_etcd }: Changed) -> HttpResponse {
+fn to_response(
+    MemberChangeReport { voters, may_fail, not_voting_yet, node, command, is_like_etcd }: MemberChangeReport,
+) -> HttpResponse {
     let mut answer = json!({
         "voters": {"before": voters.before, "after": voters.after},
         "may_fail": {"before": may_fail.before, "after": may_fail.after},
@@ -130,7 +134,7 @@ fn node_of(text: &str) -> Result<u64, HttpError> {
 }
 
 /// Parses the parameters `dry_run` and `force` of a membership change.
-fn how(request: &HttpRequest) -> Result<How, HttpError> {
+fn how(request: &HttpRequest) -> Result<ChangeOptions, HttpError> {
     request.allow_parameters(&["dry_run", "force"])?;
-    Ok(How { dry_run: request.flag("dry_run")?, force: request.flag("force")? })
+    Ok(ChangeOptions { dry_run: request.flag("dry_run")?, force: request.flag("force")? })
 }

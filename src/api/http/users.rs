@@ -3,7 +3,7 @@
 use super::errors::{ErrorCode, HttpError};
 use super::request::{HttpRequest, decode};
 use super::response::{Handled, json_of};
-use crate::service::{Progress, Required, Service, SetUser, Token};
+use crate::service::{Progress, Required, Service, TokenAction, UpdatedUser};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use paxos_model::mvcc::{Access, Account, Grant, Permission};
@@ -103,13 +103,14 @@ pub(super) async fn set(service: &Service, request: &HttpRequest, name: &str) ->
         return Err(HttpError::new(ErrorCode::BadBody, format!("the body must be {form}: missing field `rights`")));
     }
     let token = match token {
-        TokenName::Keep => Token::Keep,
-        TokenName::New => Token::New,
-        TokenName::Add => Token::Add,
-        TokenName::DropOld => Token::DropOld,
-        TokenName::None => Token::None,
+        TokenName::Keep => TokenAction::Keep,
+        TokenName::New => TokenAction::New,
+        TokenName::Add => TokenAction::Add,
+        TokenName::DropOld => TokenAction::DropOld,
+        TokenName::None => TokenAction::None,
     };
-    let SetUser { account, token, progress } = service.users.set_user(&request.context(), &name, rights, token).await?;
+    let UpdatedUser { account, token, progress } =
+        service.users.set_user(&request.context(), &name, rights, token).await?;
     let mut answer = account.as_ref().map_or_else(|| json!({"user": name}), to_json);
     let Some(token) = token else { return Ok(json_of(200, &answer)) };
     match progress {

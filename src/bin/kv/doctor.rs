@@ -4,7 +4,7 @@ use super::accept;
 use super::output::{self, Exit};
 use super::status::{ask, ask_all, members_in};
 use paxos::diagnosis::{self, Answer, Diagnosis, Finding, Severity};
-use paxos::join_command::as_installed;
+use paxos::join_command::with_installed_names;
 use paxos_client::answer;
 use paxos_client::nodes::Client;
 use paxos_runtime::cluster::peer_client::allowance_in;
@@ -65,7 +65,8 @@ pub(crate) fn run(client: &Client, json: bool, accepted: &[&str]) -> Result<(), 
     if json {
         output::print(&serde_json::to_string(&diagnosis).expect("a diagnosis has a form in JSON"))?;
     } else {
-        let lines: Vec<String> = lines.iter().map(|line| output::visible(&as_installed(line)).into_owned()).collect();
+        let lines: Vec<String> =
+            lines.iter().map(|line| output::visible(&with_installed_names(line)).into_owned()).collect();
         output::print_lines(lines.iter().map(String::as_str))?;
     }
     if diagnosis.healthy { Ok(()) } else { Err(Exit { status: 1, why: None }) }

@@ -2,7 +2,7 @@
 //! certificates, and the commands that start them.
 
 use crate::daemon::output::print_line;
-use crate::join_command::{as_installed, option, usual_http, word};
+use crate::join_command::{guess_client_address, option, with_installed_names, word};
 use crate::tls::authority::{Authority, Wanted};
 use paxos_model::replica::registration::TEXT_MAX;
 use paxos_runtime::options::{Options, check_advertised, split};
@@ -25,8 +25,10 @@ pub fn addresses(add: &[String], own: &Addresses, lost: &[Addresses]) -> Result<
         let (rpc, http) =
             text.split_once(',').map_or((text.trim(), None), |(rpc, http)| (rpc.trim(), Some(http.trim())));
         let previous_http = lost.iter().find(|[old, _]| **old == *rpc).map(|[_, http]| http.clone());
-        let http =
-            http.map(Arc::from).or(previous_http).unwrap_or_else(|| usual_http(rpc, Some([&own[0], &own[1]])).into());
+        let http = http
+            .map(Arc::from)
+            .or(previous_http)
+            .unwrap_or_else(|| guess_client_address(rpc, Some([&own[0], &own[1]])).into());
         let new: Addresses = [rpc.into(), http];
         for address in &new {
             check_advertised(address).map_err(|why| format!("--add: {why}"))?;
@@ -89,7 +91,7 @@ pub fn certify(added: &[(u64, Addresses)], cluster: &str, config: &Options, file
 
 /// Returns the command line `node TASK`, using the name under which this binary is installed.
 pub fn command(task: &str) -> String {
-    as_installed(&format!("`node {task}")).trim_start_matches('`').to_owned()
+    with_installed_names(&format!("`node {task}")).trim_start_matches('`').to_owned()
 }
 
 #[cfg(test)]

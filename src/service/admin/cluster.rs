@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 /// A handover request may be lost, so it is repeated after this time plus two round trips.
-const ASK_AGAIN: Duration = Duration::from_millis(200);
+const HANDOVER_RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The cluster-wide settings, as one node sees them.
 pub(crate) struct ClusterSettings {
@@ -207,7 +207,7 @@ impl Cluster {
         );
         loop {
             self.node.hand_over(to.map(|to| Id::from(to as usize)));
-            let retry_at = context.deadline.min(Instant::now() + ASK_AGAIN + 2 * self.node.timeouts().round);
+            let retry_at = context.deadline.min(Instant::now() + HANDOVER_RETRY_PAUSE + 2 * self.node.timeouts().round);
             let changed = timeout_at(retry_at, status.wait_for(|status| successor(status).is_some())).await;
             match (changed.ok().and_then(|status| successor(&*status.ok()?)), to) {
                 (Some(new_leader), Some(to)) if new_leader != to => {

@@ -28,7 +28,7 @@ use tokio::time::sleep;
 /// The name of the file, in a node's data directory, that holds the hash of a new token.
 pub const FILE: &str = paxos_runtime::storage::NEW_TOKEN_FILE;
 /// How often the node looks for the token file, and retries a failed commit.
-const PAUSE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The contents of the token file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -48,18 +48,18 @@ struct NewToken {
 /// Creates and returns a token for `user`. It becomes valid once the node with this data directory
 /// has committed it to the log.
 pub fn make(data: &Path, user: &str) -> Result<String, String> {
-    leave(data, user, false)
+    write_token_file(data, user, false)
 }
 
 /// Like [`make`], but does not turn access control on. The administrator can then create the other
 /// users and distribute their tokens before permissions are enforced.
 pub fn prepare(data: &Path, user: &str) -> Result<String, String> {
-    leave(data, user, true)
+    write_token_file(data, user, true)
 }
 
 /// Generates a token for `user`, writes its hash to the token file in `data`, and returns the
 /// token.
-fn leave(data: &Path, user: &str, prepare: bool) -> Result<String, String> {
+fn write_token_file(data: &Path, user: &str, prepare: bool) -> Result<String, String> {
     check_name(user)?;
     if let Some(why) = fence_in(data)? {
         return Err(format!("{}: cannot create a token at this node, because it is fenced: {why}", data.display()));
@@ -88,14 +88,14 @@ pub(crate) async fn run(users: Arc<UserAdmin>) {
     loop {
         // Read on a blocking thread, because the disk may hang.
         let path = file.clone();
-        if let Some(new) = spawn_blocking(move || found(&path)).await.unwrap_or_default() {
+        if let Some(new) = spawn_blocking(move || read_if_present(&path)).await.unwrap_or_default() {
             match commit(&users, &new).await {
                 Ok(true) => delete(file.clone(), new).await,
                 Ok(false) => {}
                 Err(why) => log_throttle::warn("the new token is not valid yet", "new token", why),
             }
         }
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -105,7 +105,7 @@ async fn commit(users: &UserAdmin, new: &NewToken) -> Result<bool, String> {
     if !users.gate.prepare_for_users().await.map_err(|error| error.to_string())? {
         return Ok(false);
     }
-    let added = users.gate.add_first_token(new.of_node(users.node.about.node)).await;
+    let added = users.gate.add_first_token(new.to_first_token(users.node.about.node)).await;
     added.map_err(|error| format!("it could not be committed to the log, and the node will retry: {error}"))?;
     users.audit.begin(None, "change users", format!("make {} an administrator by `node token`", new.user)).done();
     Ok(true)
@@ -124,14 +124,14 @@ async fn delete(file: PathBuf, new: NewToken) {
 }
 
 impl NewToken {
-    fn of_node(&self, node: u64) -> FirstToken {
+    fn to_first_token(&self, node: u64) -> FirstToken {
         let [number, name, hash] = [&self.number, &self.user, &self.hash].map(|text| text.as_str().into());
         FirstToken { node, number, name, hash, secret: random_text().into(), enforce: !self.prepare }
     }
 }
 
 /// Reads the token file. Returns `None` if it is missing or unreadable, and logs the latter case.
-fn found(file: &Path) -> Option<NewToken> {
+fn read_if_present(file: &Path) -> Option<NewToken> {
     match read(file) {
         Ok(new) => Some(new),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,

@@ -30,7 +30,7 @@ static PREFIX: LazyLock<&str> = LazyLock::new(|| {
 /// Rewrites the backquoted `node` and `kv` commands in `text` to use the installed names of these
 /// binaries.
 #[doc(hidden)]
-pub fn as_installed(text: &str) -> Cow<'_, str> {
+pub fn with_installed_names(text: &str) -> Cow<'_, str> {
     match *PREFIX {
         "" => text.into(),
         prefix => text.replace("`node ", &format!("`{prefix}node ")).replace("`kv ", &format!("`{prefix}kv ")).into(),
@@ -81,7 +81,7 @@ pub fn is_loopback(address: &str) -> bool {
 /// `example` has the peer and client addresses of another node, and the guess uses the same offset
 /// between the two ports. If that gives no usable port, the port is 4000.
 #[doc(hidden)]
-pub fn usual_http(rpc: &str, example: Option<[&str; 2]>) -> String {
+pub fn guess_client_address(rpc: &str, example: Option<[&str; 2]>) -> String {
     let port_of = |address: &str| split(address).map(|(_, port)| i32::from(port));
     let offset = example.and_then(|[rpc, http]| Some(port_of(http)? - port_of(rpc)?)).unwrap_or(0);
     let (host, port) = split(rpc).unwrap_or((rpc, 0));

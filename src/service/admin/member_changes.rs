@@ -4,9 +4,9 @@
 //! request is therefore always safe to repeat, at any node.
 
 use super::cluster::Cluster;
-use super::join_command::{is_loopback, join_command, usual_http, word};
-use super::members::{ListedMember, Standing, id, standing};
-use super::unfinished::Unfinished;
+use super::join_command::{guess_client_address, is_loopback, join_command, word};
+use super::members::{ListedMember, MemberState, id, member_state};
+use super::unfinished::PendingChange;
 use crate::service::auth::Audited;
 use crate::service::level::require_settings;
 use crate::service::node::{State, for_other_machine};
@@ -30,9 +30,9 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout};
 
 /// The connection timeout when probing whether something already listens at a new node's address.
-const PROBE_TIME: Duration = Duration::from_millis(500);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the result of a [`QuorumCheck`] stays valid while an earlier change completes.
-const ANSWERS_AGE_MAX: Duration = Duration::from_secs(2);
+const QUORUM_CHECK_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// A node to add.
 pub(crate) struct NewMember {
@@ -48,7 +48,7 @@ pub(crate) struct NewMember {
 
 /// Options of a membership change.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct How {
+pub(crate) struct ChangeOptions {
     /// If true, only reports the effect that the change would have.
     pub(crate) dry_run: bool,
     /// If true, makes the change even if too few voters respond, or an address seems wrong.
@@ -62,7 +62,7 @@ pub(crate) struct BeforeAfter {
 }
 
 /// The effect of a membership change on the cluster.
-pub(crate) struct Changed {
+pub(crate) struct MemberChangeReport {
     /// The number of voters.
     pub(crate) voters: BeforeAfter,
     /// The number of voter failures that the cluster tolerates.
@@ -77,13 +77,13 @@ pub(crate) struct Changed {
 }
 
 /// A membership change that is authorized, but has not begun.
-pub(crate) struct Prepared {
+pub(crate) struct PreparedChange {
     /// The members at the time of the authorization.
     pub(crate) members: Vec<ListedMember>,
     /// The member's peer URLs as the operator gave them, separated by commas.
     pub(crate) peer_urls: Option<String>,
     desired: Desired,
-    options: How,
+    options: ChangeOptions,
     /// The applied slot at the read barrier that authorized the caller.
     confirmed: Slot,
     common: Common,
@@ -103,7 +103,7 @@ fn port_of(field: &str, address: &str) -> Result<u16, Error> {
 }
 
 /// Describes a membership change for the audit trail.
-fn in_words(desired: &Desired) -> String {
+fn describe_for_audit(desired: &Desired) -> String {
     let number = |node: &Id| usize::from(*node);
     match desired {
         Desired::Add { rpc, promotion: Promotion::Replaces(old), .. } => {
@@ -127,18 +127,18 @@ impl Cluster {
         &self,
         context: &Context<'_>,
         new: NewMember,
-        options: How,
-    ) -> Result<Changed, Error> {
-        self.carry_out(context, self.prepare_to_add(context, new, options).await?).await
+        options: ChangeOptions,
+    ) -> Result<MemberChangeReport, Error> {
+        self.execute_change(context, self.prepare_to_add(context, new, options).await?).await
     }
 
-    /// Validates and authorizes the addition of a node. [`Cluster::carry_out`] then adds it.
+    /// Validates and authorizes the addition of a node. [`Cluster::execute_change`] then adds it.
     pub(crate) async fn prepare_to_add(
         &self,
         context: &Context<'_>,
         new: NewMember,
-        options: How,
-    ) -> Result<Prepared, Error> {
+        options: ChangeOptions,
+    ) -> Result<PreparedChange, Error> {
         self.gate.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
         if !self.node.deployment.serving.listens_for_peers() {
             return Err(Error::invalid(
@@ -148,7 +148,7 @@ impl Cluster {
         }
         port_of("rpc", &new.rpc)?;
         let is_told = new.http.is_some();
-        let http = new.http.clone().unwrap_or_else(|| self.usual_http(&new));
+        let http = new.http.clone().unwrap_or_else(|| self.guess_client_address(&new));
         port_of("http", &http)?;
         if http == new.rpc {
             return Err(Error::invalid("http: the client address must differ from the peer address"));
@@ -167,9 +167,10 @@ impl Cluster {
     /// Guesses the client address of a new node: its peer port plus the difference between this
     /// node's own client and peer ports, or 4000 if that gives no usable port. If another member
     /// has that address, the next free port is taken, since etcd's API cannot name a different one.
-    fn usual_http(&self, new: &NewMember) -> String {
+    fn guess_client_address(&self, new: &NewMember) -> String {
         let members = self.node.members.all();
-        let guess = usual_http(&new.rpc, members.get(&self.node.about.node).map(|own| [&*own.rpc, &*own.store]));
+        let guess =
+            guess_client_address(&new.rpc, members.get(&self.node.about.node).map(|own| [&*own.rpc, &*own.store]));
         let others = members.iter().filter(|(node, other)| Some(**node) != new.replaces && *other.rpc != *new.rpc);
         let taken: Vec<&str> = others.flat_map(|(_, other)| [&*other.rpc, &*other.store]).chain([&*new.rpc]).collect();
         let free = split(&guess).and_then(|(host, first)| {
@@ -184,8 +185,8 @@ impl Cluster {
         context: &Context<'_>,
         node: u64,
         role: Role,
-        options: How,
-    ) -> Result<Changed, Error> {
+        options: ChangeOptions,
+    ) -> Result<MemberChangeReport, Error> {
         let desired = match role {
             Role::Voter => Desired::Votes(id(node)),
             Role::Learner => Desired::Learns(id(node)),
@@ -200,17 +201,27 @@ impl Cluster {
         context: &Context<'_>,
         node: u64,
         (rpc, http): (Option<String>, Option<String>),
-        options: How,
-    ) -> Result<Changed, Error> {
+        options: ChangeOptions,
+    ) -> Result<MemberChangeReport, Error> {
         self.change_members(context, Desired::At { node: id(node), rpc, http }, options).await
     }
 
-    pub(crate) async fn remove_member(&self, context: &Context<'_>, node: u64, options: How) -> Result<Changed, Error> {
+    pub(crate) async fn remove_member(
+        &self,
+        context: &Context<'_>,
+        node: u64,
+        options: ChangeOptions,
+    ) -> Result<MemberChangeReport, Error> {
         self.change_members(context, Desired::Gone(id(node)), options).await
     }
 
-    async fn change_members(&self, context: &Context<'_>, desired: Desired, options: How) -> Result<Changed, Error> {
-        self.carry_out(context, self.prepare(context, desired, options).await?).await
+    async fn change_members(
+        &self,
+        context: &Context<'_>,
+        desired: Desired,
+        options: ChangeOptions,
+    ) -> Result<MemberChangeReport, Error> {
+        self.execute_change(context, self.prepare(context, desired, options).await?).await
     }
 
     /// Authorizes a membership change. Concurrently checks that a majority of the future voters
@@ -219,8 +230,8 @@ impl Cluster {
         &self,
         context: &Context<'_>,
         desired: Desired,
-        options: How,
-    ) -> Result<Prepared, Error> {
+        options: ChangeOptions,
+    ) -> Result<PreparedChange, Error> {
         self.gate.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
         if let Desired::At { rpc, http, .. } = &desired {
             for (field, address) in [("rpc", rpc), ("http", http)] {
@@ -242,13 +253,13 @@ impl Cluster {
         let (confirmed, quorum_check) = tokio::try_join!(authorizing, async { Ok(checking.await) })?;
         let state = self.state_for_administrator(context, confirmed).await?;
         if let Desired::Votes(node) = desired
-            && let Standing::Learner(_) = standing(&self.gate.membership(state.settings.clone()), node)
+            && let MemberState::Learner(_) = member_state(&self.gate.membership(state.settings.clone()), node)
             && Mvcc::has_outgrown(&state, usize::from(node) as u64)
         {
             return Err(Error::invalid("the learner has too little memory for the data: give it more first"));
         }
         let common = Common::of(&state);
-        Ok(Prepared {
+        Ok(PreparedChange {
             members: self.listed_members(&common),
             peer_urls: None,
             desired,
@@ -268,28 +279,32 @@ impl Cluster {
     }
 
     /// Executes a prepared change step by step, until the cluster has the desired membership.
-    pub(crate) async fn carry_out(&self, context: &Context<'_>, prepared: Prepared) -> Result<Changed, Error> {
-        let Prepared { peer_urls, desired, options, confirmed, mut common, mut quorum_check, .. } = prepared;
+    pub(crate) async fn execute_change(
+        &self,
+        context: &Context<'_>,
+        prepared: PreparedChange,
+    ) -> Result<MemberChangeReport, Error> {
+        let PreparedChange { peer_urls, desired, options, confirmed, mut common, mut quorum_check, .. } = prepared;
         // This text ends the error for a cluster at level 0. An upgrade needs every node, so it
         // cannot help after a lost disk, and the text names the remedy for that case.
         let advice = "if a node has lost its disk, start it on a new directory, and run the `node replace` \
                     commands that it prints. If all nodes serve, members can be changed";
         let before = require_settings(common.settings.clone(), advice)?;
-        let mut unfinished = Unfinished::new(self.clone(), desired.clone(), peer_urls, options.force);
+        let mut unfinished = PendingChange::new(self.clone(), desired.clone(), peer_urls, options.force);
         // The audit record is created at the first step that changes something.
         let mut audited: Option<Audited> = None;
         let mut has_waited = false;
         loop {
             let settings = common.settings.as_ref().unwrap_or(&before);
             let done = match desired.next_step(settings, common.is_complete) {
-                Step::Refused(why) => return Err(unfinished.stopped_by(Error::invalid(why))),
+                Step::Refused(why) => return Err(unfinished.fail_with(Error::invalid(why))),
                 Step::Done(node) => Some(node),
                 Step::Wait if options.dry_run => return Ok(self.change_report(&desired, &before, None)),
                 Step::Wait => {
                     has_waited = true;
                     tokio::select! {
                         done = self.until_complete(context, &desired) => done?,
-                        Some(node) = self.as_good_as_gone(context, &desired, (&before, settings)) => Some(node),
+                        Some(node) = self.removed_early(context, &desired, (&before, settings)) => Some(node),
                     }
                 }
                 Step::Act(act) => {
@@ -302,12 +317,13 @@ impl Cluster {
                         }
                         Ok(())
                     };
-                    checked.await.map_err(|error| unfinished.stopped_by(error))?;
+                    checked.await.map_err(|error| unfinished.fail_with(error))?;
                     if options.dry_run {
                         return Ok(self.change_report(&desired, &before, None));
                     }
-                    audited
-                        .get_or_insert_with(|| self.audit.begin(context.caller, "change members", in_words(&desired)));
+                    audited.get_or_insert_with(|| {
+                        self.audit.begin(context.caller, "change members", describe_for_audit(&desired))
+                    });
                     unfinished.perform(context, settings, act).await?;
                     None
                 }
@@ -318,7 +334,7 @@ impl Cluster {
                 return Ok(self.change_report(&desired, &before, Some((node, settings))));
             }
             let state = self.state_for_administrator(context, confirmed).await;
-            common = Common::of(&*state.map_err(|error| unfinished.stopped_by(error))?);
+            common = Common::of(&*state.map_err(|error| unfinished.fail_with(error))?);
         }
     }
 
@@ -351,7 +367,7 @@ impl Cluster {
     ///
     /// A removal completes without the caller. But removing the leader takes an election, which can
     /// outlast the short timeouts of etcd's tools.
-    async fn as_good_as_gone(
+    async fn removed_early(
         &self,
         context: &Context<'_>,
         desired: &Desired,
@@ -359,7 +375,7 @@ impl Cluster {
     ) -> Option<Id> {
         let (&Desired::Gone(node), Waiter::Sliding(_)) = (desired, context.waiter) else { return None };
         (before.latest().members.contains_key(&node) && !current.latest().members.contains_key(&node)).then_some(())?;
-        sleep_until(context.limit().checked_sub(PROBE_TIME + self.node.timeouts().round)?).await;
+        sleep_until(context.limit().checked_sub(PROBE_TIMEOUT + self.node.timeouts().round)?).await;
         let peers = self.node.vitals().read().peers.into_iter().filter(|peer| peer.link.is_some());
         let others = peers.map(|peer| peer.node).chain([self.node.about.node]).map(id).filter(|other| *other != node);
         before.latest().is_quorum(&others.collect()).then_some(node)
@@ -374,13 +390,14 @@ impl Cluster {
         &self,
         desired: &Desired,
         (settings, act): (&Settings, &Act<Command>),
-        How { dry_run, force }: How,
+        ChangeOptions { dry_run, force }: ChangeOptions,
         quorum_check: Option<QuorumCheck>,
     ) -> Result<bool, Error> {
         // A dry run does not connect to the new address.
         let has_probed = !force && !dry_run && self.probe(desired, act).await?;
         let Some(voters) = new_voters(settings, act).filter(|_| !force) else { return Ok(has_probed) };
-        let is_valid = |check: &QuorumCheck| check.members == voters && check.checked_at.elapsed() < ANSWERS_AGE_MAX;
+        let is_valid =
+            |check: &QuorumCheck| check.members == voters && check.checked_at.elapsed() < QUORUM_CHECK_AGE_MAX;
         let earlier_result = quorum_check.filter(is_valid).map(|check| check.has_quorum);
         if earlier_result == Some(true) || earlier_result.is_none() && self.has_quorum(&voters).await {
             return Ok(has_probed || earlier_result.is_none());
@@ -419,7 +436,7 @@ impl Cluster {
             // Skipped for `paxos-etcd`: a proxy may listen at the address, and etcd's tools cannot
             // force the change.
             (Desired::Add { rpc, .. }, Act::ChangeMembers { .. }) if !self.node.deployment.serving.is_like_etcd => {
-                match timeout(PROBE_TIME + self.node.timeouts().round, TcpStream::connect(rpc)).await {
+                match timeout(PROBE_TIMEOUT + self.node.timeouts().round, TcpStream::connect(rpc)).await {
                     Ok(Ok(_)) => {
                         refuse(format!("something listens at {rpc} already, and the new node is not started yet"))
                     }
@@ -432,11 +449,11 @@ impl Cluster {
 
     /// Reports the effect of the `desired` change. If the change was made, `done` has the affected
     /// node and the resulting settings.
-    fn change_report(&self, desired: &Desired, before: &Settings, done: Option<(Id, &Settings)>) -> Changed {
+    fn change_report(&self, desired: &Desired, before: &Settings, done: Option<(Id, &Settings)>) -> MemberChangeReport {
         let (voters_before, voters_after) = desired.voters(before);
         let may_fail = |voters| Configuration::of_voters(voters).may_fail();
         let added = done.filter(|_| matches!(desired, Desired::Add { .. }));
-        Changed {
+        MemberChangeReport {
             voters: BeforeAfter { before: voters_before, after: voters_after },
             may_fail: BeforeAfter { before: may_fail(voters_before), after: may_fail(voters_after) },
             not_voting_yet: desired.not_voting_yet(done.map_or(before, |(_, settings)| settings)),

@@ -24,7 +24,7 @@ pub(crate) struct Membership {
 /// One entry of the member list.
 pub(crate) struct ListedMember {
     pub(crate) node: u64,
-    pub(crate) standing: Standing,
+    pub(crate) member_state: MemberState,
     pub(crate) addresses: Member,
     /// The member's disk ID, once it has registered one.
     pub(crate) store: Option<String>,
@@ -35,7 +35,7 @@ pub(crate) struct ListedMember {
 
 /// A member's current role in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum MemberState {
     Voter,
     /// A learner, and whether it is promoted once it has caught up.
     Learner(Promotion),
@@ -47,11 +47,11 @@ pub(super) fn id(number: u64) -> Id {
     Id::from(usize::try_from(number).unwrap_or(usize::MAX))
 }
 
-pub(super) fn standing(settings: &Settings, node: Id) -> Standing {
+pub(super) fn member_state(settings: &Settings, node: Id) -> MemberState {
     match settings.latest().members.get(&node) {
-        None => Standing::Leaving,
-        Some(Role::Voter) => Standing::Voter,
-        Some(Role::Learner) => Standing::Learner(
+        None => MemberState::Leaving,
+        Some(Role::Voter) => MemberState::Voter,
+        Some(Role::Learner) => MemberState::Learner(
             settings.registration(node).map_or(Promotion::Never, |registration| registration.promotion),
         ),
     }
@@ -106,7 +106,13 @@ impl Cluster {
                 .registration(id(node))
                 .map(|registration| registration.store.to_string())
                 .filter(|store| !store.is_empty());
-            ListedMember { node, standing: standing(&settings, id(node)), addresses, store, labels: Default::default() }
+            ListedMember {
+                node,
+                member_state: member_state(&settings, id(node)),
+                addresses,
+                store,
+                labels: Default::default(),
+            }
         };
         self.node.members.of(Some(&settings)).into_iter().chain(self.node.members.leaving(common)).map(listed).collect()
     }
@@ -114,8 +120,9 @@ impl Cluster {
     /// Returns whether no change is in progress, and no learner is waiting for its promotion.
     fn is_settled(&self, common: &Common) -> bool {
         let settings = self.gate.membership(common.settings.clone());
-        let has_final_role =
-            |node: &Id| matches!(standing(&settings, *node), Standing::Voter | Standing::Learner(Promotion::Never));
+        let has_final_role = |node: &Id| {
+            matches!(member_state(&settings, *node), MemberState::Voter | MemberState::Learner(Promotion::Never))
+        };
         common.is_complete && settings.latest().members.keys().all(has_final_role)
     }
 }

@@ -12,7 +12,7 @@ mod unfinished;
 mod users;
 
 pub(crate) use cluster::{Cluster, ClusterSettings};
-pub(crate) use member_changes::{Changed, How, NewMember, Prepared};
-pub(crate) use members::{ListedMember, Standing};
-pub(crate) use roles::Login;
-pub(crate) use users::{SetUser, Token, UserAdmin};
+pub(crate) use member_changes::{ChangeOptions, MemberChangeReport, NewMember, PreparedChange};
+pub(crate) use members::{ListedMember, MemberState};
+pub(crate) use roles::LoginOutcome;
+pub(crate) use users::{TokenAction, UpdatedUser, UserAdmin};

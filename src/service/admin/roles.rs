@@ -13,15 +13,15 @@ use paxos_runtime::node::Consistency;
 use paxos_runtime::options::PasswordLogin;
 
 /// The outcome of a login.
-pub(crate) enum Login {
+pub(crate) enum LoginOutcome {
     Token(String),
     WrongPassword,
     /// No login is needed, because permissions are not enforced.
-    Needless,
+    AuthDisabled,
 }
 
 /// Describes a change for the audit trail. Names and keys are cut to 512 characters.
-fn in_words(change: &RoleChange) -> String {
+fn describe_for_audit(change: &RoleChange) -> String {
     match change {
         RoleChange::AddUser(name, _) => format!("add the user {name:.512}"),
         RoleChange::RemoveUser(name) => format!("remove the user {name:.512}"),
@@ -47,7 +47,7 @@ impl UserAdmin {
         let root_has_password = state.machine.users().roles().holder(ROOT).is_some_and(|it| it.password.is_some());
         let root_needs_certificate = change == RoleChange::Enforce(true) && !root_has_password;
         drop(state);
-        let audited = self.audit.begin(context.caller, "change users", in_words(&change));
+        let audited = self.audit.begin(context.caller, "change users", describe_for_audit(&change));
         let deployment = &self.node.deployment;
         // Deployment tools create users without TLS, and only then restart the member with client
         // certificates.
@@ -92,18 +92,18 @@ impl UserAdmin {
         context: &Context<'_>,
         name: &str,
         password: String,
-    ) -> Result<AtRevision<Login>, Error> {
+    ) -> Result<AtRevision<LoginOutcome>, Error> {
         let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
         let revision = state.machine.revision();
         let users = self.auth.users_of(&state.machine.permissions());
         drop(state);
         let holder = users.roles().holder(name);
         let value = if users.user_of(&Caller::Token(hash(&password).into())).is_some_and(|user| *user.name == *name) {
-            Login::Token(password)
+            LoginOutcome::Token(password)
         } else if !users.are_enforced() {
-            Login::Needless
+            LoginOutcome::AuthDisabled
         } else if self.node.deployment.serving.password_login != PasswordLogin::On {
-            Login::WrongPassword
+            LoginOutcome::WrongPassword
         } else {
             let stored_hash = holder.and_then(|holder| holder.password.clone());
             // Skip bcrypt if no user can have a password, since there is nothing to guess.
@@ -113,7 +113,7 @@ impl UserAdmin {
             // the token.
             let deadline = context.deadline.max(self.node.deadline_after(OWN_TIMEOUT)).min(context.limit());
             let token = holder.filter(|_| is_correct).map(|it| token_for(&self.node, deadline, &users, it));
-            OptionFuture::from(token).await.flatten().map_or(Login::WrongPassword, Login::Token)
+            OptionFuture::from(token).await.flatten().map_or(LoginOutcome::WrongPassword, LoginOutcome::Token)
         };
         Ok(AtRevision { revision, repeated: false, value })
     }

@@ -23,9 +23,9 @@ use tokio::time::{Instant, sleep, timeout};
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Failed attempts are not logged during this time, because a new cluster refuses them until it has
 /// a leader and its feature level.
-const QUIET_TIME: Duration = Duration::from_secs(10);
+const LOG_FAILURES_AFTER: Duration = Duration::from_secs(10);
 /// How long a new client connection waits for authentication to be enabled before it is closed.
-const HOLD_TIME: Duration = Duration::from_secs(5);
+const CLIENT_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Hashes the password in `file`, which must consist of one line. `cost` overrides the default
 /// bcrypt cost.
@@ -50,11 +50,11 @@ impl ClientGate {
         ClientGate { is_open: watch::Sender::new(serving.root_password.is_none()) }
     }
 
-    /// Waits up to [`HOLD_TIME`] for the gate to open. Returns whether a new connection may be
+    /// Waits up to [`CLIENT_WAIT_MAX`] for the gate to open. Returns whether a new connection may be
     /// served.
     pub(crate) async fn admits(&self) -> bool {
         let mut is_open = self.is_open.subscribe();
-        timeout(HOLD_TIME, is_open.wait_for(|it| *it)).await.is_ok()
+        timeout(CLIENT_WAIT_MAX, is_open.wait_for(|it| *it)).await.is_ok()
     }
 
     /// Enables authentication unless it is already enabled, and then opens the gate.
@@ -66,7 +66,7 @@ impl ClientGate {
         let is_enabled = tokio::select! {
             biased;
             enabled = enabled => enabled.is_ok(),
-            () = keep_enabling(&users, password) => false,
+            () = enable_with_retries(&users, password) => false,
         };
         self.is_open.send_replace(is_enabled);
     }
@@ -74,11 +74,11 @@ impl ClientGate {
 
 /// Calls [`enable`] repeatedly. Never returns: the caller cancels it once authentication is
 /// enabled.
-async fn keep_enabling(users: &UserAdmin, password: &PasswordHash) {
+async fn enable_with_retries(users: &UserAdmin, password: &PasswordHash) {
     let started = Instant::now();
     loop {
         if let Err(why) = enable(users, password).await
-            && started.elapsed() > QUIET_TIME
+            && started.elapsed() > LOG_FAILURES_AFTER
         {
             log_throttle::warn("clients are refused until authentication is enabled", "root password", why);
         }

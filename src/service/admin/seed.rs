@@ -23,35 +23,36 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The timeout for writing one part of the snapshot.
-const PART_TIME: Duration = Duration::from_secs(30);
+const PART_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum size of the records in one part.
 const PART_BYTES: usize = 512 << 10;
 /// How often a wait checks whether the node is stopping or fenced, since neither wakes it.
-const LOOK_TIME: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const RETRY_TIME: Duration = Duration::from_secs(1);
 /// For this long after the restore has begun, clients wait for it to finish. Later, they are
 /// refused.
-const HOLD_TIME: Duration = Duration::from_secs(5);
+const CLIENT_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Returns the node's applied state, or `None` if it is not available in time.
 async fn applied(node: &Node) -> Option<State> {
     node.applied_state(node.deadline_after(RETRY_TIME), 0).await.ok()
 }
 
-/// Waits until the node can accept clients: the restore has finished, or has run for [`HOLD_TIME`].
+/// Waits until the node can accept clients: the restore has finished, or has run for [`CLIENT_WAIT_MAX`].
 /// Earlier requests would be refused: see [`Mvcc::check_seeding_begun`].
-pub(crate) async fn until_begun(node: &Node) {
+pub(crate) async fn until_accepting_clients(node: &Node) {
     let mut status = node.status().clone();
     let mut restoring_since = None;
     while node.deployment.serving.seed.is_some() && node.fenced().is_none() && !*node.stop.borrow() {
         if let Some(state) = applied(node).await
             && (state.machine.is_seeded()
                 || state.machine.is_restoring()
-                    && restoring_since.get_or_insert_with(Instant::now).elapsed() >= node.timeouts().extend(HOLD_TIME))
+                    && restoring_since.get_or_insert_with(Instant::now).elapsed()
+                        >= node.timeouts().extend(CLIENT_WAIT_MAX))
         {
             return;
         }
-        if timeout(LOOK_TIME, status.changed()).await.is_ok_and(|changed| changed.is_err()) {
+        if timeout(POLL_INTERVAL, status.changed()).await.is_ok_and(|changed| changed.is_err()) {
             return;
         }
     }
@@ -136,7 +137,7 @@ async fn restore(cluster: &Cluster, backups: &Backups, file: std::io::Result<Fil
     let caller = Caller::new(Credentials::Founder);
     let context = || Context {
         caller: &caller,
-        deadline: node.deadline_after(PART_TIME),
+        deadline: node.deadline_after(PART_TIMEOUT),
         waiter: Waiter::FixedDeadline,
         session: None,
     };

@@ -2,7 +2,7 @@
 //!
 //! Adding a member takes two log entries, one for its number and one for its address, and etcd's
 //! tools allow two seconds for both. Once the first entry is chosen, a background task therefore
-//! completes the change without the caller. The task stops after [`TIME_MAX`], or as soon as
+//! completes the change without the caller. The task stops after [`COMPLETION_TIMEOUT`], or as soon as
 //! anything else changes the settings.
 
 use super::cluster::Cluster;
@@ -20,17 +20,17 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout_at};
 
 /// How long a change may continue without its caller. Extended on slow links and disks.
-const TIME_MAX: Duration = Duration::from_secs(30);
+const COMPLETION_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause before a failed step is retried.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// A membership change in progress. If it is dropped before [`Unfinished::finish`], a background
+/// A membership change in progress. If it is dropped before [`PendingChange::finish`], a background
 /// task completes the change.
-pub(super) struct Unfinished(Change);
+pub(super) struct PendingChange(ChangeProgress);
 
 /// The goal of a membership change, and how far the change has come.
 #[derive(Clone)]
-struct Change {
+struct ChangeProgress {
     cluster: Cluster,
     desired: Desired,
     peer_urls: Option<String>,
@@ -43,7 +43,7 @@ struct Change {
 
 /// Returns whether `act` alone explains the difference in members and addresses between `before`
 /// and `after`.
-fn has_led_to(before: &Settings, act: &Act<Command>, after: &Settings) -> bool {
+fn is_sole_change(before: &Settings, act: &Act<Command>, after: &Settings) -> bool {
     let members = &after.latest().members;
     let is_unchanged = |node: &Id| after.registration(*node) == before.registration(*node);
     match act {
@@ -59,9 +59,9 @@ fn has_led_to(before: &Settings, act: &Act<Command>, after: &Settings) -> bool {
     }
 }
 
-impl Unfinished {
-    pub(super) fn new(cluster: Cluster, desired: Desired, peer_urls: Option<String>, is_forced: bool) -> Unfinished {
-        Unfinished(Change { cluster, desired, peer_urls, is_forced, reached: None, proposed: None })
+impl PendingChange {
+    pub(super) fn new(cluster: Cluster, desired: Desired, peer_urls: Option<String>, is_forced: bool) -> PendingChange {
+        PendingChange(ChangeProgress { cluster, desired, peer_urls, is_forced, reached: None, proposed: None })
     }
 
     /// Proposes one step that is based on `settings`. The step has no effect if the settings have
@@ -77,7 +77,7 @@ impl Unfinished {
         // therefore use the node's own session without blocking it.
         let done = self.0.cluster.node.act_for(context.waiter, context.deadline, None, act).await;
         self.0.proposed.take_if(|_| !matches!(done, Err(Error::Unknown(..))));
-        if let Done::Set { allowed: true, settings } = done.map_err(|error| self.stopped_by(error))? {
+        if let Done::Set { allowed: true, settings } = done.map_err(|error| self.fail_with(error))? {
             self.0.reached = settings;
         }
         Ok(())
@@ -85,7 +85,7 @@ impl Unfinished {
 
     /// Converts `error` into the error for the caller. If the change was rejected, also prevents
     /// the background task from continuing it.
-    pub(super) fn stopped_by(&mut self, error: Error) -> Error {
+    pub(super) fn fail_with(&mut self, error: Error) -> Error {
         use Unavailable::{TooFewVoters, WrongAddress};
         let has_begun = self.0.reached.is_some();
         self.0
@@ -108,19 +108,19 @@ impl Unfinished {
     }
 }
 
-impl Drop for Unfinished {
+impl Drop for PendingChange {
     fn drop(&mut self) {
         if (self.0.reached.is_some() || self.0.proposed.is_some())
             && let Ok(runtime) = Handle::try_current()
         {
-            let deadline = self.0.cluster.node.deadline_after(TIME_MAX);
+            let deadline = self.0.cluster.node.deadline_after(COMPLETION_TIMEOUT);
             let change = self.0.clone();
-            runtime.spawn(async move { timeout_at(deadline, change.go_on(deadline)).await });
+            runtime.spawn(async move { timeout_at(deadline, change.run_to_completion(deadline)).await });
         }
     }
 }
 
-impl Change {
+impl ChangeProgress {
     /// Commits the member's peer URLs as a label. The node loop completes the write even if this
     /// future is dropped.
     async fn store_peer_urls(&mut self, member: Id) {
@@ -138,13 +138,13 @@ impl Change {
 
     /// Performs the remaining steps. Returns `None` if it gives up, for example because something
     /// else has changed the settings.
-    async fn go_on(mut self, deadline: Instant) -> Option<()> {
+    async fn run_to_completion(mut self, deadline: Instant) -> Option<()> {
         let mut changes = self.cluster.node.common().clone();
         loop {
             let Common { settings, is_complete } = changes.borrow_and_update().clone();
             let settings = settings?;
             if let Some((before, act)) = self.proposed.take_if(|(before, _)| before.since < settings.since) {
-                self.reached = Some(has_led_to(&before, &act, &settings).then(|| settings.clone())?);
+                self.reached = Some(is_sole_change(&before, &act, &settings).then(|| settings.clone())?);
             }
             let step = match &self.reached {
                 Some(reached) if reached.since < settings.since => return None,
@@ -167,7 +167,7 @@ impl Change {
                     self.proposed = Some((settings, act.clone()));
                     if !matches!(self.cluster.node.act(deadline, None, act).await, Ok(Done::Set { allowed: true, .. }))
                     {
-                        sleep(PAUSE).await;
+                        sleep(RETRY_PAUSE).await;
                     }
                 }
             }

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The result of adding or changing a user.
-pub(crate) struct SetUser {
+pub(crate) struct UpdatedUser {
     /// `None` if the outcome is unknown.
     pub(crate) account: Option<Account>,
     /// The user's new token, if one was created. The cluster stores only its hash.
@@ -30,7 +30,7 @@ pub(crate) struct SetUser {
 
 /// What to do with a user's tokens: see [`TokenChange`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Token {
+pub(crate) enum TokenAction {
     /// Keeps the existing tokens. A new user gets a token.
     Keep,
     /// Replaces all tokens with a new one.
@@ -44,7 +44,7 @@ pub(crate) enum Token {
 }
 
 /// Describes a change for the audit trail, without any token hash.
-fn in_words(change: &UserChange) -> String {
+fn describe_for_audit(change: &UserChange) -> String {
     match change {
         UserChange::Set { name, permissions, token } => {
             let listed = |all: &Vec<Permission>| all.iter().map(Permission::to_string).collect::<Vec<_>>().join(" ");
@@ -104,25 +104,25 @@ impl UserAdmin {
         context: &Context<'_>,
         name: &str,
         permissions: Option<Vec<Permission>>,
-        token: Token,
-    ) -> Result<SetUser, Error> {
+        token: TokenAction,
+    ) -> Result<UpdatedUser, Error> {
         let exists = self.users(context).await?.all().iter().any(|user| *user.name == *name);
         check_name(name).map_err(Error::invalid)?;
         let generated_token = new_token();
         let new_hash: Arc<str> = hash(&generated_token).into();
         let (token, may_be_valid) = match token {
-            Token::Keep => (TokenChange::KeepOr(new_hash.clone()), !exists),
-            Token::New => (TokenChange::Replace(new_hash.clone()), true),
-            Token::Add => (TokenChange::Add(new_hash.clone()), true),
-            Token::DropOld => (TokenChange::DropOld, false),
-            Token::None => (TokenChange::None, false),
+            TokenAction::Keep => (TokenChange::KeepOr(new_hash.clone()), !exists),
+            TokenAction::New => (TokenChange::Replace(new_hash.clone()), true),
+            TokenAction::Add => (TokenChange::Add(new_hash.clone()), true),
+            TokenAction::DropOld => (TokenChange::DropOld, false),
+            TokenAction::None => (TokenChange::None, false),
         };
         let change = UserChange::Set { name: name.into(), permissions, token };
         let UsersChanged { account, progress } = self.change_users(context, change).await?;
         if account.as_ref().map_or(may_be_valid, |account| account.tokens.contains(&new_hash)) {
-            return Ok(SetUser { account, token: Some(generated_token), progress });
+            return Ok(UpdatedUser { account, token: Some(generated_token), progress });
         }
-        progress.without_token().map(|()| SetUser { account, token: None, progress: Progress::Done })
+        progress.without_token().map(|()| UpdatedUser { account, token: None, progress: Progress::Done })
     }
 
     /// Removes a user, which invalidates its tokens.
@@ -143,7 +143,7 @@ impl UserAdmin {
     /// Applies a change of the users, and records it in the audit trail.
     async fn change_users(&self, context: &Context<'_>, change: UserChange) -> Result<UsersChanged, Error> {
         self.check_administrator(context).await?;
-        let audited = self.audit.begin(context.caller, "change users", in_words(&change));
+        let audited = self.audit.begin(context.caller, "change users", describe_for_audit(&change));
         let name = match &change {
             UserChange::Set { name, .. } | UserChange::Remove(name) => name.clone(),
             _ => Arc::default(),
