@@ -6,7 +6,7 @@ use super::auth::{Audit, Authorizer};
 use super::backup::Backups;
 use super::level::Gate;
 use super::monitor::{LeaderTracker, Monitor};
-use super::node::{About, Deployment, Link, Node, OWN_TIMEOUT};
+use super::node::{About, Deployment, INTERNAL_TIMEOUT, Link, Node};
 use super::request::{Caller, Context, Error, Identity};
 use super::store::Store;
 use super::watch::Watches;
@@ -148,7 +148,7 @@ impl Service {
         let mut tasks = JoinSet::new();
         self.watches.spawn_into(&mut tasks);
         tasks.spawn(self.leader.clone().run());
-        tasks.spawn(self.auth.clone().time_logins());
+        tasks.spawn(self.auth.clone().track_login_ages());
         tasks.spawn(seed::run(self.cluster.clone(), self.backups.clone()));
         self.node.wake_loop().await;
     }
@@ -199,7 +199,7 @@ impl Service {
     /// Returns the revisions and the size of the store, or `None` if the node loop does not answer
     /// in time. This method authorizes no caller, so the result must not be sent to a client.
     pub(crate) async fn extent(&self) -> Option<StoreExtent> {
-        let store = &self.node.applied_state(self.node.deadline_after(OWN_TIMEOUT), 0).await.ok()?.machine;
+        let store = &self.node.applied_state(self.node.deadline_after(INTERNAL_TIMEOUT), 0).await.ok()?.machine;
         Some(StoreExtent {
             compacted: store.compacted(),
             revision: store.revision(),

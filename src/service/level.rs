@@ -14,7 +14,7 @@
 
 use super::auth::Authorizer;
 use super::legacy::{Attempt, Failure, Legacy, NO_REVISION, kept_before_raise};
-use super::node::{Node, OWN_TIMEOUT, State};
+use super::node::{INTERNAL_TIMEOUT, Node, State};
 use super::request::{Context, Error, IdempotencyKey, Identity, Rejection, SessionName, Unknown, UsersChanged};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture};
@@ -222,7 +222,7 @@ impl Gate {
             Reply::Returned(cached) => cached,
             cached => kept_before_raise(cached)?,
         };
-        Box::pin(self.auth.authorize_kept_reply(context, &cached)).await?;
+        Box::pin(self.auth.authorize_cached_reply(context, &cached)).await?;
         Ok((cached, true))
     }
 
@@ -290,7 +290,7 @@ impl Gate {
 
     /// Makes the user of `token` an administrator, unless this token has already been in the log.
     pub(crate) async fn add_first_token(&self, token: FirstToken) -> Result<(), Error> {
-        let deadline = self.node.deadline_after(OWN_TIMEOUT);
+        let deadline = self.node.deadline_after(INTERNAL_TIMEOUT);
         if self.enter(|legacy| legacy.add_first_token(deadline, &token).boxed()).await?.is_some() {
             return Ok(());
         }

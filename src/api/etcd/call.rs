@@ -279,7 +279,7 @@ impl Call {
 
     pub(super) fn note_if_denied(&self, path: &str, error: &Status) {
         if error.is_denial() {
-            self.service().audit.note_denied(&self.caller, path, &error.message);
+            self.service().audit.record_denial(&self.caller, path, &error.message);
         }
     }
 

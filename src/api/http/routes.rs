@@ -256,7 +256,7 @@ pub(super) fn routes(service: Service) -> impl Filter<Extract = (HttpResponse,),
                 Ok(MatchedRoute { route, rest }) => {
                     let answer = answer(&service, &request, route, rest).await;
                     if let Some(why) = denial(&answer) {
-                        service.audit.note_denied(
+                        service.audit.record_denial(
                             request.context().caller,
                             &format!("{} {}", request.method, route.path),
                             why,

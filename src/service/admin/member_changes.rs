@@ -7,7 +7,7 @@ use super::cluster::Cluster;
 use super::join_command::{guess_client_address, is_loopback, join_command, word};
 use super::members::{ListedMember, MemberState, id, member_state};
 use super::unfinished::PendingChange;
-use crate::service::auth::Audited;
+use crate::service::auth::AuditRecord;
 use crate::service::level::require_settings;
 use crate::service::node::{State, for_other_machine};
 use crate::service::request::{Context, Error, Unavailable};
@@ -292,7 +292,7 @@ impl Cluster {
         let before = require_settings(common.settings.clone(), advice)?;
         let mut unfinished = PendingChange::new(self.clone(), desired.clone(), peer_urls, options.force);
         // The audit record is created at the first step that changes something.
-        let mut audited: Option<Audited> = None;
+        let mut audited: Option<AuditRecord> = None;
         let mut has_waited = false;
         loop {
             let settings = common.settings.as_ref().unwrap_or(&before);
@@ -329,7 +329,7 @@ impl Cluster {
                 }
             };
             if let Some(node) = done {
-                audited.into_iter().for_each(Audited::done);
+                audited.into_iter().for_each(AuditRecord::done);
                 unfinished.finish(node).await;
                 return Ok(self.change_report(&desired, &before, Some((node, settings))));
             }
@@ -349,7 +349,7 @@ impl Cluster {
                 _ = status.wait_for(|status| status.removed) => {}
             }
         };
-        if self.node.while_advancing(context, pin!(complete)).await.is_none() {
+        if self.node.within_sliding_deadline(context, pin!(complete)).await.is_none() {
             return Err(Error::write_unknown("a membership change is not complete yet; repeat the command"));
         }
         // A removed node receives no more entries. Its peers notify it that its removal is

@@ -2,9 +2,9 @@
 //! rules.
 
 use super::users::UserAdmin;
-use crate::service::auth::token_for;
+use crate::service::auth::issue_login_token;
 use crate::service::level::require_request_limits;
-use crate::service::node::OWN_TIMEOUT;
+use crate::service::node::INTERNAL_TIMEOUT;
 use crate::service::request::{AtRevision, Context, Error};
 use futures_util::future::OptionFuture;
 use paxos_model::mvcc::{self, Caller, PasswordHash, ROOT, Request, Required, Revision, RoleChange, Users};
@@ -111,8 +111,8 @@ impl UserAdmin {
                 && self.passwords.verify(context, name, stored_hash, password).await?;
             // Waiting for bcrypt may have used up a sliding deadline, so allow more time to issue
             // the token.
-            let deadline = context.deadline.max(self.node.deadline_after(OWN_TIMEOUT)).min(context.limit());
-            let token = holder.filter(|_| is_correct).map(|it| token_for(&self.node, deadline, &users, it));
+            let deadline = context.deadline.max(self.node.deadline_after(INTERNAL_TIMEOUT)).min(context.limit());
+            let token = holder.filter(|_| is_correct).map(|it| issue_login_token(&self.node, deadline, &users, it));
             OptionFuture::from(token).await.flatten().map_or(LoginOutcome::WrongPassword, LoginOutcome::Token)
         };
         Ok(AtRevision { revision, repeated: false, value })

@@ -7,7 +7,7 @@
 
 use super::users::UserAdmin;
 use crate::service::auth::hash_new_password;
-use crate::service::node::OWN_TIMEOUT;
+use crate::service::node::INTERNAL_TIMEOUT;
 use crate::service::request::{Caller, Context, Credentials, Error};
 use paxos_model::mvcc::{PasswordHash, ROOT, RoleChange};
 use paxos_runtime::node::{Consistency, Waiter};
@@ -92,7 +92,7 @@ async fn enable(users: &UserAdmin, password: &PasswordHash) -> Result<(), Error>
     let caller = Caller::new(Credentials::None);
     let context = || Context {
         caller: &caller,
-        deadline: node.deadline_after(OWN_TIMEOUT),
+        deadline: node.deadline_after(INTERNAL_TIMEOUT),
         waiter: Waiter::FixedDeadline,
         session: None,
     };

@@ -6,7 +6,7 @@
 //! anything else changes the settings.
 
 use super::cluster::Cluster;
-use crate::service::node::{OWN_TIMEOUT, for_other_machine};
+use crate::service::node::{INTERNAL_TIMEOUT, for_other_machine};
 use crate::service::request::{Context, Error, Unavailable};
 use paxos_model::mvcc::{Command, Label, LabelKind, Maintenance};
 use paxos_model::replica::message::{Act, Done};
@@ -75,7 +75,7 @@ impl PendingChange {
         self.0.proposed = Some((settings.clone(), act.clone()));
         // The leader delays only promotions of learners, and these steps include none. The step can
         // therefore use the node's own session without blocking it.
-        let done = self.0.cluster.node.act_for(context.waiter, context.deadline, None, act).await;
+        let done = self.0.cluster.node.act_with_waiter(context.waiter, context.deadline, None, act).await;
         self.0.proposed.take_if(|_| !matches!(done, Err(Error::Unknown(..))));
         if let Done::Set { allowed: true, settings } = done.map_err(|error| self.fail_with(error))? {
             self.0.reached = settings;
@@ -130,7 +130,8 @@ impl ChangeProgress {
         let label = Maintenance::Label(vec![Label { node, kind: LabelKind::PeerUrls, text: urls.into() }]);
         // Only log a failure: an error would tell the caller that the membership change has failed.
         // The member list then shows only the first URL.
-        if let Err(error) = local_node.act(local_node.deadline_after(OWN_TIMEOUT), None, Act::Apply(label.into())).await
+        if let Err(error) =
+            local_node.act(local_node.deadline_after(INTERNAL_TIMEOUT), None, Act::Apply(label.into())).await
         {
             tracing::warn!(node, %error, "cannot store the peer URLs of a member");
         }

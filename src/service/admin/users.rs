@@ -4,7 +4,7 @@
 
 use crate::service::auth::{Audit, Authorizer, Passwords};
 use crate::service::level::Gate;
-use crate::service::node::{Node, OWN_TIMEOUT};
+use crate::service::node::{INTERNAL_TIMEOUT, Node};
 use crate::service::request::{Context, Error, Progress, Rejection, UsersChanged};
 use paxos_model::mvcc::{Account, Permission, Required, TokenChange, UserChange, Users};
 use paxos_runtime::machine::users::{check_name, hash, new_token};
@@ -164,8 +164,8 @@ impl UserAdmin {
     /// Logs a warning if permissions are not enforced. Meant for nodes that other hosts can reach.
     pub(crate) async fn warn_if_open(self: Arc<Self>) {
         let state = loop {
-            let deadline = self.node.deadline_after(OWN_TIMEOUT);
-            if let Ok(state) = self.node.state_until(deadline, Consistency::Linearizable).await {
+            let deadline = self.node.deadline_after(INTERNAL_TIMEOUT);
+            if let Ok(state) = self.node.state_after_shared_barrier(deadline, Consistency::Linearizable).await {
                 break state;
             }
             sleep(RETRY_PAUSE).await;

@@ -19,7 +19,7 @@ const TARGET: &str = "paxos::audit";
 /// request.
 const WINDOW: Duration = Duration::from_secs(10);
 /// The maximum number of denials logged per window for one user at one host.
-const OF_CALLER_MAX: usize = 3;
+const DENIALS_PER_CALLER_MAX: usize = 3;
 /// The maximum number of denials logged per window for all users together. Unknown callers have a
 /// separate limit of the same size, so that they cannot crowd out the denials of users.
 const DENIALS_MAX: usize = 20;
@@ -45,12 +45,12 @@ struct DenialKey {
 
 /// Resets the window on drop, and logs how many denials were suppressed. That includes the drop at
 /// shutdown.
-struct OpenWindow {
+struct WindowGuard {
     denials: Arc<Denials>,
     this_node: u64,
 }
 
-impl Drop for OpenWindow {
+impl Drop for WindowGuard {
     fn drop(&mut self) {
         let Window { left_out, .. } =
             std::mem::take(&mut *self.denials.0.lock().unwrap_or_else(PoisonError::into_inner));
@@ -62,7 +62,7 @@ impl Drop for OpenWindow {
 
 /// The audit record of an action in progress. It is logged on drop, so the action is recorded even
 /// if the caller disconnects.
-pub(crate) struct Audited {
+pub(crate) struct AuditRecord {
     this_node: u64,
     user: Option<String>,
     from: Option<SocketAddr>,
@@ -72,7 +72,7 @@ pub(crate) struct Audited {
     outcome: Option<&'static str>,
 }
 
-impl Audited {
+impl AuditRecord {
     pub(crate) fn done(mut self) {
         self.outcome = Some("done");
     }
@@ -92,9 +92,9 @@ impl Audited {
     }
 }
 
-impl Drop for Audited {
+impl Drop for AuditRecord {
     fn drop(&mut self) {
-        let Audited { this_node, user, from, action, detail, outcome: Some(outcome) } = &*self else { return };
+        let AuditRecord { this_node, user, from, action, detail, outcome: Some(outcome) } = &*self else { return };
         let user = user.as_deref();
         let from = from.map(display);
         let detail = detail.as_str();
@@ -124,9 +124,9 @@ impl Audit {
         caller: impl Into<Option<&'a Caller>>,
         action: &'static str,
         detail: impl Display,
-    ) -> Audited {
+    ) -> AuditRecord {
         let (user, from) = caller.into().map(|caller| (self.name_of(caller), caller.address)).unwrap_or_default();
-        Audited {
+        AuditRecord {
             this_node: self.node.about.node,
             user,
             from,
@@ -138,7 +138,7 @@ impl Audit {
 
     /// Counts and logs a denied request. `request` is the name of its route, and must not contain
     /// text from the caller.
-    pub(crate) fn note_denied(&self, caller: &Caller, request: &str, why: &str) {
+    pub(crate) fn record_denial(&self, caller: &Caller, request: &str, why: &str) {
         metrics::counter!("paxos_http_denied_total").increment(1);
         let this_node = self.node.about.node;
         let user = self.name_of(caller);
@@ -149,7 +149,7 @@ impl Audit {
         // Users and unknown callers are limited separately.
         let in_same_class = || window.logged.iter().filter(|other| other.user.is_some() == user.is_some());
         let from_caller = in_same_class().filter(|other| other.user == user && other.host == host).count();
-        if from_caller < OF_CALLER_MAX && in_same_class().count() < DENIALS_MAX && window.logged.insert(key) {
+        if from_caller < DENIALS_PER_CALLER_MAX && in_same_class().count() < DENIALS_MAX && window.logged.insert(key) {
             let user = user.as_deref();
             let from = caller.address.map(display);
             tracing::warn!(target: TARGET, this_node, user, from, action = request, detail = why, outcome = "denied", "audit");
@@ -157,10 +157,10 @@ impl Audit {
             window.left_out += 1;
         }
         // Unlock before spawning: a runtime that is shutting down drops the task immediately, and
-        // `OpenWindow` then takes this lock.
+        // `WindowGuard` then takes this lock.
         drop(window);
         if is_first {
-            let open = OpenWindow { denials: self.denials.clone(), this_node };
+            let open = WindowGuard { denials: self.denials.clone(), this_node };
             let mut stop = self.node.stop.clone();
             tokio::spawn(async move {
                 let _ = tokio::time::timeout(WINDOW, stop.wait_for(|stop| *stop)).await;

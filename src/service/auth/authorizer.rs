@@ -11,7 +11,7 @@
 //! Local reads and the node's status must work without a quorum, so they do not require that
 //! barrier to succeed.
 
-use super::logins::{Logins, is_of_login};
+use super::logins::{Logins, is_login_token};
 use super::users_cache::UsersCache;
 use crate::service::node::{Node, State};
 use crate::service::request::{self, Context, Error, Identity};
@@ -42,7 +42,7 @@ impl Authorizer {
 
     /// Runs the periodic read barriers that determine the ages of login tokens. Idles while no user
     /// can have a password.
-    pub(crate) async fn time_logins(self: Arc<Self>) {
+    pub(crate) async fn track_login_ages(self: Arc<Self>) {
         let mut permissions = self.node.permissions().clone();
         loop {
             if self.local_users().is_some_and(|users| !users.roles().holders.is_empty()) {
@@ -69,8 +69,8 @@ impl Authorizer {
     /// Counts a request on a stream as a use of the caller's login token, which can extend the
     /// token's lifetime.
     pub(crate) fn extend_login(&self, caller: &request::Caller) {
-        if let Some(users) = caller.token().filter(|token| is_of_login(token)).and_then(|_| self.local_users()) {
-            self.logins.note_use(&self.node, caller, &users);
+        if let Some(users) = caller.token().filter(|token| is_login_token(token)).and_then(|_| self.local_users()) {
+            self.logins.record_use(&self.node, caller, &users);
         }
     }
 
@@ -108,10 +108,10 @@ impl Authorizer {
             Err(_) if !is_local || context.caller.has_credentials() => {}
             // The caller has an unrecognised login token, so this node may not have applied the
             // users yet. Catch up, or the store would refuse the token.
-            Ok(()) if context.caller.unrecognised_token().is_some_and(is_of_login) => {}
+            Ok(()) if context.caller.unrecognised_token().is_some_and(is_login_token) => {}
             checked => return checked,
         }
-        self.refuse_stranger_if_removed(context, record)?;
+        self.refuse_anonymous_if_removed(context, record)?;
         // Boxed, so that the futures of plain reads and writes stay small.
         if is_local {
             let deadline = context.deadline.min(self.node.deadline_after(CATCH_UP_TIME));
@@ -126,7 +126,7 @@ impl Authorizer {
     ///
     /// Call this before a read on behalf of a caller who is not admitted yet. A removed node
     /// answers a read with the members' addresses, which such a caller must not learn.
-    pub(crate) fn refuse_stranger_if_removed(
+    pub(crate) fn refuse_anonymous_if_removed(
         &self,
         context: &Context<'_>,
         record: &PermissionsRecord,
@@ -194,7 +194,7 @@ impl Authorizer {
     /// Calls `read`, which inspects the node's published state, and returns the result if the
     /// caller has the `required` permission at that moment. Does not wait for the node loop, which
     /// may hang.
-    pub(crate) async fn authorized_look<T>(
+    pub(crate) async fn authorized_read<T>(
         &self,
         context: &Context<'_>,
         required: &Required,
@@ -215,7 +215,7 @@ impl Authorizer {
     }
 
     /// Checks that the caller may see a `reply` that its session cached from an earlier attempt.
-    pub(crate) async fn authorize_kept_reply(&self, context: &Context<'_>, reply: &Returned) -> Result<(), Error> {
+    pub(crate) async fn authorize_cached_reply(&self, context: &Context<'_>, reply: &Returned) -> Result<(), Error> {
         let state = self.node.confirmed_state(context, Consistency::Linearizable).await;
         Ok(state.map_err(Error::or_unknown)?.machine.may_show(&context.caller.for_store(), reply)?)
     }

@@ -11,7 +11,7 @@
 //! derives the token's age from that slot. Version 0.3.0 chooses the whole number at random, so the
 //! age of its tokens depends on the wall clocks alone.
 
-use crate::service::node::{Node, OWN_TIMEOUT};
+use crate::service::node::{INTERNAL_TIMEOUT, Node};
 use crate::service::request::Caller;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -29,14 +29,14 @@ use tokio::time::{Instant, sleep};
 const PREFIX: &str = "pxl_";
 /// The maximum number of tokens whose last use is tracked. Further tokens expire by their age
 /// alone.
-const USED_MAX: usize = 1 << 17;
+const TRACKED_TOKENS_MAX: usize = 1 << 17;
 /// The number of random low bits in a token's number, which distinguish logins at the same slot.
 const RANDOM_BITS: u32 = 16;
 /// If a token's slot is further ahead of the applied slot than this, its number is random or comes
 /// from another cluster.
 const SLOTS_AHEAD_MAX: Slot = 1 << 16;
 /// The number of read barriers that a node runs during the lifetime of a token.
-const BARRIERS: u64 = 64;
+const BARRIERS_PER_LIFETIME: u64 = 64;
 /// The minimum time between two of these barriers.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 
@@ -45,11 +45,11 @@ pub(super) struct Logins {
     accepts_tokens: bool,
     lifetime: LoginLifetime,
     started: Instant,
-    usage: Mutex<Used>,
+    usage: Mutex<TokenUsage>,
 }
 
 /// The data that decides whether a token has expired.
-struct Used {
+struct TokenUsage {
     /// The last use of each token, keyed by the token's time of issue and number.
     last_use: BTreeMap<(u64, u64), Instant>,
     ages: LoginAges,
@@ -63,7 +63,7 @@ fn now_ms() -> u64 {
 }
 
 /// Builds and signs a token. Returns `None` if `holder` has no password.
-fn signed(users: &Users, holder: &Holder, time: u64, number: u64) -> Option<String> {
+fn sign_token(users: &Users, holder: &Holder, time: u64, number: u64) -> Option<String> {
     let key = format!("{} {}", users.secret(), holder.password.as_ref()?.reveal().escape_ascii());
     let text = format!("{PREFIX}{}.{}.{time}.{number}", URL_SAFE_NO_PAD.encode(&*holder.name), holder.serial);
     Some(format!("{text}.{}", mark(&key, "login", &text)))
@@ -91,15 +91,20 @@ async fn new_number(node: &Node, deadline: Instant) -> Option<u64> {
 }
 
 /// Issues a login token for `holder`. Returns `None` if the user has no password.
-pub(crate) async fn token_for(node: &Node, deadline: Instant, users: &Users, holder: &Holder) -> Option<String> {
+pub(crate) async fn issue_login_token(
+    node: &Node,
+    deadline: Instant,
+    users: &Users,
+    holder: &Holder,
+) -> Option<String> {
     // Fall back to a random number: an administrator must be able to log in even if the disks are
     // too full to commit an entry.
     let number = new_number(node, deadline - (deadline - Instant::now()) / 2).await;
-    signed(users, holder, now_ms(), number.unwrap_or_else(rand::random))
+    sign_token(users, holder, now_ms(), number.unwrap_or_else(rand::random))
 }
 
 /// Returns whether `token` has the prefix of a login token.
-pub(super) fn is_of_login(token: &str) -> bool {
+pub(super) fn is_login_token(token: &str) -> bool {
     token.starts_with(PREFIX)
 }
 
@@ -119,7 +124,7 @@ fn verify_token<'a>(token: &str, users: &'a Users) -> Option<VerifiedToken<'a>> 
     let time = parts.nth(1)?.parse().ok()?;
     let number = parts.next()?.parse().ok()?;
     // Compare hashes, so that the duration of the comparison reveals nothing about the signature.
-    (hash(&signed(users, holder, time, number)?) == hash(token)).then_some(VerifiedToken { holder, time, number })
+    (hash(&sign_token(users, holder, time, number)?) == hash(token)).then_some(VerifiedToken { holder, time, number })
 }
 
 impl Logins {
@@ -128,20 +133,24 @@ impl Logins {
             accepts_tokens: serving.password_login != PasswordLogin::Off,
             lifetime: serving.logins,
             started: Instant::now(),
-            usage: Mutex::new(Used { last_use: BTreeMap::new(), ages: LoginAges::default(), swept_at: Instant::now() }),
+            usage: Mutex::new(TokenUsage {
+                last_use: BTreeMap::new(),
+                ages: LoginAges::default(),
+                swept_at: Instant::now(),
+            }),
         }
     }
 
     /// Runs and times one read barrier for [`LoginAges`], then sleeps until the next one is due.
     pub(super) async fn time_barrier(&self, node: &Node) {
         let began = self.uptime_ms();
-        let Ok(applied) = node.barrier(node.deadline_after(OWN_TIMEOUT), Consistency::Linearizable).await else {
+        let Ok(applied) = node.barrier(node.deadline_after(INTERNAL_TIMEOUT), Consistency::Linearizable).await else {
             return sleep(PAUSE_MIN).await;
         };
         let barrier = TimedBarrier { began, passed: self.uptime_ms(), applied };
         self.usage.lock().unwrap_or_else(PoisonError::into_inner).ages.note(barrier, self.lifetime);
         let (LoginLifetime::Unused(ms) | LoginLifetime::Fixed(ms)) = self.lifetime;
-        sleep(PAUSE_MIN.max(Duration::from_millis(ms / BARRIERS))).await;
+        sleep(PAUSE_MIN.max(Duration::from_millis(ms / BARRIERS_PER_LIFETIME))).await;
     }
 
     fn uptime_ms(&self) -> u64 {
@@ -152,13 +161,13 @@ impl Logins {
     /// token.
     pub(super) fn recognise(&self, node: &Node, caller: &Caller, users: &Users) {
         if caller.unrecognised_token().is_some() {
-            self.note_use(node, caller, users);
+            self.record_use(node, caller, users);
         }
     }
 
     /// Like [`Logins::recognise`], but also records the use of a token that is already recognised.
     /// Using an expired token does not revive it.
-    pub(super) fn note_use(&self, node: &Node, caller: &Caller, users: &Users) {
+    pub(super) fn record_use(&self, node: &Node, caller: &Caller, users: &Users) {
         let token = caller.token().filter(|_| self.accepts_tokens);
         let Some(VerifiedToken { holder, time, number }) = token.and_then(|token| verify_token(token, users)) else {
             return;
@@ -178,7 +187,7 @@ impl Logins {
             usage.last_use.retain(|_, last| self.lifetime.admits(u64::MAX, idle_ms(last)));
             usage.swept_at = now;
         }
-        if usage.last_use.len() < USED_MAX || usage.last_use.contains_key(&key) {
+        if usage.last_use.len() < TRACKED_TOKENS_MAX || usage.last_use.contains_key(&key) {
             usage.last_use.insert(key, now);
         }
     }

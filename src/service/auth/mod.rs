@@ -6,7 +6,7 @@ mod logins;
 mod passwords;
 mod users_cache;
 
-pub(crate) use audit::{Audit, Audited};
+pub(crate) use audit::{Audit, AuditRecord};
 pub(crate) use authorizer::Authorizer;
-pub(crate) use logins::token_for;
+pub(crate) use logins::issue_login_token;
 pub(crate) use passwords::{Passwords, hash_new_password};

@@ -25,16 +25,16 @@ const GUESS_TIME: Duration = Duration::from_secs(1);
 
 type Host = Option<IpAddr>;
 /// The two permits that a hash needs: one of the client host's, and one of the node's.
-type Turn = (OwnedSemaphorePermit, OwnedSemaphorePermit);
+type HashPermits = (OwnedSemaphorePermit, OwnedSemaphorePermit);
 
 /// Hashes and verifies passwords on blocking threads.
 pub(crate) struct Passwords {
     cost: u32,
     processors: usize,
-    turns: Arc<Semaphore>,
-    turns_of_hosts: Mutex<BTreeMap<Host, Weak<Semaphore>>>,
+    permits: Arc<Semaphore>,
+    permits_by_host: Mutex<BTreeMap<Host, Weak<Semaphore>>>,
     /// For each host and hashed user name, the time at which its wrong guesses no longer count.
-    forgiven: Arc<Mutex<BTreeMap<(Host, String), Instant>>>,
+    penalty_ends: Arc<Mutex<BTreeMap<(Host, String), Instant>>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -46,7 +46,10 @@ fn busy() -> Error {
 }
 
 /// Runs `work` on a blocking thread, and holds the permits until it has finished.
-async fn in_turn<T: Send + 'static>(permits: Turn, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
+async fn run_blocking<T: Send + 'static>(
+    permits: HashPermits,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Error> {
     let hashing = spawn_blocking(move || (work(), permits).0);
     hashing.await.map_err(|_| Unavailable::Stopping.because("the node is shutting down; try another endpoint"))
 }
@@ -66,35 +69,36 @@ pub(crate) fn hash_new_password(password: &str, cost: Option<u32>) -> Result<Pas
 impl Passwords {
     pub(crate) fn new(cost: Option<u32>) -> Passwords {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
-        let (turns_of_hosts, forgiven) = Default::default();
+        let (permits_by_host, penalty_ends) = Default::default();
         Passwords {
             cost: cost.unwrap_or(COST),
             processors,
-            turns: Semaphore::new(processors).into(),
-            turns_of_hosts,
-            forgiven,
+            permits: Semaphore::new(processors).into(),
+            permits_by_host,
+            penalty_ends,
         }
     }
 
     /// Waits for the permits that one hash needs.
-    async fn acquire_permits(&self, context: &Context<'_>) -> Result<Turn, Error> {
+    async fn acquire_permits(&self, context: &Context<'_>) -> Result<HashPermits, Error> {
         let host = context.caller.address.map(|address| address.ip());
         let host_permits = {
-            let mut by_host = lock(&self.turns_of_hosts);
+            let mut by_host = lock(&self.permits_by_host);
             by_host.retain(|_, host_permits| host_permits.strong_count() > 0);
             let host_permits =
                 by_host.get(&host).and_then(Weak::upgrade).unwrap_or_else(|| Semaphore::new(self.processors).into());
             by_host.insert(host, Arc::downgrade(&host_permits));
             host_permits
         };
-        let both = async { host_permits.acquire_owned().await.ok().zip(self.turns.clone().acquire_owned().await.ok()) };
+        let both =
+            async { host_permits.acquire_owned().await.ok().zip(self.permits.clone().acquire_owned().await.ok()) };
         timeout_at(context.limit(), both).await.ok().flatten().ok_or_else(busy)
     }
 
     /// Hashes a new password.
     pub(crate) async fn hash(&self, context: &Context<'_>, password: String) -> Result<PasswordHash, Error> {
         let cost = Some(self.cost);
-        in_turn(self.acquire_permits(context).await?, move || hash_new_password(&password, cost)).await?
+        run_blocking(self.acquire_permits(context).await?, move || hash_new_password(&password, cost)).await?
     }
 
     /// Returns whether `password` matches the `stored_hash` of the user `name`. Waits first if the
@@ -109,7 +113,7 @@ impl Passwords {
         let guesser = (context.caller.address.map(|address| address.ip()), hash(name));
         let permits = loop {
             let permits = self.acquire_permits(context).await?;
-            let due = lock(&self.forgiven).get(&guesser).and_then(|at| at.checked_sub(FREE_GUESSES * GUESS_TIME));
+            let due = lock(&self.penalty_ends).get(&guesser).and_then(|at| at.checked_sub(FREE_GUESSES * GUESS_TIME));
             match due.filter(|due| *due > Instant::now()) {
                 Some(due) if due >= context.deadline => return Err(busy()),
                 Some(due) => {
@@ -120,8 +124,8 @@ impl Passwords {
             }
         };
         let cost = self.cost;
-        let forgiven = self.forgiven.clone();
-        in_turn(permits, move || {
+        let penalty_ends = self.penalty_ends.clone();
+        run_blocking(permits, move || {
             let is_correct = match stored_hash.as_ref().and_then(|hash| hash.reveal().as_text()) {
                 Some(hash) => bcrypt::verify(password, hash).unwrap_or(false),
                 // Hash anyway, so that the response time does not reveal which users exist.
@@ -129,7 +133,7 @@ impl Passwords {
             };
             // Count the wrong guess on this thread, because the caller may have disconnected.
             if !is_correct {
-                let mut all = lock(&forgiven);
+                let mut all = lock(&penalty_ends);
                 let now = Instant::now();
                 all.retain(|_, at| *at > now);
                 *all.entry(guesser).or_insert(now) += GUESS_TIME;

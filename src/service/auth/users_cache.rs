@@ -5,21 +5,21 @@ use paxos_runtime::machine::PermissionsRecord;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 #[derive(Default)]
-pub(super) struct UsersCache(Mutex<Parsed>);
+pub(super) struct UsersCache(Mutex<CachedUsers>);
 
 #[derive(Default)]
-struct Parsed {
+struct CachedUsers {
     version: u64,
     users: Arc<Users>,
 }
 
 impl UsersCache {
     /// Locks the cache, and updates it if `record` is newer than the cached users.
-    fn lock_and_update(&self, (version, text): &PermissionsRecord) -> MutexGuard<'_, Parsed> {
+    fn lock_and_update(&self, (version, text): &PermissionsRecord) -> MutexGuard<'_, CachedUsers> {
         let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if cached.version < *version {
             let users = Arc::new(Users::parse(*version, text));
-            *cached = Parsed { version: *version, users };
+            *cached = CachedUsers { version: *version, users };
         }
         cached
     }

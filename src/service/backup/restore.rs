@@ -4,7 +4,7 @@
 use super::backups::Backups;
 use super::format::format2::Beginning;
 use super::revision_jump;
-use crate::service::auth::Audited;
+use crate::service::auth::AuditRecord;
 use crate::service::level::{require_request_limits, require_revisions_in};
 use crate::service::request::{Context, Error, Rejection};
 use paxos_model::kv::{Entry, FLOOR_MAX, VERSION_MAX};
@@ -33,7 +33,7 @@ pub(crate) enum Restored {
 }
 
 /// Ends the audit record of a batch. A conflict counts as a refusal.
-fn end_batch(audited: Audited, result: Result<Restored, Error>) -> Result<Restored, Error> {
+fn end_batch(audited: AuditRecord, result: Result<Restored, Error>) -> Result<Restored, Error> {
     if let Ok(Restored::Conflict(_)) = result {
         audited.refused();
         return result;

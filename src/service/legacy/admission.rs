@@ -25,7 +25,7 @@ impl Legacy {
         if consistency == Consistency::Local || self.auth_cache.is_confirmed() {
             return Ok(record.clone());
         }
-        self.auth.refuse_stranger_if_removed(context, record)?;
+        self.auth.refuse_anonymous_if_removed(context, record)?;
         let began = Moment::now();
         let (users, _) = self.read(context.deadline, &USERS_KEY.into(), Consistency::Linearizable).await?;
         // Update the authorizer's cache first, before another request relies on the confirmation.

@@ -4,7 +4,7 @@
 //! `Kv` behaves like an [`Mvcc`] that stays below level 2. Only this module converts its requests,
 //! answers and states.
 
-use crate::service::node::{Link, MachineHandle, Queued, State, for_other_machine, states_of};
+use crate::service::node::{Link, MachineHandle, QueuedAnswer, State, for_other_machine, states_of};
 use futures_util::future::{BoxFuture, Either};
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};
@@ -39,7 +39,12 @@ impl From<NodeHandle<Kv>> for Link {
 
 impl MachineHandle for KvNode {
     /// Converts and queues a request. Refuses requests that need level 2.
-    fn queue(&self, waiter: (Waiter, bool), request: RequestOf<Mvcc>, timeout_ms: u32) -> Result<Queued, Overloaded> {
+    fn queue(
+        &self,
+        waiter: (Waiter, bool),
+        request: RequestOf<Mvcc>,
+        timeout_ms: u32,
+    ) -> Result<QueuedAnswer, Overloaded> {
         let answer = self.handle.queue_for(waiter, request_for_kv(request).ok_or(Overloaded)?, timeout_ms)?;
         Ok(Either::Right(answer.map(|answer| answer.map(converted_answer)).boxed()))
     }

@@ -2,7 +2,7 @@
 //! file.
 
 use super::state::{Attempt, Legacy};
-use crate::service::node::{Deployment, OWN_TIMEOUT};
+use crate::service::node::{Deployment, INTERNAL_TIMEOUT};
 use crate::service::request::Unavailable;
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::Configuration;
@@ -40,7 +40,7 @@ impl Legacy {
         }
         // Ignore the result: the next call sees whether the level was raised.
         let raise = Act::RaiseLevel(first_settings(file, versions));
-        let _ = self.node.act_in_temporary_session(self.node.deadline_after(OWN_TIMEOUT), raise).await;
+        let _ = self.node.act_in_temporary_session(self.node.deadline_after(INTERNAL_TIMEOUT), raise).await;
         Ok(false)
     }
 }

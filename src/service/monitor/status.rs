@@ -208,7 +208,7 @@ impl Monitor {
     pub(crate) async fn status(&self, context: &Context<'_>, with_vitals: bool) -> Result<NodeStatus, Error> {
         // The disk may be slow, so the caller is authorized both before and after waiting for it.
         self.gate.authorize(context, &Required::Health, Consistency::Local).await?;
-        self.auth.authorized_look(context, &Required::Health, self.own_status(with_vitals).await).await
+        self.auth.authorized_read(context, &Required::Health, self.own_status(with_vitals).await).await
     }
 
     /// Collects the slow parts of the status, from the disk and the node loop. Returns a function

@@ -5,8 +5,8 @@
 
 use super::link::State;
 use super::local::Node;
-use super::reads::{Reads, WaitingRead};
-use super::submit::{GRACE, LATE};
+use super::reads::{ReadQueue, WaitingRead};
+use super::submit::{GRACE, TIMED_OUT};
 use crate::service::request::{Context, Error};
 use paxos_model::replica::message::Refusal;
 use paxos_runtime::node::{Consistency, Waiter};
@@ -28,7 +28,7 @@ const QUORUM_WAIT: Duration = Duration::from_secs(1);
 
 /// The task that runs one read barrier. When it is dropped, it answers the barrier's reads, or
 /// fails them if it was cancelled.
-struct Task {
+struct BarrierTask {
     node: Arc<Node>,
     consistency: Consistency,
     /// The barrier's number, once it has begun.
@@ -36,7 +36,7 @@ struct Task {
     result: Option<Result<State, Error>>,
 }
 
-impl Task {
+impl BarrierTask {
     async fn run(mut self) {
         self.until_due().await;
         // Yield, so that the reads of other ready tasks join this barrier. A single reader skips
@@ -65,7 +65,7 @@ impl Task {
     }
 }
 
-impl Drop for Task {
+impl Drop for BarrierTask {
     fn drop(&mut self) {
         let number = self.number.unwrap_or_else(|| self.node.reads(self.consistency).begin().0);
         let served = self.node.reads(self.consistency).end(number);
@@ -76,7 +76,7 @@ impl Drop for Task {
 }
 
 impl Node {
-    fn reads(&self, consistency: Consistency) -> MutexGuard<'_, Reads> {
+    fn reads(&self, consistency: Consistency) -> MutexGuard<'_, ReadQueue> {
         self.reads[consistency as usize].lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -101,20 +101,20 @@ impl Node {
         if context.limit() > context.deadline {
             // A single read runs its barrier inline, since spawning a task would wake another
             // thread.
-            if let Some(_lone) = self.if_alone(consistency) {
+            if let Some(_guard) = self.try_single_read(consistency) {
                 self.check_serving()?;
                 let state = Box::pin(self.state_after_barrier(context.limit(), consistency));
-                return self.while_advancing(context, state).await.ok_or(Refusal::Deadline)?;
+                return self.within_sliding_deadline(context, state).await.ok_or(Refusal::Deadline)?;
             }
-            let result = self.while_advancing(context, self.join_barrier(context.limit(), consistency)?).await;
+            let result = self.within_sliding_deadline(context, self.join_barrier(context.limit(), consistency)?).await;
             return result.ok_or(Refusal::Deadline)?.unwrap_or_else(|_| Err(Error::overloaded()));
         }
-        let result = self.state_until(context.deadline, consistency).await;
+        let result = self.state_after_shared_barrier(context.deadline, consistency).await;
         let is_late = result.is_err()
             && context.waiter == Waiter::ExtendableDeadline
             && Instant::now() + GRACE >= context.deadline;
         match is_late.then(|| self.timeouts().extension()).flatten() {
-            Some(time) => Box::pin(self.state_until(context.deadline + time, consistency)).await,
+            Some(time) => Box::pin(self.state_after_shared_barrier(context.deadline + time, consistency)).await,
             None => result,
         }
     }
@@ -124,7 +124,10 @@ impl Node {
     pub(crate) async fn best_consistency(self: &Arc<Self>, context: &Context<'_>) -> Consistency {
         let halfway = context.deadline - context.deadline.saturating_duration_since(Instant::now()) / 2;
         let quorum_responds_by = async |deadline| {
-            matches!(timeout_at(deadline, self.state_until(deadline, Consistency::Linearizable)).await, Ok(Ok(_)))
+            matches!(
+                timeout_at(deadline, self.state_after_shared_barrier(deadline, Consistency::Linearizable)).await,
+                Ok(Ok(_))
+            )
         };
         // A node that still has a leader is probably just slow.
         let has_leader = || self.status().borrow().leader.is_some();
@@ -136,12 +139,13 @@ impl Node {
 
     /// Returns a guard that lets a read run its own barrier, if there is no other read to share one
     /// with.
-    fn if_alone(&self, consistency: Consistency) -> Option<Arc<()>> {
+    fn try_single_read(&self, consistency: Consistency) -> Option<Arc<()>> {
         let reads = self.reads(consistency);
-        let is_idle =
-            reads.next_count == 0 && reads.under_way.borrow().is_empty() && Arc::strong_count(&reads.lone) == 1;
+        let is_idle = reads.next_count == 0
+            && reads.under_way.borrow().is_empty()
+            && Arc::strong_count(&reads.single_read_guard) == 1;
         // Also check the replica's requests, which include the barriers of cancelled reads.
-        (is_idle && !reads.are_shared && self.status().borrow().requests == 0).then(|| reads.lone.clone())
+        (is_idle && !reads.are_shared && self.status().borrow().requests == 0).then(|| reads.single_read_guard.clone())
     }
 
     /// Queues a read for the next barrier, and spawns the task for that barrier if there is none
@@ -162,13 +166,13 @@ impl Node {
             std::mem::replace(&mut reads.has_task, true)
         };
         if !has_task {
-            tokio::spawn(Task { node: self.clone(), consistency, number: None, result: None }.run());
+            tokio::spawn(BarrierTask { node: self.clone(), consistency, number: None, result: None }.run());
         }
         Ok(result)
     }
 
     /// Waits for a shared read barrier until the fixed `deadline`, and returns the applied state.
-    pub(crate) async fn state_until(
+    pub(crate) async fn state_after_shared_barrier(
         self: &Arc<Self>,
         deadline: Instant,
         consistency: Consistency,
@@ -182,7 +186,9 @@ impl Node {
                 return result.try_recv().unwrap_or_else(|_| Err(Refusal::Deadline.into()));
             }
             // A barrier in progress has timed out, too. Wait briefly for its more specific error.
-            Err(_) => Box::pin(timeout_at(deadline + GRACE, result)).await.map_err(|_| Error::read_failed(LATE))?,
+            Err(_) => {
+                Box::pin(timeout_at(deadline + GRACE, result)).await.map_err(|_| Error::read_failed(TIMED_OUT))?
+            }
         };
         result.unwrap_or_else(|_| Err(Error::overloaded()))
     }

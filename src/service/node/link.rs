@@ -35,7 +35,7 @@ pub(crate) type State = Arc<Executor<Mvcc>>;
 
 /// The future answer to a queued request: directly from the node loop, or converted from another
 /// state machine's types.
-pub(crate) type Queued =
+pub(crate) type QueuedAnswer =
     Either<oneshot::Receiver<ClientAnswer<Mvcc>>, BoxFuture<'static, Result<ClientAnswer<Mvcc>, RecvError>>>;
 
 /// The future result of a queued read barrier.
@@ -45,7 +45,12 @@ type Barrier = BoxFuture<'static, Result<Slot, BarrierError>>;
 pub(crate) trait MachineHandle: Send + Sync {
     /// Queues a request for the node loop. The flag in `waiter` says that no other request is in
     /// progress: see [`NodeHandle::queue_for`].
-    fn queue(&self, waiter: (Waiter, bool), request: RequestOf<Mvcc>, timeout_ms: u32) -> Result<Queued, Overloaded>;
+    fn queue(
+        &self,
+        waiter: (Waiter, bool),
+        request: RequestOf<Mvcc>,
+        timeout_ms: u32,
+    ) -> Result<QueuedAnswer, Overloaded>;
     /// Streams the current state, and then the latest state after each change, until the loop ends.
     fn states(&self) -> BoxStream<'static, State>;
     /// Returns the background task that expires leases and compacts the history at node `number`.
@@ -70,7 +75,7 @@ pub(super) trait LoopHandle: Send + Sync {
     fn stays_out(&self) -> bool;
     fn memory(&self) -> Gauge;
     /// Returns whether a peer's report that this node was removed can be trusted.
-    fn believes_removal(&self, versions: &PeerVersions) -> bool;
+    fn trusts_removal_report(&self, versions: &PeerVersions) -> bool;
     fn fenced(&self) -> Option<Arc<str>>;
     fn hand_over(&self, to: Option<Id>);
 }
@@ -113,7 +118,12 @@ pub(crate) fn states_of<M: Hosted>(handle: &NodeHandle<M>) -> BoxStream<'static,
 }
 
 impl MachineHandle for NodeHandle<Mvcc> {
-    fn queue(&self, waiter: (Waiter, bool), request: RequestOf<Mvcc>, timeout_ms: u32) -> Result<Queued, Overloaded> {
+    fn queue(
+        &self,
+        waiter: (Waiter, bool),
+        request: RequestOf<Mvcc>,
+        timeout_ms: u32,
+    ) -> Result<QueuedAnswer, Overloaded> {
         self.queue_for(waiter, request, timeout_ms).map(Either::Left)
     }
 
@@ -176,7 +186,7 @@ impl<M: Hosted> LoopHandle for NodeHandle<M> {
         NodeHandle::is_removed(self)
     }
 
-    fn believes_removal(&self, versions: &PeerVersions) -> bool {
+    fn trusts_removal_report(&self, versions: &PeerVersions) -> bool {
         is_credible(self, versions)
     }
 

@@ -1,9 +1,9 @@
 //! The local node as the service sees it: its identity, its deployment options, and the state that
 //! its loop publishes.
 
+use super::admission::AdmissionControl;
 use super::link::Link;
-use super::reads::Reads;
-use super::turns::Turns;
+use super::reads::ReadQueue;
 use paxos_model::mvcc::RequestLimits;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::settings::Settings;
@@ -139,10 +139,10 @@ pub(crate) struct Node {
     /// Whether exactly one request was submitted between the last two answers.
     pub(super) was_alone: AtomicBool,
     /// Limits how many requests are in the node loop at once.
-    pub(crate) turns: Turns,
+    pub(crate) admission: AdmissionControl,
     /// The reads that wait for a barrier, indexed by
     /// [`Consistency`](paxos_runtime::node::Consistency).
-    pub(super) reads: [Mutex<Reads>; 2],
+    pub(super) reads: [Mutex<ReadQueue>; 2],
     /// Whether this node was started with an initial snapshot that the cluster may not have
     /// restored yet.
     pub(super) awaits_seed: AtomicBool,
@@ -166,7 +166,7 @@ impl Node {
 
     pub(crate) fn new(link: Link, about: About, deployment: Deployment, stop: watch::Receiver<bool>) -> Node {
         let members = link.handle.members(&about.members);
-        let turns = Turns::new(link.handle.memory());
+        let admission = AdmissionControl::new(link.handle.memory());
         let (queued, submitted, was_alone, reads) = Default::default();
         let awaits_seed = deployment.serving.seed.is_some().into();
         Node {
@@ -174,7 +174,7 @@ impl Node {
             queued,
             submitted,
             was_alone,
-            turns,
+            admission,
             reads,
             awaits_seed,
             about: Arc::new(about),
@@ -236,7 +236,7 @@ impl Node {
     pub(crate) fn is_removed(&self) -> bool {
         let handle = &self.link.handle;
         let Deployment { refused_stores, versions, .. } = &self.deployment;
-        handle.is_removed() || (*refused_stores.removed().borrow() && handle.believes_removal(versions))
+        handle.is_removed() || (*refused_stores.removed().borrow() && handle.trusts_removal_report(versions))
     }
 
     /// Returns the reason why this node is fenced, or `None` if it is not.

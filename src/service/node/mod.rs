@@ -3,16 +3,16 @@
 //!
 //! This module checks no permissions. The operations that use it must authorize their callers.
 
+mod admission;
 mod barriers;
 mod delegation;
 mod link;
 mod local;
 mod reads;
 mod submit;
-mod turns;
 
-pub(crate) use link::{Link, MachineHandle, Queued, State, for_other_machine, states_of};
+pub(crate) use admission::queue_deadline;
+pub(crate) use link::{Link, MachineHandle, QueuedAnswer, State, for_other_machine, states_of};
 pub use local::About;
 pub(crate) use local::{Deployment, Node};
-pub(crate) use submit::OWN_TIMEOUT;
-pub(crate) use turns::queue_deadline;
+pub(crate) use submit::INTERNAL_TIMEOUT;

@@ -22,14 +22,14 @@ pub(super) struct RunningBarrier {
 
 /// The waiting reads and the running barriers of one consistency level.
 #[derive(Default)]
-pub(super) struct Reads {
+pub(super) struct ReadQueue {
     pub(super) barriers: Barriers<WaitingRead>,
     /// Whether a task is about to begin the next barrier.
     pub(super) has_task: bool,
     /// Whether the last barrier served several reads, or further reads were waiting when it ended.
     pub(super) are_shared: bool,
     /// A single read holds a clone of this `Arc` while it runs its own barrier.
-    pub(super) lone: std::sync::Arc<()>,
+    pub(super) single_read_guard: std::sync::Arc<()>,
     /// When the latest barrier began.
     pub(super) last_begun: Option<Instant>,
     /// The barriers in progress, by number.
@@ -38,7 +38,7 @@ pub(super) struct Reads {
     pub(super) next_count: usize,
 }
 
-impl Reads {
+impl ReadQueue {
     /// Assigns the waiting reads to a new barrier, and returns its number and deadline. The caller
     /// must start the barrier after this call.
     pub(super) fn begin(&mut self) -> (u64, Instant) {

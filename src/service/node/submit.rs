@@ -3,9 +3,9 @@
 //!
 //! This module checks no permissions. The operations that use it must authorize their callers.
 
+use super::admission::{WritePermit, queue_deadline};
 use super::link::State;
 use super::local::Node;
-use super::turns::{Turn, queue_deadline};
 use crate::service::request::{Context, Error, Unavailable};
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};
@@ -29,13 +29,13 @@ use tokio::time::{Instant, timeout_at};
 pub(super) const GRACE: Duration = Duration::from_millis(250);
 /// The timeout for one attempt of an operation that the node starts itself. Extended on slow links
 /// and disks.
-pub(crate) const OWN_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const INTERNAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a write waits for memory while the node frees its log and its history.
 const MEMORY_WAIT: Duration = Duration::from_secs(2);
 
 const INTERRUPTED: &str = "the node was interrupted";
-pub(super) const LATE: &str = "the node does not answer in time";
+pub(super) const TIMED_OUT: &str = "the node does not answer in time";
 
 /// Returns the milliseconds until `deadline`, but at least 1.
 fn remaining_ms(deadline: Instant) -> u32 {
@@ -55,7 +55,7 @@ fn no_memory() -> Error {
 
 /// Returns the next item of `states`. Fails unless every slot below `slot` is applied in it.
 async fn state_from(mut states: BoxStream<'static, State>, deadline: Instant, slot: Slot) -> Result<State, Error> {
-    let state = timeout_at(deadline + GRACE, states.next()).await.map_err(|_| Error::read_failed(LATE))?;
+    let state = timeout_at(deadline + GRACE, states.next()).await.map_err(|_| Error::read_failed(TIMED_OUT))?;
     let state = state.ok_or_else(Error::overloaded)?;
     if state.applied < slot { Err(Error::restarted()) } else { Ok(state) }
 }
@@ -69,7 +69,7 @@ impl Node {
 
     /// Returns the error message of a removed node, which lists the other members' client
     /// addresses.
-    fn why_removed(&self) -> String {
+    fn removed_message(&self) -> String {
         let all = self.members.all().into_iter().filter(|(node, _)| *node != self.about.node);
         let others: Vec<String> = all.map(|(_, member)| member.store).filter(|address| !address.is_empty()).collect();
         let why = "this node was removed from the cluster: ask another one";
@@ -79,7 +79,7 @@ impl Node {
     /// Fails if this node was removed or is fenced.
     pub(crate) fn check_serving(&self) -> Result<(), Error> {
         if self.is_removed() {
-            return Err(Unavailable::Removed.because(self.why_removed()));
+            return Err(Unavailable::Removed.because(self.removed_message()));
         }
         if let Some(why) = self.fenced() {
             return Err(Unavailable::NotReady.because(format!("this node is fenced: {why}")));
@@ -121,7 +121,7 @@ impl Node {
             Some(ClientAnswer::Outcome(outcome @ (Outcome::Done(_) | Outcome::Answer { .. }))) => Ok(outcome),
             Some(ClientAnswer::Full) => Err(if self.lacks_memory() { no_memory() } else { store_full() }),
             Some(ClientAnswer::Interrupted) => Err(no_outcome(INTERRUPTED)),
-            None => Err(no_outcome(LATE)),
+            None => Err(no_outcome(TIMED_OUT)),
         }
     }
 
@@ -145,9 +145,9 @@ impl Node {
     async fn write(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
         let mut context = context.clone();
         let bytes = Mvcc::size(&command);
-        let _turn = match self.turns.try_for_write(self.timeouts(), bytes) {
-            Some(turn) => turn,
-            None => Box::pin(self.wait_for_turn(&mut context, bytes)).await?,
+        let _permit = match self.admission.try_admit_write(self.timeouts(), bytes) {
+            Some(permit) => permit,
+            None => Box::pin(self.wait_for_admission(&mut context, bytes)).await?,
         };
         let mut memory_deadline = None;
         loop {
@@ -168,10 +168,10 @@ impl Node {
 
     /// Waits until a write of `bytes` is admitted. With a sliding deadline, records the waiting
     /// time in `context`.
-    async fn wait_for_turn(&self, context: &mut Context<'_>, bytes: usize) -> Result<Turn<'_>, Error> {
-        let turn = self.turns.for_write(self.timeouts(), bytes);
+    async fn wait_for_admission(&self, context: &mut Context<'_>, bytes: usize) -> Result<WritePermit<'_>, Error> {
+        let permit = self.admission.admit_write(self.timeouts(), bytes);
         let Waiter::Sliding(mut sliding) = context.waiter else {
-            return timeout_at(queue_deadline(context.deadline), turn)
+            return timeout_at(queue_deadline(context.deadline), permit)
                 .await
                 .ok()
                 .flatten()
@@ -179,10 +179,10 @@ impl Node {
         };
         let _queued = self.vitals().write_queues.enter(bytes);
         let since = Instant::now();
-        let turn = self.while_advancing(context, pin!(turn)).await.flatten();
+        let permit = self.within_sliding_deadline(context, pin!(permit)).await.flatten();
         sliding.waited += since.elapsed();
         context.waiter = Waiter::Sliding(sliding);
-        turn.ok_or_else(Error::overloaded)
+        permit.ok_or_else(Error::overloaded)
     }
 
     /// Returns the current deadline of `context`. A sliding deadline moves while the write queues
@@ -195,7 +195,7 @@ impl Node {
 
     /// Runs `work`, and returns `None` if the deadline of `context` passes first. A sliding
     /// deadline is extended while the write queues advance.
-    pub(crate) async fn while_advancing<F: Future + Unpin>(
+    pub(crate) async fn within_sliding_deadline<F: Future + Unpin>(
         &self,
         context: &Context<'_>,
         mut work: F,
@@ -212,7 +212,7 @@ impl Node {
 
     /// Submits `command` to this node's replica, bypassing admission control.
     pub(super) async fn propose(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
-        match self.act_for(context.waiter, context.deadline, context.operation(), Act::Apply(command)).await? {
+        match self.act_with_waiter(context.waiter, context.deadline, context.operation(), Act::Apply(command)).await? {
             Done::Applied(reply) => Ok(reply),
             other => Err(Error::unexpected(&other)),
         }
@@ -227,11 +227,11 @@ impl Node {
         session: Option<(OperationId, u64)>,
         act: Act<Command>,
     ) -> Result<Done<Reply>, Error> {
-        self.act_for(Waiter::FixedDeadline, deadline, session, act).await
+        self.act_with_waiter(Waiter::FixedDeadline, deadline, session, act).await
     }
 
     /// Like [`Node::act`], but `waiter` decides whether the deadline can be extended.
-    pub(crate) async fn act_for(
+    pub(crate) async fn act_with_waiter(
         &self,
         waiter: Waiter,
         deadline: Instant,
@@ -258,7 +258,7 @@ impl Node {
         let done = self.act(deadline, Some((OperationId { session, sequence: 1 }, 1)), act).await;
         // Close the session in the background. If that fails, it expires like any idle session.
         let node = self.clone();
-        let deadline = self.deadline_after(OWN_TIMEOUT);
+        let deadline = self.deadline_after(INTERNAL_TIMEOUT);
         tokio::spawn(async move { node.act(deadline, None, Act::ExpireSession(session)).await });
         done
     }
@@ -274,7 +274,7 @@ impl Node {
             Consistency::Linearizable => Request::Read(query),
             Consistency::Local => Request::LocalRead(query),
         };
-        let _turn = self.turns.for_read(self.timeouts(), deadline).await?;
+        let _permit = self.admission.admit_read(self.timeouts(), deadline).await?;
         match self.submit(Waiter::FixedDeadline, deadline, read).await? {
             Outcome::Answer { answer, applied } => Ok((answer, applied)),
             other => Err(Error::unexpected(&other)),
@@ -300,7 +300,7 @@ impl Node {
             Ok(Err(BarrierError::Refused(refusal))) => Err(refusal.into()),
             Ok(Err(BarrierError::Full)) => Err(store_full()),
             Ok(Err(BarrierError::Interrupted)) => Err(Error::read_failed(INTERRUPTED)),
-            Err(_) => Err(Error::read_failed(LATE)),
+            Err(_) => Err(Error::read_failed(TIMED_OUT)),
         }))
     }
 

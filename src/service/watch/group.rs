@@ -37,7 +37,7 @@ impl Watches {
 
     /// Performs one read barrier for all the watches that the caller has requested so far.
     pub(crate) async fn confirm(&self, context: &Context<'_>) -> Result<Confirmed, Error> {
-        self.auth.refuse_stranger_if_removed(context, &self.auth.published_permissions(context).await?)?;
+        self.auth.refuse_anonymous_if_removed(context, &self.auth.published_permissions(context).await?)?;
         let mut revision = Revision::MAX;
         // By the time a lagging member passes the barrier, it may have applied much later writes,
         // and the watch would miss them. So if the barrier is slow, ask the leader for its

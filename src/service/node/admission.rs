@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// The total permits of the request semaphore. The limit on requests varies, so with a limit of n,
 /// each request takes 1/n of the permits.
-const ALL_TURNS: usize = 1 << 28;
+const REQUEST_PERMITS: usize = 1 << 28;
 /// The maximum number of requests queued in the node loop, in addition to the writes in flight.
 const QUEUED_MAX: usize = 2048;
 /// The number of additional permits that are reserved for reads, so that reads never wait for
@@ -28,7 +28,7 @@ const BYTES_MAX: usize = 32 << 20;
 const SMALL_BYTES: usize = 8 << 10;
 
 /// Limits the number and the total size of the requests in the node loop.
-pub(crate) struct Turns {
+pub(crate) struct AdmissionControl {
     requests: Semaphore,
     reads: Semaphore,
     bytes: Semaphore,
@@ -36,16 +36,16 @@ pub(crate) struct Turns {
 }
 
 /// The permits of one admitted write. Dropping it releases them.
-pub(crate) struct Turn<'a> {
+pub(crate) struct WritePermit<'a> {
     _request: SemaphorePermit<'a>,
     /// `None` for a small write.
     _bytes: Option<SemaphorePermit<'a>>,
 }
 
-impl Turns {
-    pub(super) fn new(memory: Gauge) -> Turns {
-        Turns {
-            requests: Semaphore::new(ALL_TURNS),
+impl AdmissionControl {
+    pub(super) fn new(memory: Gauge) -> AdmissionControl {
+        AdmissionControl {
+            requests: Semaphore::new(REQUEST_PERMITS),
             reads: Semaphore::new(READS_MAX),
             bytes: Semaphore::new(ALL_PERMITS),
             memory,
@@ -69,15 +69,15 @@ async fn acquire(semaphore: &Semaphore, count: usize, deadline: Instant) -> Resu
 }
 
 /// Returns the number of permits that one request takes under the current limit.
-fn one_turn(timeouts: Timeouts) -> usize {
-    ALL_TURNS / (timeouts.writes_under_way() + QUEUED_MAX)
+fn permits_per_request(timeouts: Timeouts) -> usize {
+    REQUEST_PERMITS / (timeouts.writes_under_way() + QUEUED_MAX)
 }
 
-impl Turns {
+impl AdmissionControl {
     /// Admits a read. If the shared permits are used up, waits for one of those reserved for reads.
-    pub(crate) async fn for_read(&self, timeouts: Timeouts, deadline: Instant) -> Result<SemaphorePermit<'_>, Error> {
-        match self.requests.try_acquire_many(one_turn(timeouts) as u32) {
-            Ok(turn) => Ok(turn),
+    pub(crate) async fn admit_read(&self, timeouts: Timeouts, deadline: Instant) -> Result<SemaphorePermit<'_>, Error> {
+        match self.requests.try_acquire_many(permits_per_request(timeouts) as u32) {
+            Ok(permit) => Ok(permit),
             Err(_) => acquire(&self.reads, 1, deadline).await,
         }
     }
@@ -89,20 +89,20 @@ impl Turns {
     }
 
     /// Admits a write of `bytes`, unless it would have to wait.
-    pub(crate) fn try_for_write(&self, timeouts: Timeouts, bytes: usize) -> Option<Turn<'_>> {
+    pub(crate) fn try_admit_write(&self, timeouts: Timeouts, bytes: usize) -> Option<WritePermit<'_>> {
         let byte_permit = self.byte_permits(bytes).map(|count| self.bytes.try_acquire_many(count)).transpose().ok()?;
-        let request = self.requests.try_acquire_many(one_turn(timeouts) as u32).ok()?;
-        Some(Turn { _request: request, _bytes: byte_permit })
+        let request = self.requests.try_acquire_many(permits_per_request(timeouts) as u32).ok()?;
+        Some(WritePermit { _request: request, _bytes: byte_permit })
     }
 
     /// Waits until a write of `bytes` is admitted.
-    pub(crate) async fn for_write(&self, timeouts: Timeouts, bytes: usize) -> Option<Turn<'_>> {
+    pub(crate) async fn admit_write(&self, timeouts: Timeouts, bytes: usize) -> Option<WritePermit<'_>> {
         let byte_permit = match self.byte_permits(bytes) {
             Some(count) => self.bytes.acquire_many(count).await.ok(),
             None => None,
         };
-        let request = self.requests.acquire_many(one_turn(timeouts) as u32).await.ok()?;
-        Some(Turn { _request: request, _bytes: byte_permit })
+        let request = self.requests.acquire_many(permits_per_request(timeouts) as u32).await.ok()?;
+        Some(WritePermit { _request: request, _bytes: byte_permit })
     }
 }
 
@@ -114,13 +114,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_full_loop_admits_reads_and_queues_writes_for_a_third_of_their_timeout() {
-        let turns = Turns::new(Gauge::default());
+        let admission = AdmissionControl::new(Gauge::default());
         let start = Instant::now();
         let seconds = Duration::from_secs;
-        let all = turns.requests.try_acquire_many(ALL_TURNS as u32).unwrap();
-        assert!(turns.for_read(Timeouts::default(), start + seconds(900)).await.is_ok());
-        let mut write = turns.for_write(Timeouts::default(), 1).boxed();
-        assert!(turns.try_for_write(Timeouts::default(), 1).is_none() && (&mut write).now_or_never().is_none());
+        let all = admission.requests.try_acquire_many(REQUEST_PERMITS as u32).unwrap();
+        assert!(admission.admit_read(Timeouts::default(), start + seconds(900)).await.is_ok());
+        let mut write = admission.admit_write(Timeouts::default(), 1).boxed();
+        assert!(admission.try_admit_write(Timeouts::default(), 1).is_none() && (&mut write).now_or_never().is_none());
         assert!((seconds(300)..seconds(310)).contains(&(queue_deadline(start + seconds(900)) - start)));
         drop(all);
         assert!(write.await.is_some());
