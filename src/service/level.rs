@@ -13,7 +13,7 @@
 //! The request is therefore executed only once, in one of the two forms.
 
 use super::auth::Authorizer;
-use super::legacy::{Attempt, Failure, Legacy, NO_REVISION, kept_before_raise};
+use super::legacy::{Failure, Legacy, LegacyResult, NO_REVISION, convert_legacy_reply};
 use super::node::{INTERNAL_TIMEOUT, Node, State};
 use super::request::{Context, Error, IdempotencyKey, Identity, Rejection, SessionName, Unknown, UsersChanged};
 use futures_util::FutureExt;
@@ -70,7 +70,7 @@ impl Gate {
     /// if nothing was executed. The caller must then execute the operation in the newest form.
     async fn enter<'a, T>(
         &'a self,
-        form: impl FnOnce(&'a Legacy) -> BoxFuture<'a, Attempt<T>>,
+        form: impl FnOnce(&'a Legacy) -> BoxFuture<'a, LegacyResult<T>>,
     ) -> Result<Option<T>, Error> {
         if self.has_revisions() {
             return Ok(None);
@@ -220,7 +220,7 @@ impl Gate {
         let cached = match reply {
             Reply::Returned(returned) if !returned.is_from_other_attempt(attempt) => return Ok((returned, false)),
             Reply::Returned(cached) => cached,
-            cached => kept_before_raise(cached)?,
+            cached => convert_legacy_reply(cached)?,
         };
         Box::pin(self.auth.authorize_cached_reply(context, &cached)).await?;
         Ok((cached, true))

@@ -59,8 +59,8 @@ pub use assembly::Service;
 pub use backup::etcd_snapshot;
 pub use backup::format as backup_format;
 #[doc(hidden)]
-pub use backup::of_directory as backup_of_directory;
-pub(crate) use backup::{BackupFormat, BackupSource, Restored, required_to_restore, revision_jump};
+pub use backup::from_data_directory as backup_of_directory;
+pub(crate) use backup::{BackupFormat, BackupSource, RestoredBatch, required_to_restore, revision_jump};
 pub(crate) use lifecycle::Phase;
 pub(crate) use monitor::{Figures, NodeStatus};
 pub use monitor::{checked_build, diagnosis};

@@ -100,7 +100,7 @@ async fn errors(service: &Service, context: &Context<'_>) -> Vec<(&'static str, 
         ("backup", service.backups.backup(context, BackupFormat::Keys, Default::default()).map(Result::err).boxed()),
         (
             "backup of format 2",
-            service.backups.backup(context, BackupFormat::Whole, Default::default()).map(Result::err).boxed(),
+            service.backups.backup(context, BackupFormat::Full, Default::default()).map(Result::err).boxed(),
         ),
         ("begin_restore", service.backups.begin_restore(context, 1).map(Result::err).boxed()),
         ("restore_leases", service.backups.restore_leases(context, vec![]).map(Result::err).boxed()),

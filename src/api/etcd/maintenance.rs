@@ -187,7 +187,7 @@ pub(super) async fn snapshot(call: &Call, inbox: &mut Inbox, outbox: &Outbox) ->
     // The size is not known in advance. Some clients stop reading when `remaining_bytes` is 0, so
     // it is 1 until the last message.
     let send = |blob: &[u8], remaining_bytes| send_blob(call, outbox, blob.to_vec(), remaining_bytes);
-    for part in call.service().backups.backup(&call.context(), BackupFormat::Whole, Default::default()).await? {
+    for part in call.service().backups.backup(&call.context(), BackupFormat::Full, Default::default()).await? {
         let part = part?;
         length += part.len();
         sum.update(&part);

@@ -4,7 +4,7 @@ use super::errors::{ErrorCode, HttpError, StoreCode};
 use super::request::HttpRequest;
 use super::response::{self, Handled, entry_of, json_of};
 use crate::service::backup_format::format2::{Key, Lease, RolesLine, User};
-use crate::service::{BackupFormat, BackupSource, Error, Rejection, Restored, Service};
+use crate::service::{BackupFormat, BackupSource, Error, Rejection, RestoredBatch, Service};
 use futures_util::stream;
 use paxos_model::kv::Entry;
 use paxos_model::mvcc::{Record, Revision};
@@ -61,7 +61,7 @@ pub(super) async fn backup(service: &Service, request: &HttpRequest, _: &str) ->
     let bad = |message| HttpError::new(ErrorCode::BadParameter, message);
     let format = match request.number("format")? {
         None | Some(1) => BackupFormat::Keys,
-        Some(2) => BackupFormat::Whole,
+        Some(2) => BackupFormat::Full,
         Some(other) => return Err(bad(format!("format is {other}, and must be 1 or 2"))),
     };
     let is_local = request.consistency()? == Consistency::Local;
@@ -123,10 +123,10 @@ pub(super) async fn restore(service: &Service, request: &HttpRequest, _: &str) -
     Ok(json_of(200, &answer))
 }
 
-fn to_response(restored: Restored) -> Handled {
+fn to_response(restored: RestoredBatch) -> Handled {
     match restored {
-        Restored::Done { written, present } => Ok(json_of(200, &json!({"restored": written, "present": present}))),
-        Restored::Conflict(Record { key, value, ver, .. }) => match key.as_text().zip(value.as_text()) {
+        RestoredBatch::Done { written, present } => Ok(json_of(200, &json!({"restored": written, "present": present}))),
+        RestoredBatch::Conflict(Record { key, value, ver, .. }) => match key.as_text().zip(value.as_text()) {
             Some((key, val)) => Ok(entry_of(409, &Entry { key: key.into(), val: val.into(), ver })),
             None => {
                 let why = "which cannot be shown as text; nothing of this request was written";

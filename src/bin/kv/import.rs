@@ -13,7 +13,7 @@ use super::output::{self, Exit};
 use super::restore;
 use super::resume::Origin;
 use super::saved::Saved;
-use paxos::backup::format2::{Beginning, Writer};
+use paxos::backup::format2::{Preamble, Writer};
 use paxos::etcd_snapshot::check_users;
 use paxos::model::mvcc::limits::{KEY_BYTES_MAX, LEASES_MAX, TTL_MAX};
 use paxos::model::mvcc::{Account, Holder, LEVEL_3, LeaseId, Record, RequestLimits, Revision, Roles};
@@ -114,7 +114,7 @@ fn read_into_backup(etcd: &mut Etcd, revision: Option<Revision>, roles: Roles) -
     let file = tempfile::tempfile().map_err(temporary_file_error)?;
     let account = |holder: &Holder| Account { name: holder.name.clone(), permissions: Vec::new(), tokens: Vec::new() };
     let beginning =
-        Beginning { revision, accounts: roles.holders.iter().map(account).collect(), roles, ..Beginning::default() };
+        Preamble { revision, accounts: roles.holders.iter().map(account).collect(), roles, ..Preamble::default() };
     check_users(&beginning.accounts, &beginning.roles, false).map_err(|why| Exit::new(2, format!("etcd {why}")))?;
     let writer = Writer::with(BufWriter::new(&file), "etcd", &beginning).map_err(temporary_file_error)?;
     let mut copier = Copier { etcd, writer, summary: ImportSummary { revision, ..ImportSummary::default() } };

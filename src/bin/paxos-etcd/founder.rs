@@ -6,7 +6,7 @@ use super::flags::Flags;
 use super::options::NodeLimits;
 use super::urls::{self, Url};
 use paxos::daemon::directory::EtcdData;
-use paxos::etcd_snapshot::{Measure, Snapshot};
+use paxos::etcd_snapshot::{Snapshot, SnapshotSize};
 use paxos::model::identity::lineage;
 use std::fs::File;
 
@@ -35,7 +35,7 @@ pub(crate) fn from_etcd_data(
     if data.is_restored() && snapshot.applied != members.len() as u64 {
         return Err(unusable("is not the one that `etcdutl snapshot restore` wrote with this WAL".into()));
     }
-    let Measure { digest, stored_bytes, disk_bytes, footprint } =
+    let SnapshotSize { digest, stored_bytes, disk_bytes, footprint } =
         snapshot.measure(limits.requests).map_err(unusable)?;
     for (flag, needed, available) in [
         ("quota-backend-bytes", stored_bytes, ((limits.store_mib as u64) << 20) / 10 * 9),

@@ -143,7 +143,7 @@ async fn restore(cluster: &Cluster, backups: &Backups, file: std::io::Result<Fil
     };
     let (length, file) = file.and_then(|file| Ok((file.metadata()?.len(), file))).map_err(|error| error.to_string())?;
     let snapshot = spawn_blocking(move || Snapshot::open(file, length)).await.map_err(|error| error.to_string())??;
-    let beginning = snapshot.beginning.clone();
+    let preamble = snapshot.preamble.clone();
     let leases = Vec::from_iter(snapshot.leases.clone());
     let write = async |part| match &cluster.store.call(&context(), Request::Restore(part), None).await {
         _ if node.status().borrow().role != "leader" => {
@@ -154,7 +154,7 @@ async fn restore(cluster: &Cluster, backups: &Backups, file: std::io::Result<Fil
         }
         result => result.as_ref().map(drop).map_err(ToString::to_string),
     };
-    backups.begin_restore(&context(), beginning.revision).await.map_err(|error| error.to_string())?;
+    backups.begin_restore(&context(), preamble.revision).await.map_err(|error| error.to_string())?;
     let bytes_max = node.request_limits().map_or(PART_BYTES, |limits| limits.bytes.min(PART_BYTES));
     for leases in leases.chunks(LEASE_BATCH_MAX) {
         write(Restore::Leases(leases.to_vec())).await?;
@@ -166,15 +166,15 @@ async fn restore(cluster: &Cluster, backups: &Backups, file: std::io::Result<Fil
         write(part).await?;
     }
     reading.await.map_err(|error| error.to_string())??;
-    write(Restore::Floor(beginning.floor)).await?;
-    for setting in beginning.settings {
+    write(Restore::Floor(preamble.floor)).await?;
+    for setting in preamble.settings {
         if let Err(error) = cluster.change_settings(&context(), &[setting.clone()].into()).await {
             tracing::warn!(%error, name = setting.0, "a setting of the snapshot was not restored");
         }
     }
-    let users = (beginning.accounts, beginning.roles);
-    let enforced = beginning.enforced;
+    let users = (preamble.accounts, preamble.roles);
+    let enforced = preamble.enforced;
     backups.end_restore(&context(), users, enforced).await.map_err(|error| error.to_string())?;
-    tracing::info!(revision = beginning.revision, "the snapshot is restored");
+    tracing::info!(revision = preamble.revision, "the snapshot is restored");
     Ok(())
 }

@@ -36,7 +36,7 @@ pub(crate) enum BackupFormat {
     /// Format 1: the keys with their values and versions.
     Keys,
     /// Format 2: also revisions, leases, settings and users.
-    Whole,
+    Full,
 }
 
 /// Options that relax which state a backup may be taken from. By default, it must be current and
@@ -68,9 +68,9 @@ impl Iterator for Backup {
 }
 
 /// Sends everything that is written to it into a channel.
-struct Sending(mpsc::Sender<Vec<u8>>);
+struct ChannelWriter(mpsc::Sender<Vec<u8>>);
 
-impl Write for Sending {
+impl Write for ChannelWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.blocking_send(bytes.to_vec()).map(|()| bytes.len()).map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
@@ -155,7 +155,7 @@ impl Backups {
             let export = Export::new(store, settings)?;
             let _ = length_sender.send(export.bytes());
             // Writing fails only if the receiver was dropped.
-            let mut output = BufWriter::with_capacity(PART_BYTES, Sending(sender));
+            let mut output = BufWriter::with_capacity(PART_BYTES, ChannelWriter(sender));
             export.write(&mut output).and_then(|_| output.flush())
         });
         let length = length.await.map_err(|_| Error::Internal("the snapshot could not be created".into()));
@@ -221,7 +221,7 @@ fn has_no_data(state: &Executor<Mvcc>) -> bool {
 /// Also returns how many of the included entries the node has voted for without knowing that they
 /// are decided.
 #[doc(hidden)]
-pub fn of_directory(data: &Path) -> Result<(Parts, usize), String> {
+pub fn from_data_directory(data: &Path) -> Result<(Parts, usize), String> {
     let (identity, stored) = peek_of::<Mvcc>(data).map_err(|error| error.to_string())?;
     let stored = stored.filter(|stored| History::of_stored(stored) != History::Blank);
     let stored = stored.ok_or_else(|| format!("{} has no data", data.display()))?;
@@ -229,7 +229,7 @@ pub fn of_directory(data: &Path) -> Result<(Parts, usize), String> {
     let replica = Replica::new(Configuration::of_voters(0), Options::default());
     let state = replica.state_after_votes((identity.node as usize).into(), stored);
     state.machine.check_restored().map_err(|error| error.to_string())?;
-    let format = if fits_format_1(&state.machine) { BackupFormat::Keys } else { BackupFormat::Whole };
+    let format = if fits_format_1(&state.machine) { BackupFormat::Keys } else { BackupFormat::Full };
     Ok((backup_parts(format, &identity.cluster, &state, None).map_err(|error| error.to_string())?, votes))
 }
 
@@ -248,7 +248,7 @@ fn backup_parts(
             }
             Ok(Parts::of_format_1(cluster, state.applied, store))
         }
-        BackupFormat::Whole => {
+        BackupFormat::Full => {
             require_revisions_in(&store)?;
             Ok(Parts::of_format_2(cluster, state.applied, store, settings(state), caller))
         }

@@ -85,7 +85,7 @@ pub struct Parts {
     store: Mvcc,
     format: u64,
     /// The lines that precede the keys. Empty once they have been yielded.
-    beginning: Vec<u8>,
+    preamble: Vec<u8>,
     /// The keys that remain to be written. `None` after the last line.
     rest: Option<KeyRange>,
     entries: u64,
@@ -104,10 +104,10 @@ impl Parts {
     }
 
     fn begin(format: u64, cluster: &str, slot: Slot, store: Mvcc) -> Parts {
-        let mut beginning = Vec::new();
-        push_line(&mut beginning, &Head { format, cluster: cluster.into(), slot, floor: store.floor() });
+        let mut preamble = Vec::new();
+        push_line(&mut preamble, &Head { format, cluster: cluster.into(), slot, floor: store.floor() });
         // `KeyRange::all()` excludes the empty key, which holds the users below feature level 2.
-        Parts { store, format, beginning, rest: Some(KeyRange::all()), entries: 0, hasher: Hasher::new() }
+        Parts { store, format, preamble, rest: Some(KeyRange::all()), entries: 0, hasher: Hasher::new() }
     }
 }
 
@@ -121,7 +121,7 @@ impl Iterator for Parts {
 
     fn next(&mut self) -> Option<Vec<u8>> {
         let keys = self.rest.take()?;
-        let mut part = std::mem::take(&mut self.beginning);
+        let mut part = std::mem::take(&mut self.preamble);
         part.reserve(PART_BYTES);
         for record in self.store.records_with_deleted(&keys) {
             if part.len() >= PART_BYTES {

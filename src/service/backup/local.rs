@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 /// How often the facts are checked again. Most of them change without a notification.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) struct LocalBackups {
     node: Arc<Node>,
@@ -41,7 +41,7 @@ impl LocalBackups {
         // A barrier may need a round trip, so it keeps running while the other facts are polled.
         let mut caught_up = Box::pin(async {
             while self.node.barrier(deadline, Consistency::Local).await.is_err() {
-                sleep_until(Instant::now() + LOOK_INTERVAL).await;
+                sleep_until(Instant::now() + POLL_INTERVAL).await;
             }
         });
         let mut has_caught_up = false;
@@ -55,7 +55,7 @@ impl LocalBackups {
                 }
                 Verdict::Wait => tokio::select! {
                     () = &mut caught_up, if !has_caught_up => has_caught_up = true,
-                    () = sleep_until(deadline.min(Instant::now() + LOOK_INTERVAL)) => {}
+                    () = sleep_until(deadline.min(Instant::now() + POLL_INTERVAL)) => {}
                 },
             }
         }

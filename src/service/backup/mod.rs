@@ -8,6 +8,6 @@ mod local;
 mod restore;
 pub(crate) mod revision_jump;
 
-pub use backups::of_directory;
+pub use backups::from_data_directory;
 pub(crate) use backups::{BackupFormat, BackupSource, Backups};
-pub(crate) use restore::{Restored, required_to_restore};
+pub(crate) use restore::{RestoredBatch, required_to_restore};

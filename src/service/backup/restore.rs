@@ -2,7 +2,7 @@
 //! defines the rules.
 
 use super::backups::Backups;
-use super::format::format2::Beginning;
+use super::format::format2::Preamble;
 use super::revision_jump;
 use crate::service::auth::AuditRecord;
 use crate::service::level::{require_request_limits, require_revisions_in};
@@ -25,7 +25,7 @@ const ENTRY_BYTES: usize = 24;
 const ACTION: &str = "restore";
 
 /// The result of restoring one batch of keys.
-pub(crate) enum Restored {
+pub(crate) enum RestoredBatch {
     /// The batch was restored: `written` keys were written, and `present` keys existed already.
     Done { written: usize, present: usize },
     /// The cluster has this conflicting record for one of the keys. Nothing was written.
@@ -33,8 +33,8 @@ pub(crate) enum Restored {
 }
 
 /// Ends the audit record of a batch. A conflict counts as a refusal.
-fn end_batch(audited: AuditRecord, result: Result<Restored, Error>) -> Result<Restored, Error> {
-    if let Ok(Restored::Conflict(_)) = result {
+fn end_batch(audited: AuditRecord, result: Result<RestoredBatch, Error>) -> Result<RestoredBatch, Error> {
+    if let Ok(RestoredBatch::Conflict(_)) = result {
         audited.refused();
         return result;
     }
@@ -71,7 +71,11 @@ impl Backups {
     /// The state machine would let a record overwrite a key that has a lower version. A restore
     /// never creates such a key, so a client must have written it, and this function reports a
     /// conflict. The check misses a write that is decided between its read and the batch.
-    pub(crate) async fn restore_records(&self, context: &Context<'_>, records: Vec<Record>) -> Result<Restored, Error> {
+    pub(crate) async fn restore_records(
+        &self,
+        context: &Context<'_>,
+        records: Vec<Record>,
+    ) -> Result<RestoredBatch, Error> {
         let state =
             self.auth.authorized_state(context, &Required::Write(KeyRange::all()), Consistency::Linearizable).await?;
         // Also require read permission: a conflict reveals a value, and a role may be write-only.
@@ -80,7 +84,7 @@ impl Backups {
         let count = records.len();
         if let Some(present) = first_overwritten(&state.machine, &records) {
             let audited = self.audit.begin(context.caller, ACTION, format!("{count} keys"));
-            return end_batch(audited, Ok(Restored::Conflict(present)));
+            return end_batch(audited, Ok(RestoredBatch::Conflict(present)));
         }
         drop(state);
         self.restore_keys(context, Restore::Records(records), count).await
@@ -88,7 +92,11 @@ impl Backups {
 
     /// Atomically writes the `entries` that the cluster lacks, with their versions. On a conflict,
     /// writes none of them.
-    pub(crate) async fn restore_entries(&self, context: &Context<'_>, entries: &[Entry]) -> Result<Restored, Error> {
+    pub(crate) async fn restore_entries(
+        &self,
+        context: &Context<'_>,
+        entries: &[Entry],
+    ) -> Result<RestoredBatch, Error> {
         let required = required_to_restore(entries.iter().map(|entry| entry.key.clone()).collect());
         self.gate.admit_to(context, Consistency::Linearizable, || required.clone()).await?;
         self.gate.check_restore_count(context, entries.len()).await?;
@@ -140,7 +148,7 @@ impl Backups {
         };
         let names: Vec<String> = accounts.iter().map(describe).collect();
         let what = format!("end, with the users [{}], enforced: {enforced}", names.join(", "));
-        self.restore_part(context, &what, Beginning::end(accounts, roles, enforced)).await?;
+        self.restore_part(context, &what, Preamble::end(accounts, roles, enforced)).await?;
         Ok(kept)
     }
 
@@ -155,20 +163,20 @@ impl Backups {
     }
 
     /// Submits and audits a restore request with `count` keys.
-    async fn restore_keys(&self, context: &Context<'_>, part: Restore, count: usize) -> Result<Restored, Error> {
+    async fn restore_keys(&self, context: &Context<'_>, part: Restore, count: usize) -> Result<RestoredBatch, Error> {
         let audited = self.audit.begin(context.caller, ACTION, format!("{count} keys"));
         end_batch(audited, self.write_batch(context, part, count).await)
     }
 
-    async fn write_batch(&self, context: &Context<'_>, part: Restore, count: usize) -> Result<Restored, Error> {
+    async fn write_batch(&self, context: &Context<'_>, part: Restore, count: usize) -> Result<RestoredBatch, Error> {
         let written = match &self.store.call(context, Request::Restore(part), None).await?.result {
             Ok(Response::Restored { written, .. }) => *written as usize,
-            Ok(Response::Conflict(present)) => return Ok(Restored::Conflict(present.clone())),
+            Ok(Response::Conflict(present)) => return Ok(RestoredBatch::Conflict(present.clone())),
             // A session answers with what became of the first request that had this number.
             Ok(Response::Written(_)) => 1,
             other => return Err(Error::unexpected(other)),
         };
-        Ok(Restored::Done { written, present: count.saturating_sub(written) })
+        Ok(RestoredBatch::Done { written, present: count.saturating_sub(written) })
     }
 }
 

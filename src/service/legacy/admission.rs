@@ -1,13 +1,13 @@
 //! Admits callers below feature level 2, where the state machine checks no permissions.
 //!
 //! Admission is the only permission check for a write of one key. A quorum must therefore have
-//! confirmed the users within the last [`VALID`](super::auth_cache::VALID), and a change of the
+//! confirmed the users within the last [`CONFIRMATION_LIFETIME`](super::auth_cache::CONFIRMATION_LIFETIME), and a change of the
 //! users waits that long before it is acknowledged. By then, every node enforces the change.
 //!
 //! Local reads and the status of a node must work without a quorum, so they need no confirmation.
 
-use super::auth_cache::Moment;
-use super::state::{Attempt, Legacy};
+use super::auth_cache::Timestamp;
+use super::state::{Legacy, LegacyResult};
 use crate::service::request::Context;
 use paxos_runtime::machine::PermissionsRecord;
 use paxos_runtime::machine::users::{USERS_KEY, record_of};
@@ -21,12 +21,12 @@ impl Legacy {
         context: &Context<'_>,
         record: &PermissionsRecord,
         consistency: Consistency,
-    ) -> Attempt<PermissionsRecord> {
+    ) -> LegacyResult<PermissionsRecord> {
         if consistency == Consistency::Local || self.auth_cache.is_confirmed() {
             return Ok(record.clone());
         }
         self.auth.refuse_anonymous_if_removed(context, record)?;
-        let began = Moment::now();
+        let began = Timestamp::now();
         let (users, _) = self.read(context.deadline, &USERS_KEY.into(), Consistency::Linearizable).await?;
         // Update the authorizer's cache first, before another request relies on the confirmation.
         self.auth.newest_users(&record_of(users));

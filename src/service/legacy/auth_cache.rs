@@ -6,47 +6,47 @@ use std::time::{Duration, SystemTime};
 use tokio::time::Instant;
 
 /// How long a node trusts users that a quorum has confirmed.
-pub(super) const VALID: Duration = Duration::from_secs(1);
+pub(super) const CONFIRMATION_LIFETIME: Duration = Duration::from_secs(1);
 /// The time after a change of the users at which no node trusts the previous users any more. It
-/// exceeds [`VALID`], because clocks run at slightly different speeds.
-pub(super) const ALL_EXPIRE: Duration = Duration::from_millis(1050);
+/// exceeds [`CONFIRMATION_LIFETIME`], because clocks run at slightly different speeds.
+pub(super) const ALL_EXPIRED_AFTER: Duration = Duration::from_millis(1050);
 
 /// A point in time on two clocks. Neither is enough alone: the monotonic clock stops while the
 /// machine is suspended, and the wall clock can be set back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Moment {
+pub(super) struct Timestamp {
     monotonic: Instant,
     wall: SystemTime,
 }
 
-impl Moment {
+impl Timestamp {
     #[allow(clippy::disallowed_methods, reason = "the wall clock can only make a confirmation expire sooner")]
-    pub(super) fn now() -> Moment {
-        Moment { monotonic: Instant::now(), wall: SystemTime::now() }
+    pub(super) fn now() -> Timestamp {
+        Timestamp { monotonic: Instant::now(), wall: SystemTime::now() }
     }
 
-    /// Returns whether less than [`VALID`] has passed until `now`, on both clocks.
-    fn is_recent(self, now: Moment) -> bool {
-        now.monotonic.duration_since(self.monotonic) < VALID
-            && now.wall.duration_since(self.wall).is_ok_and(|passed| passed < VALID)
+    /// Returns whether less than [`CONFIRMATION_LIFETIME`] has passed until `now`, on both clocks.
+    fn is_recent(self, now: Timestamp) -> bool {
+        now.monotonic.duration_since(self.monotonic) < CONFIRMATION_LIFETIME
+            && now.wall.duration_since(self.wall).is_ok_and(|passed| passed < CONFIRMATION_LIFETIME)
     }
 }
 
 /// The time at which the last linearizable read of the users began.
 #[derive(Default)]
-pub(super) struct AuthCache(Mutex<Option<Moment>>);
+pub(super) struct AuthCache(Mutex<Option<Timestamp>>);
 
 impl AuthCache {
     /// Records a linearizable read of the users, which `began` at that time.
-    pub(super) fn confirm(&self, began: Moment) {
+    pub(super) fn confirm(&self, began: Timestamp) {
         let mut confirmed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         *confirmed = confirmed.max(Some(began));
     }
 
-    /// Returns whether the users were confirmed within the last [`VALID`].
+    /// Returns whether the users were confirmed within the last [`CONFIRMATION_LIFETIME`].
     pub(super) fn is_confirmed(&self) -> bool {
         let confirmed = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        confirmed.is_some_and(|at| at.is_recent(Moment::now()))
+        confirmed.is_some_and(|at| at.is_recent(Timestamp::now()))
     }
 }
 
@@ -56,10 +56,19 @@ mod tests {
 
     #[test]
     fn a_confirmation_expires_if_either_clock_says_so() {
-        let then @ Moment { monotonic, wall } = Moment::now();
-        assert!(then.is_recent(Moment { monotonic: monotonic + VALID / 2, wall: wall + VALID / 2 }));
-        assert!(!then.is_recent(Moment { monotonic, wall: wall + VALID }), "the machine was suspended");
-        assert!(!then.is_recent(Moment { monotonic: monotonic + VALID, wall }));
-        assert!(!then.is_recent(Moment { monotonic, wall: wall - VALID }), "the wall clock was set back");
+        let then @ Timestamp { monotonic, wall } = Timestamp::now();
+        assert!(then.is_recent(Timestamp {
+            monotonic: monotonic + CONFIRMATION_LIFETIME / 2,
+            wall: wall + CONFIRMATION_LIFETIME / 2
+        }));
+        assert!(
+            !then.is_recent(Timestamp { monotonic, wall: wall + CONFIRMATION_LIFETIME }),
+            "the machine was suspended"
+        );
+        assert!(!then.is_recent(Timestamp { monotonic: monotonic + CONFIRMATION_LIFETIME, wall }));
+        assert!(
+            !then.is_recent(Timestamp { monotonic, wall: wall - CONFIRMATION_LIFETIME }),
+            "the wall clock was set back"
+        );
     }
 }

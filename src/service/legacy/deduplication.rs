@@ -47,7 +47,7 @@ use tokio::sync::Mutex;
 /// The number of tables.
 pub(super) const TABLES: usize = 16;
 /// An idempotency key is remembered until this many further rows are written to its table.
-const REMEMBERED: u64 = 4096;
+const REMEMBERED_ROWS: u64 = 4096;
 /// The session caches the results of about this many rows. Its hard limit is 1023.
 const ROWS_MAX: u64 = 900;
 /// The session keeps fewer rows if their values take more than this many bytes.
@@ -55,15 +55,15 @@ const VALUES_BYTES_MAX: usize = 4 << 20;
 /// Limits the bytes of idempotency records that a row (one write in a table) copies from older
 /// rows. Copying stops once this size is reached, so that the copies and the longest value fit
 /// into one log entry.
-const REPEATED_BYTES_MAX: usize = 64 << 10;
+const COPIED_BYTES_MAX: usize = 64 << 10;
 /// The prefix of the first marker of each row.
-const MARK: &str = "paxos idempotency 1";
+const MARKER_PREFIX: &str = "paxos idempotency 1";
 /// The number of the first row. Operation 1 is the first marker alone, and operation 2 the ticket.
 const FIRST_ROW: u64 = 3;
 
 /// The record of an applied write that had an idempotency key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Record {
+pub(super) struct WriteRecord {
     /// The hash of the idempotency key.
     pub(super) key_hash: u128,
     /// A checksum of the request, which detects a different request that reuses the key.
@@ -76,7 +76,7 @@ pub(super) struct Record {
 
 /// The contents of a row's first marker, which identifies the table and the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Title {
+struct RowHeader {
     table: usize,
     ticket: SessionId,
     /// Every record that is still remembered is stored in this row or a later one.
@@ -88,9 +88,9 @@ struct Title {
 /// A row, parsed from the cached result of its operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Row {
-    header: Title,
+    header: RowHeader,
     /// The records that this row has copied from older rows.
-    copied: Vec<Record>,
+    copied: Vec<WriteRecord>,
     /// The result of the client's write.
     pub(super) written: Written,
 }
@@ -103,11 +103,11 @@ pub(super) struct Table {
     ticket: SessionId,
     /// The number of the next row.
     next: u64,
-    /// [`Title::below`] of the latest row.
+    /// [`RowHeader::below`] of the latest row.
     below: u64,
     /// The size and the idempotency keys of each row from `below` on.
     rows: BTreeMap<u64, RowSummary>,
-    records: BTreeMap<u128, Record>,
+    records: BTreeMap<u128, WriteRecord>,
 }
 
 /// What a table remembers of one row.
@@ -132,10 +132,10 @@ fn decimal<T: FromStr>(words: &mut dyn Iterator<Item = &str>) -> Option<T> {
     words.next()?.parse().ok()
 }
 
-impl Record {
-    fn parse(text: &str) -> Option<Record> {
+impl WriteRecord {
+    fn parse(text: &str) -> Option<WriteRecord> {
         let words = &mut text.split('.');
-        let record = Record {
+        let record = WriteRecord {
             key_hash: hex(words)?,
             request_checksum: hex(words)?.try_into().ok()?,
             ver: hex(words)?.try_into().ok()?,
@@ -150,14 +150,14 @@ impl Record {
 
     /// Returns whether the record must still be remembered when row `number` is written.
     fn is_remembered(&self, number: u64) -> bool {
-        self.row.saturating_add(REMEMBERED) > number
+        self.row.saturating_add(REMEMBERED_ROWS) > number
     }
 }
 
-impl Title {
-    fn parse(text: &str) -> Option<Title> {
-        let words = &mut text.strip_prefix(MARK)?.split_ascii_whitespace();
-        Some(Title {
+impl RowHeader {
+    fn parse(text: &str) -> Option<RowHeader> {
+        let words = &mut text.strip_prefix(MARKER_PREFIX)?.split_ascii_whitespace();
+        Some(RowHeader {
             table: decimal(words)?,
             ticket: SessionId { slot: decimal(words)?, position: decimal(words)? },
             below: decimal(words)?,
@@ -167,8 +167,8 @@ impl Title {
     }
 
     fn text(&self) -> String {
-        let Title { table, ticket: SessionId { slot, position }, below, key_hash, request_checksum } = self;
-        format!("{MARK} {table} {slot} {position} {below} {key_hash:x} {request_checksum:x}")
+        let RowHeader { table, ticket: SessionId { slot, position }, below, key_hash, request_checksum } = self;
+        format!("{MARKER_PREFIX} {table} {slot} {position} {below} {key_hash:x} {request_checksum:x}")
     }
 }
 
@@ -178,13 +178,13 @@ impl Row {
         let Reply::Written(results) = reply else { return None };
         let (written, markers) = results.split_last()?;
         let mut texts = markers.iter().map(|(Written::Applied(entry) | Written::Conflict(entry))| &*entry.key);
-        let header = Title::parse(texts.next()?)?;
-        let copied = texts.flat_map(|text| text.split(' ')).map(Record::parse).collect::<Option<_>>()?;
+        let header = RowHeader::parse(texts.next()?)?;
+        let copied = texts.flat_map(|text| text.split(' ')).map(WriteRecord::parse).collect::<Option<_>>()?;
         Some(Row { header, copied, written: written.clone() })
     }
 
     /// Returns whether the row holds the request with this hashed idempotency key and checksum.
-    pub(super) fn is_of(&self, key_hash: u128, request_checksum: u32) -> bool {
+    pub(super) fn holds_request(&self, key_hash: u128, request_checksum: u32) -> bool {
         (self.header.key_hash, self.header.request_checksum) == (key_hash, request_checksum)
     }
 }
@@ -196,7 +196,7 @@ fn marker(text: impl Into<Arc<str>>) -> Put {
 
 /// Returns the text of the first marker of a table that has no ticket yet.
 fn label(table: usize) -> String {
-    format!("{MARK} {table}")
+    format!("{MARKER_PREFIX} {table}")
 }
 
 /// Returns operation 1 of a table's session, which writes only the table's label.
@@ -264,8 +264,8 @@ impl Table {
         let bytes = entry.val.len();
         if matches!(written, Written::Applied(_)) {
             key_hashes.push(header.key_hash);
-            let Title { key_hash, request_checksum, .. } = header;
-            self.records.insert(key_hash, Record { key_hash, request_checksum, ver: entry.ver, row: number });
+            let RowHeader { key_hash, request_checksum, .. } = header;
+            self.records.insert(key_hash, WriteRecord { key_hash, request_checksum, ver: entry.ver, row: number });
         }
         self.rows.insert(number, RowSummary { key_hashes, value_bytes: bytes });
         self.below = self.below.max(header.below);
@@ -278,7 +278,7 @@ impl Table {
     }
 
     /// Returns the record of the write with this hashed idempotency key.
-    pub(super) fn record(&self, key_hash: u128) -> Option<Record> {
+    pub(super) fn record(&self, key_hash: u128) -> Option<WriteRecord> {
         self.records.get(&key_hash).copied()
     }
 
@@ -306,7 +306,7 @@ impl Table {
         // row.
         while below < number
             && (number - below >= ROWS_MAX || bytes > VALUES_BYTES_MAX)
-            && (copied_bytes == 0 || copied_bytes < REPEATED_BYTES_MAX)
+            && (copied_bytes == 0 || copied_bytes < COPIED_BYTES_MAX)
         {
             let (key_hashes, size) =
                 self.rows.get(&below).map_or((&[][..], 0), |row| (&row.key_hashes[..], row.value_bytes));
@@ -325,7 +325,7 @@ impl Table {
             bytes -= size;
             below += 1;
         }
-        markers[0] = Title { table: self.number, ticket: self.ticket, below, key_hash, request_checksum }.text();
+        markers[0] = RowHeader { table: self.number, ticket: self.ticket, below, key_hash, request_checksum }.text();
         let puts = markers.into_iter().map(marker).chain([put]).collect();
         // Acknowledge only the rows that an earlier row has copied. This row's copies do not count
         // yet, because another node may win this row number.

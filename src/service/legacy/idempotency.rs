@@ -17,9 +17,9 @@
 //! change of the users, a node writes an empty row. That row takes the row number that any earlier
 //! attempt would need.
 
-use super::deduplication::{self, Record, Row, TABLES, Table};
+use super::deduplication::{self, Row, TABLES, Table, WriteRecord};
 use super::reads::answer_of;
-use super::state::{Attempt, Failure, FinalNames, Legacy, unless_raised};
+use super::state::{Failure, FrozenHashes, Legacy, LegacyResult, unless_raised};
 use crate::service::request::{Answered, Context, Error, IdempotencyKey, Rejection, Unavailable, hash_of};
 use paxos_model::kv::Put;
 use paxos_model::mvcc::{self, KeyRange, Required, Users};
@@ -50,7 +50,7 @@ pub(super) struct HashedKey {
 }
 
 /// Hashes the idempotency key `text` together with its `owner`.
-fn name_of(owner: Option<&str>, text: &str) -> u128 {
+fn hash_with_owner(owner: Option<&str>, text: &str) -> u128 {
     owner.map_or_else(|| hash_of(text), |owner| hash_of(&format!("{owner}\n{text}")))
 }
 
@@ -76,13 +76,13 @@ impl Legacy {
         let caller = context.caller.for_store();
         let owner = owner_of(&users, &caller);
         let former_key_hash = match owner {
-            Some(_) => Some(name_of(None, key.text)),
+            Some(_) => Some(hash_with_owner(None, key.text)),
             None => {
                 let former = users.user_of(&caller).or(users.former_user_of(&caller));
-                former.map(|user| name_of(Some(&user.owner), key.text))
+                former.map(|user| hash_with_owner(Some(&user.owner), key.text))
             }
         };
-        let key_hash = name_of(owner.as_deref(), key.text);
+        let key_hash = hash_with_owner(owner.as_deref(), key.text);
         Ok(HashedKey {
             key_hash,
             former_key_hash,
@@ -148,7 +148,7 @@ impl HashedKey {
 
     /// Rebuilds the answer to a repeated `write` from its `record`. Fails if the record belongs to
     /// a different request.
-    fn answer(&self, record: &Record, write: &mvcc::Write) -> Result<Answered, Error> {
+    fn answer(&self, record: &WriteRecord, write: &mvcc::Write) -> Result<Answered, Error> {
         if record.request_checksum != self.request_checksum {
             let why = "another request had the same idempotency key; this one was not carried out";
             return Err(Rejection::IdempotencyKeyReused.because(why));
@@ -160,7 +160,7 @@ impl HashedKey {
     }
 }
 
-fn late() -> Error {
+fn busy_error() -> Error {
     Unavailable::Busy
         .because("timed out waiting for other writes with idempotency keys; the request was not carried out")
 }
@@ -181,12 +181,12 @@ impl Legacy {
         context: &Context<'_>,
         hashed_key: &HashedKey,
         write: &mvcc::Write,
-    ) -> Attempt<Option<Answered>> {
+    ) -> LegacyResult<Option<Answered>> {
         let Some(key_hash) = hashed_key.former_key_hash else { return Ok(None) };
         let former = HashedKey { key_hash, ..hashed_key.clone() };
-        let final_names = || self.final_names[former.table()].lock().unwrap_or_else(PoisonError::into_inner);
+        let frozen_hashes = || self.frozen_hashes[former.table()].lock().unwrap_or_else(PoisonError::into_inner);
         let is_among_frozen = || {
-            let guard = final_names();
+            let guard = frozen_hashes();
             let frozen = guard.as_ref().filter(|frozen| frozen.users_version >= hashed_key.users_version)?;
             Some(frozen.key_hashes.binary_search(&key_hash).is_ok())
         };
@@ -202,7 +202,7 @@ impl Legacy {
                 self.read_table(context, &former, &mut cached_table, 0).await?;
             }
             let key_hashes = cached_table.as_ref().map(Table::key_hashes).unwrap_or_default();
-            *final_names() = Some(FinalNames { users_version: hashed_key.users_version, key_hashes });
+            *frozen_hashes() = Some(FrozenHashes { users_version: hashed_key.users_version, key_hashes });
         }
         // Ignore a different request with the same key, since it may come from another client.
         let record = cached_table.as_ref().and_then(|table| table.record(key_hash));
@@ -217,12 +217,12 @@ impl Legacy {
         hashed_key: &HashedKey,
         write: &mvcc::Write,
         put: Put,
-    ) -> Attempt<Answered> {
+    ) -> LegacyResult<Answered> {
         let deadline = context.deadline;
         let mut cached_table = self.lock_table(deadline, hashed_key.table()).await?;
         loop {
             if Instant::now() >= deadline {
-                return Err(late().into());
+                return Err(busy_error().into());
             }
             self.read_table(context, hashed_key, &mut cached_table, 0).await?;
             let Some(table) = &*cached_table else {
@@ -245,7 +245,7 @@ impl Legacy {
             // The result belongs to the write that won this row number, perhaps at another node.
             if let Done::Applied(reply) = &unless_raised(done)?
                 && let Some(row) = Row::parse(reply)
-                && row.is_of(hashed_key.key_hash, hashed_key.request_checksum)
+                && row.holds_request(hashed_key.key_hash, hashed_key.request_checksum)
             {
                 return Ok(answer_of(row.written));
             }
@@ -258,7 +258,7 @@ impl Legacy {
         context: &Context<'_>,
         hashed_key: &HashedKey,
         write: &mvcc::Write,
-    ) -> Attempt<Option<Answered>> {
+    ) -> LegacyResult<Option<Answered>> {
         let mut cached_table = self.lock_table(context.deadline, hashed_key.table()).await?;
         let confirmed = self.node.barrier(context.deadline, Consistency::Linearizable).await?;
         self.read_table(context, hashed_key, &mut cached_table, confirmed).await?;
@@ -267,7 +267,7 @@ impl Legacy {
     }
 
     async fn lock_table(&self, deadline: Instant, number: usize) -> Result<MutexGuard<'_, Option<Table>>, Error> {
-        timeout_at(deadline, self.tables[number].lock()).await.map_err(|_| late())
+        timeout_at(deadline, self.tables[number].lock()).await.map_err(|_| busy_error())
     }
 
     /// Updates `cached_table` from an applied state that includes every slot below `slot`. Fails unless,
@@ -278,7 +278,7 @@ impl Legacy {
         hashed_key: &HashedKey,
         cached_table: &mut Option<Table>,
         slot: Slot,
-    ) -> Attempt<()> {
+    ) -> LegacyResult<()> {
         let executor = self.node.applied_state(context.deadline, slot).await?;
         if executor.machine.released().is_none() {
             return Err(Failure::Raised);
@@ -298,7 +298,7 @@ impl Legacy {
 
     /// Opens a session for a table. Other nodes may do so concurrently, and the lowest ticket
     /// decides which session is used.
-    async fn open_table(&self, deadline: Instant, hashed_key: &HashedKey) -> Attempt<()> {
+    async fn open_table(&self, deadline: Instant, hashed_key: &HashedKey) -> LegacyResult<()> {
         let session = match self.node.act(deadline, None, Act::OpenSession).await.map_err(nothing_written)? {
             Done::Opened(session) => session,
             other => return Err(Error::unexpected(&other).into()),
@@ -361,7 +361,7 @@ mod tests {
     /// Returns whether other nodes would accept the command: its keys must have a valid length, and
     /// its size must be below 1/64 of the message size limit (72 MiB), so that a promise message
     /// can carry 64 such commands.
-    fn is_let_in(command: &Command) -> bool {
+    fn is_accepted_by_peers(command: &Command) -> bool {
         let Command::Write { puts, .. } = command else { return false };
         puts.iter().all(|put| (1..=KEY_MAX).contains(&put.key.len())) && Mvcc::size(command) < (72 << 20) / 64
     }
@@ -388,7 +388,7 @@ mod tests {
         assert_eq!(log.act((id, below), Act::Apply(command)), Some(first.clone()));
         let Done::Applied(reply) = first else { panic!("{first:?}") };
         let row = Row::parse(&reply).expect("it is a row");
-        assert!(row.is_of(7, 1) && !row.is_of(8, 1) && !row.is_of(7, 2));
+        assert!(row.holds_request(7, 1) && !row.holds_request(8, 1) && !row.holds_request(7, 2));
         assert!(b.read(&log.0));
         assert_eq!(
             (b.record(7).map(|record| (record.request_checksum, record.ver)), b.record(8)),
@@ -418,7 +418,7 @@ mod tests {
         for key_hash in 0..6000u128 {
             let put = put(if key_hash % 500 < 10 { &large } else { "small" });
             let (id, below, command) = known.next_row(key_hash, 5, put);
-            assert!(is_let_in(&command), "other nodes accept row {key_hash}");
+            assert!(is_accepted_by_peers(&command), "other nodes accept row {key_hash}");
             assert!(matches!(log.act((id, below), Act::Apply(command)), Some(Done::Applied(_))), "row {key_hash}");
             assert!(known.read(&log.0));
             if key_hash % 1000 == 999 {

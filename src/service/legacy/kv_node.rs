@@ -20,13 +20,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 struct KvNode {
     handle: NodeHandle<Kv>,
-    converted: Arc<Mutex<Converted>>,
+    converted: Arc<Mutex<SessionCache>>,
 }
 
 /// The sessions of the last state, before and after conversion. Only sessions that have changed
 /// since are converted again.
 #[derive(Default)]
-struct Converted {
+struct SessionCache {
     from: Executor<Kv>,
     to: Executor<Mvcc>,
 }
@@ -76,7 +76,7 @@ fn converted_answer(answer: ClientAnswer<Kv>) -> ClientAnswer<Mvcc> {
     }
 }
 
-impl Converted {
+impl SessionCache {
     fn convert(&mut self, Executor { applied, machine, sessions, settings }: Executor<Kv>) -> Executor<Mvcc> {
         for ended in self.from.sessions.keys().filter(|id| !sessions.contains_key(*id)) {
             self.to.sessions.remove(ended);

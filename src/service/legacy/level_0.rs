@@ -1,7 +1,7 @@
 //! Supports feature level 0, at which the log has no settings, and each node uses its configuration
 //! file.
 
-use super::state::{Attempt, Legacy};
+use super::state::{Legacy, LegacyResult};
 use crate::service::node::{Deployment, INTERNAL_TIMEOUT};
 use crate::service::request::Unavailable;
 use paxos_model::replica::Options;
@@ -25,7 +25,7 @@ impl Legacy {
 
     /// Returns true if the cluster is above level 0. Otherwise it tries to raise the level, since a
     /// cluster at level 0 may have nodes that would not enforce permissions.
-    pub(crate) async fn leave_level_0(&self) -> Attempt<bool> {
+    pub(crate) async fn leave_level_0(&self) -> LegacyResult<bool> {
         let about = &self.node.about;
         let Deployment { versions, file, .. } = &self.node.deployment;
         // A joining node has no members in its configuration file. It learns the level from its

@@ -22,5 +22,5 @@ mod state;
 mod users;
 mod writes;
 
-pub(crate) use requests::kept_before_raise;
-pub(crate) use state::{Attempt, Failure, Legacy, NO_REVISION};
+pub(crate) use requests::convert_legacy_reply;
+pub(crate) use state::{Failure, Legacy, LegacyResult, NO_REVISION};

@@ -1,7 +1,7 @@
 //! Reads one key below level 2. The query does not identify its caller, so the node checks the
 //! permission.
 
-use super::state::{Attempt, Failure, Legacy, reply_with};
+use super::state::{Failure, Legacy, LegacyResult, reply_with};
 use crate::service::request::{Answered, Context, Error};
 use paxos_model::kv::{Entry, Written};
 use paxos_model::mvcc::{Answer, KeyRange, Query, Read, Record, Required, Response, Returned};
@@ -29,7 +29,7 @@ impl Legacy {
         context: &Context<'_>,
         read: &Read,
         consistency: Consistency,
-    ) -> Attempt<(Arc<Returned>, Slot)> {
+    ) -> LegacyResult<(Arc<Returned>, Slot)> {
         if let Read::Get(key) = read
             && let Some(text) = key.as_text()
         {
@@ -47,7 +47,7 @@ impl Legacy {
         required: &Required,
         key: &Arc<str>,
         consistency: Consistency,
-    ) -> Attempt<(Record, Slot)> {
+    ) -> LegacyResult<(Record, Slot)> {
         let mut permissions = self.node.permissions().clone();
         permissions.mark_unchanged();
         let (entry, applied) = self.read(context.deadline, key, consistency).await?;
@@ -72,7 +72,7 @@ impl Legacy {
         deadline: Instant,
         key: &Arc<str>,
         consistency: Consistency,
-    ) -> Attempt<(Entry, Slot)> {
+    ) -> LegacyResult<(Entry, Slot)> {
         match self.node.query(deadline, Query::Get(key.clone()), consistency).await? {
             (Answer::Entry(entry), applied) => Ok((entry, applied)),
             (Answer::Outdated, _) => Err(Failure::Raised),

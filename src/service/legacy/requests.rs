@@ -1,7 +1,7 @@
 //! Executes the level 2 requests that have a legacy equivalent, and converts the replies.
 
 use super::reads::answer_of;
-use super::state::{Attempt, Legacy, reply_with};
+use super::state::{Legacy, LegacyResult, reply_with};
 use crate::service::request::{Answered, Context, Error, IdempotencyKey};
 use paxos_model::mvcc::{KeyRange, Reply, Request, Required, Response, Restore, Returned, Revision, Write};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ impl Legacy {
         context: &Context<'_>,
         request: &Request,
         key: Option<&IdempotencyKey<'_>>,
-    ) -> Attempt<Arc<Returned>> {
+    ) -> LegacyResult<Arc<Returned>> {
         // The boxes keep the future of a plain write small.
         Ok(Arc::new(match request {
             Request::Write(write) => reply_to_write(self.write(context, write, key).await?),
@@ -49,7 +49,7 @@ fn reply_to_write(Answered { record, is_conflict, repeated, .. }: Answered) -> R
 
 /// Converts a reply that a session cached before the raise to level 2. Does not check that the
 /// caller may see it.
-pub(crate) fn kept_before_raise(reply: Reply) -> Result<Arc<Returned>, Error> {
+pub(crate) fn convert_legacy_reply(reply: Reply) -> Result<Arc<Returned>, Error> {
     match reply {
         Reply::Written(mut written) if written.len() == 1 => {
             let answered = answer_of(written.remove(0));

@@ -2,7 +2,7 @@
 //! command.
 
 use super::reads::record_from;
-use super::state::{Attempt, Failure, Legacy, unless_raised};
+use super::state::{Failure, Legacy, LegacyResult, unless_raised};
 use crate::service::request::{Context, Error, Rejection};
 use paxos_model::kv::{Command, Entry, Kv, Put, Reply, Written};
 use paxos_model::machine::StateMachine;
@@ -13,7 +13,7 @@ use paxos_runtime::node::Consistency;
 
 impl Legacy {
     /// Fails if `count` entries exceed the limit of one legacy command.
-    pub(crate) async fn check_restore_count(&self, context: &Context<'_>, count: usize) -> Attempt<()> {
+    pub(crate) async fn check_restore_count(&self, context: &Context<'_>, count: usize) -> LegacyResult<()> {
         if count <= RESTORE_MAX {
             return Ok(());
         }
@@ -26,7 +26,7 @@ impl Legacy {
     }
 
     /// Raises the version floor to `floor`, unless it is already higher.
-    pub(super) async fn restore_floor(&self, context: &Context<'_>, floor: u64) -> Attempt<Response> {
+    pub(super) async fn restore_floor(&self, context: &Context<'_>, floor: u64) -> LegacyResult<Response> {
         match self.node.apply(context, mvcc::Command::RaiseFloor { to: floor }).await? {
             mvcc::Reply::Collected(floor) => Ok(Response::Floor(floor)),
             mvcc::Reply::Outdated => Err(Failure::Raised),
@@ -46,7 +46,7 @@ impl Legacy {
         context: &Context<'_>,
         required: &[Required],
         entries: &[Entry],
-    ) -> Attempt<Response> {
+    ) -> LegacyResult<Response> {
         self.check_restore_count(context, entries.len()).await?;
         let put = |Entry { key, val, ver }: &Entry| Put { key: key.clone(), val: val.clone(), ver: Some(*ver) };
         let puts: Vec<Put> = entries.iter().map(put).collect();

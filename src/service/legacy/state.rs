@@ -24,7 +24,7 @@ pub(crate) enum Failure {
 }
 
 /// The result of a legacy operation.
-pub(crate) type Attempt<T> = Result<T, Failure>;
+pub(crate) type LegacyResult<T> = Result<T, Failure>;
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Failure {
@@ -47,27 +47,27 @@ pub(crate) struct Legacy {
     pub(super) tables: Tables,
     /// For each table, its key hashes at the last change of the users. With this cache, few writes
     /// need to lock a second table to look up their former hash.
-    pub(super) final_names: [Mutex<Option<FinalNames>>; TABLES],
+    pub(super) frozen_hashes: [Mutex<Option<FrozenHashes>>; TABLES],
     /// For each table, whether it was found missing at level 2. No table is opened at that level,
     /// so it stays missing.
     pub(super) tables_gone: [AtomicBool; TABLES],
 }
 
 /// The sorted key hashes that a table had once no row built before `users_version` could be applied.
-pub(super) struct FinalNames {
+pub(super) struct FrozenHashes {
     pub(super) users_version: u64,
     pub(super) key_hashes: Vec<u128>,
 }
 
 impl Legacy {
     pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>) -> Legacy {
-        let (auth_cache, tables, final_names, tables_gone) = Default::default();
-        Legacy { node, auth, auth_cache, tables, final_names, tables_gone }
+        let (auth_cache, tables, frozen_hashes, tables_gone) = Default::default();
+        Legacy { node, auth, auth_cache, tables, frozen_hashes, tables_gone }
     }
 
     /// Fails an operation that has no legacy equivalent. A linearizable read decides between
     /// [`Failure::Raised`] and "level too low".
-    pub(crate) async fn unsupported<T>(&self, context: &Context<'_>) -> Attempt<T> {
+    pub(crate) async fn unsupported<T>(&self, context: &Context<'_>) -> LegacyResult<T> {
         let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
         Err(state.machine.released().map_or(Failure::Raised, |_| mvcc::Error::LevelTooLow.into()))
     }
@@ -75,7 +75,7 @@ impl Legacy {
 
 /// Returns the result of a legacy command, or [`Failure::Raised`] if the command was applied after
 /// the raise to level 2.
-pub(super) fn unless_raised(done: Done<Reply>) -> Attempt<Done<Reply>> {
+pub(super) fn unless_raised(done: Done<Reply>) -> LegacyResult<Done<Reply>> {
     if matches!(done, Done::Applied(Reply::Outdated)) { Err(Failure::Raised) } else { Ok(done) }
 }
 

@@ -4,8 +4,8 @@
 //! authorized it. The answer waits until the other nodes' auth caches have expired, but not beyond
 //! the deadline. A change that revokes access is refused if there is not enough time for that wait.
 
-use super::auth_cache::ALL_EXPIRE;
-use super::state::{Attempt, Legacy, unless_raised};
+use super::auth_cache::ALL_EXPIRED_AFTER;
+use super::state::{Legacy, LegacyResult, unless_raised};
 use crate::service::request::{Context, Error, Progress, Rejection, UsersChanged};
 use paxos_model::kv::{Entry, Put, Written};
 use paxos_model::mvcc::{self, Account, Command, FirstToken, Permission, Reply, Required, TokenChange, UserChange};
@@ -24,7 +24,7 @@ fn parse(entry: &Entry) -> Result<Users, Error> {
 }
 
 /// Applies `change` to `users`. Returns the account that was added or changed, if any.
-fn make(change: &UserChange, users: &mut Users, takes_certificates: bool) -> Result<Option<Account>, Error> {
+fn apply_change(change: &UserChange, users: &mut Users, takes_certificates: bool) -> Result<Option<Account>, Error> {
     let account = match change {
         UserChange::Set { name, permissions, token } => {
             let before = users.users.get(&**name);
@@ -54,13 +54,13 @@ fn make(change: &UserChange, users: &mut Users, takes_certificates: bool) -> Res
 
 impl Legacy {
     /// Returns how long other nodes may still trust the old users after a change.
-    fn time_to_spread(&self) -> Duration {
+    fn propagation_time(&self) -> Duration {
         let is_complete = self.node.common().borrow().is_complete;
-        if is_complete && self.node.members.all().len() <= 1 { Duration::ZERO } else { ALL_EXPIRE }
+        if is_complete && self.node.members.all().len() <= 1 { Duration::ZERO } else { ALL_EXPIRED_AFTER }
     }
 
     /// Changes the users, and returns once no node trusts the old ones, or at the deadline.
-    pub(crate) async fn change_users(&self, context: &Context<'_>, change: &UserChange) -> Attempt<UsersChanged> {
+    pub(crate) async fn change_users(&self, context: &Context<'_>, change: &UserChange) -> LegacyResult<UsersChanged> {
         let answer_by = context.deadline - ANSWER_TIME;
         loop {
             let (entry, _) = self.read(context.deadline, &USERS_KEY.into(), Consistency::Linearizable).await?;
@@ -71,7 +71,7 @@ impl Legacy {
                 return Err(mvcc::Error::NoUsers.into());
             }
             let before = users.clone();
-            let account = make(change, &mut users, self.node.deployment.takes_certificates)?;
+            let account = apply_change(change, &mut users, self.node.deployment.takes_certificates)?;
             if users.value().len() > VALUE_MAX {
                 return Err(Error::invalid(format!(
                     "the users and their permissions would exceed the limit of {VALUE_MAX} bytes"
@@ -79,8 +79,8 @@ impl Legacy {
                 .into());
             }
             let revokes = users.revokes_access_of(&before);
-            let time_to_spread = self.time_to_spread();
-            if revokes && !time_to_spread.is_zero() && Instant::now() + time_to_spread > answer_by {
+            let propagation_time = self.propagation_time();
+            if revokes && !propagation_time.is_zero() && Instant::now() + propagation_time > answer_by {
                 return Err(Rejection::TooLittleTime.because(
                     "revoking a token or a permission takes more than a second, and the request has less time left: \
                      give it a timeout_ms of 2000 or more. Nothing was changed",
@@ -88,7 +88,7 @@ impl Legacy {
             }
             match self.node.act_in_temporary_session(context.deadline, write_users(&users, &entry)).await {
                 Ok(done) if is_written(&done) => {
-                    let propagated_at = Instant::now() + self.time_to_spread();
+                    let propagated_at = Instant::now() + self.propagation_time();
                     sleep_until(propagated_at.min(answer_by)).await;
                     let is_pending = revokes && propagated_at > Instant::now();
                     return Ok(UsersChanged {
@@ -114,7 +114,7 @@ impl Legacy {
     ///
     /// The cluster stores the number of each node's latest token together with the users. A retry
     /// finds its number there, and does not make the change again.
-    pub(crate) async fn add_first_token(&self, deadline: Instant, token: &FirstToken) -> Attempt<()> {
+    pub(crate) async fn add_first_token(&self, deadline: Instant, token: &FirstToken) -> LegacyResult<()> {
         let (entry, _) = self.read(deadline, &USERS_KEY.into(), Consistency::Linearizable).await?;
         if !token.enforce {
             return Err(mvcc::Error::LevelTooLow.into());
@@ -133,7 +133,7 @@ impl Legacy {
         )?) {
             return Err(Error::read_failed("the users were changed concurrently").into());
         }
-        sleep(ALL_EXPIRE).await;
+        sleep(ALL_EXPIRED_AFTER).await;
         Ok(())
     }
 }

@@ -10,7 +10,7 @@
 
 use super::idempotency::HashedKey;
 use super::reads::answer_of;
-use super::state::{Attempt, Failure, Legacy};
+use super::state::{Failure, Legacy, LegacyResult};
 use crate::service::request::{
     Answered, Context, Error, IdempotencyKey, Identity, condition_holds, has_condition, refuse_skipping,
 };
@@ -34,7 +34,7 @@ impl Legacy {
         context: &Context<'_>,
         write: &Write,
         idempotency_key: Option<&IdempotencyKey<'_>>,
-    ) -> Attempt<Answered> {
+    ) -> LegacyResult<Answered> {
         let Some(put) = as_put(write) else { return Box::pin(self.unsupported(context)).await };
         let (users_before, _) = self.auth.published_permissions(context).await?;
         let answered = if idempotency_key.is_none() && !has_condition(write) {
@@ -82,7 +82,7 @@ impl Legacy {
         key: Option<&IdempotencyKey<'_>>,
         write: &Write,
         put: Put,
-    ) -> Attempt<Answered> {
+    ) -> LegacyResult<Answered> {
         let mut hashed_key = None;
         if let Some(key) = key {
             let hashed_key = hashed_key.insert(self.hash_key(context, key, write).await?);
@@ -103,7 +103,7 @@ impl Legacy {
         hashed_key: Option<&HashedKey>,
         write: &Write,
         put: Put,
-    ) -> Attempt<Answered> {
+    ) -> LegacyResult<Answered> {
         if let Some(hashed_key) = hashed_key {
             return Box::pin(self.put_once(context, hashed_key, write, put)).await;
         }
@@ -123,7 +123,7 @@ impl Legacy {
         hashed_key: Option<&HashedKey>,
         write: &Write,
         put: &Put,
-    ) -> Attempt<Answered> {
+    ) -> LegacyResult<Answered> {
         let required = Required::Write(KeyRange::one(write.key.clone()));
         loop {
             let (current, _) = self.authorized_record(context, &required, &put.key, Consistency::Linearizable).await?;

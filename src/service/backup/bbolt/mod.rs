@@ -25,9 +25,9 @@ pub(super) use writer::{Layout, Writer};
 pub const MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
 const VERSION: u64 = 2;
 /// The size of a page header, of an element, and of a bucket header, in bytes.
-const PART_BYTES: usize = 16;
+const HEADER_BYTES: usize = 16;
 /// The size of a meta page up to its checksum, in bytes.
-const META_BYTES: usize = PART_BYTES + 56;
+const META_BYTES: usize = HEADER_BYTES + 56;
 const BRANCH: u16 = 1;
 const LEAF: u16 = 2;
 const META: u16 = 4;
@@ -36,5 +36,5 @@ const FREE_LIST: u16 = 16;
 /// Returns the FNV-1a hash of the fields of the meta `page`.
 fn checksum(page: &[u8]) -> u64 {
     let mix = |sum: u64, byte: &u8| (sum ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
-    page[PART_BYTES..META_BYTES].iter().fold(0xcbf2_9ce4_8422_2325, mix)
+    page[HEADER_BYTES..META_BYTES].iter().fold(0xcbf2_9ce4_8422_2325, mix)
 }

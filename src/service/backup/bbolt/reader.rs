@@ -5,7 +5,7 @@
 
 #![allow(clippy::disallowed_types, reason = "this module reads files")]
 
-use super::{BRANCH, LEAF, MAGIC, META_BYTES, PART_BYTES, VERSION, checksum};
+use super::{BRANCH, HEADER_BYTES, LEAF, MAGIC, META_BYTES, VERSION, checksum};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
@@ -92,8 +92,8 @@ impl<S: Source> Reader<S> {
         }
         let mut buckets = BTreeMap::new();
         reader.walk(Root::Page(number(&newest, 32, 8)?), &mut |name, value, at| {
-            let root = match number(slice_at(value, 0, PART_BYTES)?, 0, 8)? {
-                0 => Root::Inline { offset: at + PART_BYTES as u64, length: value.len() - PART_BYTES },
+            let root = match number(slice_at(value, 0, HEADER_BYTES)?, 0, 8)? {
+                0 => Root::Inline { offset: at + HEADER_BYTES as u64, length: value.len() - HEADER_BYTES },
                 page => Root::Page(page),
             };
             buckets.insert(name.to_vec(), root);
@@ -124,7 +124,7 @@ impl<S: Source> Reader<S> {
     }
 
     /// Visits the entries of `bucket` in key order. Does nothing if the bucket does not exist.
-    pub(crate) fn each(&self, bucket: &str, visit: &mut Visit<'_>) -> Result<(), String> {
+    pub(crate) fn for_each_entry(&self, bucket: &str, visit: &mut Visit<'_>) -> Result<(), String> {
         self.buckets.get(bucket.as_bytes()).map_or(Ok(()), |root| self.walk(*root, visit))
     }
 
@@ -137,7 +137,7 @@ impl<S: Source> Reader<S> {
         if !(2..self.pages).contains(&page) {
             return Err(damaged("a tree refers to a page that does not exist"));
         }
-        let header = self.bytes(page * self.page_bytes, PART_BYTES)?;
+        let header = self.bytes(page * self.page_bytes, HEADER_BYTES)?;
         let count = 1 + number(&header, 12, 4)?;
         let fits = count <= (self.pages - page).min(walk.pages_left).min(NODE_BYTES_MAX / self.page_bytes);
         if number(&header, 0, 8)? != page || !fits {
@@ -154,7 +154,7 @@ impl<S: Source> Reader<S> {
         };
         let kind = number(&page, 8, 2)? as u16;
         let count = number(&page, 10, 2)? as usize;
-        let elements = (1..=count).map(|index| index * PART_BYTES);
+        let elements = (1..=count).map(|index| index * HEADER_BYTES);
         if kind == BRANCH && count > 0 && depth < DEPTH_MAX {
             let children = elements.map(|at| number(&page, at + 8, 8)).collect::<Result<Vec<_>, _>>()?;
             drop(page);

@@ -35,7 +35,7 @@ fn file(entries: &Entries) -> Vec<u8> {
 fn read(file: &[u8], bucket: &str) -> Result<Entries, String> {
     let reader = Reader::open(file, file.len() as u64)?;
     let mut found = Vec::new();
-    reader.each(bucket, &mut |key, value, at| {
+    reader.for_each_entry(bucket, &mut |key, value, at| {
         assert_eq!(reader.bytes(at, value.len())?, value);
         found.push((key.to_vec(), value.to_vec()));
         Ok(())

@@ -3,7 +3,7 @@
 //! The meta pages come first in the file, but refer to its last page. A file is therefore written
 //! twice: the first pass discards its output, and only computes the [`Layout`].
 
-use super::{BRANCH, FREE_LIST, LEAF, MAGIC, META, PART_BYTES, VERSION, checksum};
+use super::{BRANCH, FREE_LIST, HEADER_BYTES, LEAF, MAGIC, META, VERSION, checksum};
 use std::io::{self, Write};
 
 const PAGE_BYTES: usize = 4096;
@@ -51,13 +51,13 @@ impl<W: Write> Writer<W> {
         let (leaf, leaves, buckets) = Default::default();
         let mut writer = Writer { output, pages: 0, leaf, leaf_bytes: 0, leaves, buckets };
         for commit in [0, 1] {
-            let mut page = [&[0; PART_BYTES][..], &MAGIC].concat();
+            let mut page = [&[0; HEADER_BYTES][..], &MAGIC].concat();
             page.extend(encode_u32s(&[VERSION as usize, PAGE_BYTES, 0]));
             page.extend([layout.root, 0, 2, layout.pages, commit].into_iter().flat_map(u64::to_le_bytes));
             page.extend(checksum(&page).to_le_bytes());
             writer.page(META, 0, page)?;
         }
-        writer.page(FREE_LIST, 0, vec![0; PART_BYTES])?;
+        writer.page(FREE_LIST, 0, vec![0; HEADER_BYTES])?;
         Ok(writer)
     }
 
@@ -67,15 +67,15 @@ impl<W: Write> Writer<W> {
         let pages = page.len().div_ceil(PAGE_BYTES);
         let header = [kind, count as u16].into_iter().flat_map(u16::to_le_bytes);
         let overflow_pages = [pages - 1];
-        page.splice(..PART_BYTES, number.to_le_bytes().into_iter().chain(header).chain(encode_u32s(&overflow_pages)));
+        page.splice(..HEADER_BYTES, number.to_le_bytes().into_iter().chain(header).chain(encode_u32s(&overflow_pages)));
         page.resize(pages * PAGE_BYTES, 0);
         self.pages += pages as u64;
         self.output.write_all(&page).map(|()| number)
     }
 
     fn write_leaf(&mut self, entries: &[Entry<Vec<u8>>], has_buckets: bool) -> io::Result<u64> {
-        let mut page = vec![0; PART_BYTES];
-        let mut next_offset = (1 + entries.len()) * PART_BYTES;
+        let mut page = vec![0; HEADER_BYTES];
+        let mut next_offset = (1 + entries.len()) * HEADER_BYTES;
         for (key, value) in entries {
             page.extend(encode_u32s(&[has_buckets.into(), next_offset - page.len(), key.len(), value.len()]));
             next_offset += key.len() + value.len();
@@ -86,8 +86,8 @@ impl<W: Write> Writer<W> {
     }
 
     fn write_branch(&mut self, children: &[Entry<u64>]) -> io::Result<u64> {
-        let mut page = vec![0; PART_BYTES];
-        let mut next_offset = (1 + children.len()) * PART_BYTES;
+        let mut page = vec![0; HEADER_BYTES];
+        let mut next_offset = (1 + children.len()) * HEADER_BYTES;
         for (key, child) in children {
             page.extend(encode_u32s(&[next_offset - page.len(), key.len()]).chain(child.to_le_bytes()));
             next_offset += key.len();
@@ -109,8 +109,8 @@ impl<W: Write> Writer<W> {
     pub(crate) fn put(&mut self, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> io::Result<()> {
         let key = key.into();
         let value = value.into();
-        let bytes = PART_BYTES + key.len() + value.len();
-        if !self.leaf.is_empty() && PART_BYTES + self.leaf_bytes + bytes > LEAF_BYTES {
+        let bytes = HEADER_BYTES + key.len() + value.len();
+        if !self.leaf.is_empty() && HEADER_BYTES + self.leaf_bytes + bytes > LEAF_BYTES {
             self.end_leaf()?;
         }
         self.leaf_bytes += bytes;

@@ -3,7 +3,7 @@
 
 #![allow(clippy::disallowed_types, reason = "this module reads files")]
 
-use super::messages::{Numbers, WalEntry, decode};
+use super::messages::{WalEntry, WalPair, decode};
 use super::wal::{ENTRY, METADATA, RestoredCluster, SNAPSHOT, each_record, wal_files};
 use crate::service::backup::bbolt::Reader;
 use paxos_model::mvcc::EtcdDirectory;
@@ -53,12 +53,12 @@ fn read_db(db: &Path, cluster: &mut RestoredCluster, found: &mut EtcdDirectory) 
     let file = File::open(db).and_then(|file| Ok((file.metadata()?.len(), file)));
     let (length, file) = file.map_err(|error| format!("cannot be read: {error}"))?;
     let db = Reader::open(file, length)?;
-    db.each("members", &mut |_, value, _| {
+    db.for_each_entry("members", &mut |_, value, _| {
         cluster.members.push(serde_json::from_slice(value).map_err(|_| "is damaged: a member cannot be read")?);
         Ok(())
     })?;
     found.members = cluster.members.iter().map(|member| member.id).collect();
-    db.each("meta", &mut |key, value, _| {
+    db.for_each_entry("meta", &mut |key, value, _| {
         if key == b"consistent_index" {
             found.applied = value.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes));
         }
@@ -81,7 +81,7 @@ fn read_wal(segments: &[PathBuf], cluster: &mut RestoredCluster, found: &mut Etc
     for segment in &segments[first..] {
         each_record(BufReader::new(File::open(segment).ok()?), |kind, data| {
             match kind {
-                METADATA => Numbers { first: cluster.own, second: cluster.id } = decode(data, "").ok()?,
+                METADATA => WalPair { first: cluster.own, second: cluster.id } = decode(data, "").ok()?,
                 ENTRY => {
                     let WalEntry { first: kind, third: index, data, .. } = decode(data, "").ok()?;
                     let writes = kind != 0 || !is_read_only(&data);
@@ -92,7 +92,7 @@ fn read_wal(segments: &[PathBuf], cluster: &mut RestoredCluster, found: &mut Etc
                 SNAPSHOT => {
                     // A snapshot beyond the last entry was received from a leader, and may contain
                     // writes.
-                    let index = decode::<Numbers>(data, "").ok()?.first;
+                    let index = decode::<WalPair>(data, "").ok()?.first;
                     if index > found.last {
                         (found.last_write, found.last) = (index, index);
                     }

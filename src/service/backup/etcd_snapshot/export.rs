@@ -1,7 +1,7 @@
 //! Exports the store's state, including its history, as an etcd snapshot.
 
 use super::messages::{KeyValue, Lease, Permission, Role, User, UserOptions};
-use super::{Changes, MARKS, OWN_BUCKET, Own};
+use super::{COMPACTION_KEYS, ChangeCounters, EXTRA_BUCKET, ExtraState};
 use crate::service::backup::bbolt::{Layout, Writer};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{self, Access, Account, Item, ItemKey, KeyRange, Mvcc, ROOT, Revision, TableItem};
@@ -61,7 +61,7 @@ impl Export {
         let mut file = Writer::new(output, self.layout)?;
         let store = &self.store;
         let last_write = self.write_keys(&mut file)?;
-        for compaction_key in MARKS.into_iter().filter(|_| store.compacted() > 0) {
+        for compaction_key in COMPACTION_KEYS.into_iter().filter(|_| store.compacted() > 0) {
             file.put(compaction_key, revision_bytes(store.compacted(), 0))?;
         }
         file.end_bucket("meta")?;
@@ -72,15 +72,21 @@ impl Export {
         }
         file.end_bucket("lease")?;
         let users = store.users();
-        let changes = Changes { last_write, auth_revision: users.version().max(1), is_enforced: users.are_enforced() };
+        let changes =
+            ChangeCounters { last_write, auth_revision: users.version().max(1), is_enforced: users.are_enforced() };
         file.put("authEnabled", [changes.is_enforced.into()])?;
         file.put("authRevision", changes.auth_revision.to_be_bytes())?;
         file.end_bucket("auth")?;
         self.write_users(&mut file)?;
         let accounts = users.all().iter().map(|user| user.account.clone().into());
         let roles = (&**users.roles()).into();
-        let extra_state =
-            Own { changes, floor: store.floor(), settings: self.settings.clone(), users: accounts.collect(), roles };
+        let extra_state = ExtraState {
+            changes,
+            floor: store.floor(),
+            settings: self.settings.clone(),
+            users: accounts.collect(),
+            roles,
+        };
         file.put("state", serde_json::to_vec(&extra_state)?)?;
         let all = KeyRange::all();
         let with_other_ver =
@@ -91,7 +97,7 @@ impl Export {
                 [&record.ver.to_be_bytes()[..], &record.key].concat(),
             )?;
         }
-        file.end_bucket(OWN_BUCKET)?;
+        file.end_bucket(EXTRA_BUCKET)?;
         // etcdutl 3.5 requires these buckets to exist.
         ["alarm", "cluster", "members", "members_removed"].into_iter().try_for_each(|name| file.end_bucket(name))?;
         file.finish()

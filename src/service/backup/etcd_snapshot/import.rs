@@ -7,9 +7,9 @@
 
 use super::messages::{self, KeyOnly, KeyValue, decode};
 use super::users::{check_users, users_of};
-use super::{Changes, MARKS, OWN_BUCKET, Own};
+use super::{COMPACTION_KEYS, ChangeCounters, EXTRA_BUCKET, ExtraState};
 use crate::service::backup::bbolt::Reader;
-use crate::service::backup::format::format2::{Beginning, Writer};
+use crate::service::backup::format::format2::{Preamble, Writer};
 use paxos_model::mvcc::limits::{KEY_BYTES_MAX, LEASES_MAX, TTL_MAX};
 use paxos_model::mvcc::{Account, Footprint, LeaseId, Record, Request, RequestLimits, Restore, Revision, RevisionJump};
 use sha2::{Digest, Sha256};
@@ -27,7 +27,7 @@ const SORTED_KEY_BYTES: usize = 96;
 pub struct Snapshot {
     file: Reader<File>,
     /// Everything in the snapshot except the keys and the leases.
-    pub(crate) beginning: Beginning,
+    pub(crate) preamble: Preamble,
     pub(crate) leases: BTreeMap<LeaseId, i64>,
     /// The index of the last entry of etcd's WAL that the snapshot includes.
     pub applied: u64,
@@ -39,7 +39,7 @@ pub struct Snapshot {
 
 /// The digest of a snapshot, and the disk space and memory that restoring it takes.
 #[derive(Default)]
-pub struct Measure {
+pub struct SnapshotSize {
     /// A hash of the snapshot's contents.
     pub digest: u64,
     /// An estimate of the minimum disk space that the records take, in bytes.
@@ -60,7 +60,7 @@ struct KeyInfo {
 }
 
 /// The smallest keys from `start` on that fit into the memory budget of one pass.
-struct Sorted {
+struct SortPass {
     keys: BTreeMap<Vec<u8>, KeyInfo>,
     bytes_left: isize,
     start: Vec<u8>,
@@ -68,7 +68,7 @@ struct Sorted {
     end: Option<Vec<u8>>,
 }
 
-impl Sorted {
+impl SortPass {
     /// Applies `change` to the entry of `key`, if the key belongs to this pass. Evicts the largest
     /// keys while the budget is exceeded.
     fn change(&mut self, key: Vec<u8>, change: impl FnOnce(&mut KeyInfo)) {
@@ -93,7 +93,7 @@ fn number(bytes: &[u8]) -> Result<u64, String> {
         .ok_or_else(|| "is damaged: a number is too short".into())
 }
 
-fn unwritable(error: io::Error) -> String {
+fn conversion_error(error: io::Error) -> String {
     format!("cannot be converted in {}: {error}. Set TMPDIR to use another directory", std::env::temp_dir().display())
 }
 
@@ -107,21 +107,21 @@ impl Snapshot {
         }
         let mut revision = 1;
         let mut applied = 0;
-        let mut changes = Changes::default();
-        file.each("key", &mut |key, value, _| {
+        let mut changes = ChangeCounters::default();
+        file.for_each_entry("key", &mut |key, value, _| {
             revision = revision.max(number(key)? as Revision);
             // `--bump-revision` adds an empty record.
             changes.last_write = if value.is_empty() { changes.last_write } else { number(key)? as Revision };
             Ok(())
         })?;
-        file.each("meta", &mut |key, value, _| {
-            if MARKS.iter().any(|mark| mark.as_bytes() == key) {
+        file.for_each_entry("meta", &mut |key, value, _| {
+            if COMPACTION_KEYS.iter().any(|mark| mark.as_bytes() == key) {
                 revision = revision.max(number(value)? as Revision);
             }
             applied = if key == b"consistent_index" { number(value)? } else { applied };
             Ok(())
         })?;
-        file.each("auth", &mut |key, value, _| {
+        file.for_each_entry("auth", &mut |key, value, _| {
             changes.is_enforced |= key == b"authEnabled" && value != [0];
             changes.auth_revision = if key == b"authRevision" { number(value)? } else { changes.auth_revision };
             Ok(())
@@ -133,7 +133,7 @@ impl Snapshot {
             ));
         }
         let mut leases = BTreeMap::new();
-        file.each("lease", &mut |_, value, _| {
+        file.for_each_entry("lease", &mut |_, value, _| {
             let messages::Lease { id, ttl } = decode(value, "a lease")?;
             // Early versions of etcd granted any TTL.
             leases.insert(id, ttl.min(TTL_MAX));
@@ -143,25 +143,27 @@ impl Snapshot {
             Ok(())
         })?;
         let mut extra_state = None;
-        file.each(OWN_BUCKET, &mut |key, value, _| {
+        file.for_each_entry(EXTRA_BUCKET, &mut |key, value, _| {
             if key == b"state" {
-                extra_state =
-                    Some(serde_json::from_slice::<Own>(value).map_err(|_| "is damaged: its settings cannot be read")?);
+                extra_state = Some(
+                    serde_json::from_slice::<ExtraState>(value)
+                        .map_err(|_| "is damaged: its settings cannot be read")?,
+                );
             }
             Ok(())
         })?;
         let extra_state = extra_state.filter(|extra_state| extra_state.changes == changes);
         let has_extra_state = extra_state.is_some();
-        let mut beginning = Beginning { revision, enforced: changes.is_enforced, ..Beginning::default() };
-        if let Some(Own { floor, settings, users, roles, .. }) = extra_state {
+        let mut preamble = Preamble { revision, enforced: changes.is_enforced, ..Preamble::default() };
+        if let Some(ExtraState { floor, settings, users, roles, .. }) = extra_state {
             let accounts = users.into_iter().map(Account::from).collect();
             let roles = roles.try_into()?;
-            beginning = Beginning { floor, settings, accounts, roles, ..beginning };
+            preamble = Preamble { floor, settings, accounts, roles, ..preamble };
         } else {
-            (beginning.accounts, beginning.roles) = users_of(&file)?;
+            (preamble.accounts, preamble.roles) = users_of(&file)?;
         }
-        check_users(&beginning.accounts, &beginning.roles, beginning.enforced)?;
-        Ok(Snapshot { file, beginning, leases, applied, has_extra_state, sorted_bytes_max: SORTED_BYTES_MAX })
+        check_users(&preamble.accounts, &preamble.roles, preamble.enforced)?;
+        Ok(Snapshot { file, preamble, leases, applied, has_extra_state, sorted_bytes_max: SORTED_BYTES_MAX })
     }
 
     /// Visits the existing keys in key order, including deleted keys whose `ver` the snapshot has.
@@ -169,14 +171,14 @@ impl Snapshot {
         let mut next = Some(Vec::new());
         while let Some(start) = next {
             let mut sorted =
-                Sorted { keys: BTreeMap::new(), bytes_left: self.sorted_bytes_max as isize, start, end: None };
-            self.file.each("key", &mut |revision, value, at| {
+                SortPass { keys: BTreeMap::new(), bytes_left: self.sorted_bytes_max as isize, start, end: None };
+            self.file.for_each_entry("key", &mut |revision, value, at| {
                 let location = revision.get(17..).is_none_or(|mark| mark != b"t").then_some((at, value.len()));
                 let KeyOnly { key } = decode(value, "a record")?;
                 (!value.is_empty()).then(|| sorted.change(key, |found| found.location = location));
                 Ok(())
             })?;
-            self.file.each(OWN_BUCKET, &mut |key, value, _| {
+            self.file.for_each_entry(EXTRA_BUCKET, &mut |key, value, _| {
                 if self.has_extra_state && key.starts_with(b"v") {
                     let ver = number(value)?;
                     sorted.change(value[8..].to_vec(), |found| found.ver = Some(ver));
@@ -201,9 +203,9 @@ impl Snapshot {
     }
 
     /// Measures the snapshot. Fails if a key or a value exceeds these `limits`.
-    pub fn measure(&self, limits: RequestLimits) -> Result<Measure, String> {
-        let mut sum = Summed(Sha256::new());
-        let mut measure = Measure::default();
+    pub fn measure(&self, limits: RequestLimits) -> Result<SnapshotSize, String> {
+        let mut sum = HashingWriter(Sha256::new());
+        let mut measure = SnapshotSize::default();
         self.write_within(BufWriter::new(&mut sum), limits, |record| {
             measure.stored_bytes += record.size() as u64;
             measure.disk_bytes += paxos_runtime::storage::bytes_on_disk(record.key.len() + record.value.len()).end();
@@ -211,7 +213,7 @@ impl Snapshot {
                 measure.footprint.add_record(record);
             }
         })?;
-        Ok(Measure { digest: number(&sum.0.finalize())?, ..measure })
+        Ok(SnapshotSize { digest: number(&sum.0.finalize())?, ..measure })
     }
 
     /// Converts the snapshot to this store's backup format, and writes it to `output`.
@@ -227,21 +229,21 @@ impl Snapshot {
         limits: RequestLimits,
         mut on_record: impl FnMut(&Record),
     ) -> Result<(), String> {
-        let Beginning { accounts, roles, enforced, .. } = self.beginning.clone();
-        let users = Request::Restore(Beginning::end(accounts, roles, enforced));
+        let Preamble { accounts, roles, enforced, .. } = self.preamble.clone();
+        let users = Request::Restore(Preamble::end(accounts, roles, enforced));
         if users.validate_within(Some(limits)).is_err() {
             return Err(format!(
                 "has {} bytes of users and roles: raise `--max-request-bytes` to at least that size",
                 users.size()
             ));
         }
-        let mut writer = Writer::with(output, "etcd", &self.beginning).map_err(unwritable)?;
-        self.leases.iter().try_for_each(|(id, ttl)| writer.lease(*id, *ttl)).map_err(unwritable)?;
+        let mut writer = Writer::with(output, "etcd", &self.preamble).map_err(conversion_error)?;
+        self.leases.iter().try_for_each(|(id, ttl)| writer.lease(*id, *ttl)).map_err(conversion_error)?;
         self.records(|record| {
             let refusal = Request::Restore(Restore::Records(vec![record.clone()])).validate_within(Some(limits)).err();
-            if refusal.is_none() && record.mod_revision <= self.beginning.revision {
+            if refusal.is_none() && record.mod_revision <= self.preamble.revision {
                 on_record(&record);
-                return writer.key(record).map_err(unwritable);
+                return writer.key(record).map_err(conversion_error);
             }
             let name = format!("{:?}", record.key);
             let key = record.key.len();
@@ -256,14 +258,14 @@ impl Snapshot {
                 format!("is damaged: its record of the key {name:.120} is invalid")
             })
         })?;
-        writer.finish().map_err(unwritable)
+        writer.finish().map_err(conversion_error)
     }
 }
 
 /// A writer that hashes its input.
-struct Summed(Sha256);
+struct HashingWriter(Sha256);
 
-impl Write for Summed {
+impl Write for HashingWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.update(bytes);
         Ok(bytes.len())
@@ -303,7 +305,7 @@ mod tests {
         let file = tempfile::tempfile().unwrap();
         export.write(&file).unwrap();
         let mut snapshot = Snapshot::open(file, export.bytes()).unwrap();
-        assert_eq!(snapshot.beginning.revision, store.revision());
+        assert_eq!(snapshot.preamble.revision, store.revision());
         for bytes in [0, 1000, SORTED_BYTES_MAX] {
             let mut found = Vec::new();
             snapshot.sorted_bytes_max = bytes;

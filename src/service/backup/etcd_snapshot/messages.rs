@@ -73,7 +73,7 @@ pub(super) struct Permission {
 /// Decodes either of two WAL messages: the metadata (member ID, cluster ID) or a snapshot (index,
 /// term).
 #[derive(Message)]
-pub(super) struct Numbers {
+pub(super) struct WalPair {
     #[prost(uint64, tag = 1)]
     pub(super) first: u64,
     #[prost(uint64, tag = 2)]

@@ -7,7 +7,7 @@
 //! | `lease` | the ID | the lease |
 //! | `auth` | whether authentication is enabled, and its revision | a number |
 //! | `authUsers`, `authRoles` | the name | the user or the role |
-//! | `paxos` | `state` | `Own`, in JSON |
+//! | `paxos` | `state` | `ExtraState`, in JSON |
 //! | `paxos` | `v` and a counter | a `ver` that differs from its key's version, then that key |
 //!
 //! The `paxos` bucket holds state that etcd's format cannot represent. etcd ignores it but
@@ -22,7 +22,7 @@ mod wal;
 
 pub use crate::service::backup::bbolt::MAGIC;
 pub(crate) use export::Export;
-pub use import::{Measure, Snapshot};
+pub use import::{Snapshot, SnapshotSize};
 pub use users::check_users;
 pub use wal::{RestoredCluster, RestoredMember, wal_files};
 
@@ -31,13 +31,13 @@ use paxos_model::mvcc::Revision;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-const OWN_BUCKET: &str = "paxos";
-const MARKS: [&str; 2] = ["finishedCompactRev", "scheduledCompactRev"];
+const EXTRA_BUCKET: &str = "paxos";
+const COMPACTION_KEYS: [&str; 2] = ["finishedCompactRev", "scheduledCompactRev"];
 
 /// The state that etcd's format cannot represent, which is stored in the `paxos` bucket.
 #[derive(Serialize, Deserialize)]
-struct Own {
-    changes: Changes,
+struct ExtraState {
+    changes: ChangeCounters,
     floor: u64,
     settings: BTreeMap<String, u64>,
     users: Vec<User>,
@@ -47,7 +47,7 @@ struct Own {
 /// Detects whether etcd has changed a snapshot: each write of a key, a user or a role changes one
 /// of these fields.
 #[derive(Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Changes {
+struct ChangeCounters {
     last_write: Revision,
     auth_revision: u64,
     is_enforced: bool,

@@ -7,7 +7,7 @@
 
 use super::messages::{self, decode};
 use crate::service::backup::bbolt::Reader;
-use crate::service::backup::format::format2::{Beginning, role_of};
+use crate::service::backup::format::format2::{Preamble, role_of};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{KEY_BYTES_MAX, USERS_BYTES_MAX};
 use paxos_model::mvcc::{
@@ -17,7 +17,7 @@ use std::fs::File;
 use std::sync::Arc;
 
 /// The maximum number of users and roles that one error message lists.
-const NAMED_MAX: usize = 20;
+const LISTED_MAX: usize = 20;
 
 /// Quotes a name for the shell, so that it can be pasted into a command.
 fn quoted(kind: &str, name: &[u8]) -> String {
@@ -25,7 +25,7 @@ fn quoted(kind: &str, name: &[u8]) -> String {
 }
 
 fn refusal(named: &[String]) -> String {
-    let (shown, more) = named.split_at(named.len().min(NAMED_MAX));
+    let (shown, more) = named.split_at(named.len().min(LISTED_MAX));
     let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
     format!(
         "has {}{more}, which this store cannot accept. A name is limited to 512 bytes of UTF-8 without control \
@@ -52,13 +52,13 @@ pub(super) fn users_of(file: &Reader<File>) -> Result<(Vec<Account>, Roles), Str
         if bytes > USERS_BYTES_MAX { Err(too_many()) } else { Ok(()) }
     };
     let mut text = |kind, name| String::from_utf8(name).map_err(|it| not_text.push(quoted(kind, it.as_bytes()))).ok();
-    file.each("authRoles", &mut |_, value, _| {
+    file.for_each_entry("authRoles", &mut |_, value, _| {
         let messages::Role { name, permissions } = count(value).and_then(|()| decode(value, "a role"))?;
         let grants = permissions.into_iter().map(|it| (KeyRange { key: it.key.into(), end: it.end.into() }, it.kind));
         roles.roles.extend(text("role", name).map(|name| role_of(&name, grants)));
         Ok(())
     })?;
-    file.each("authUsers", &mut |_, value, _| {
+    file.for_each_entry("authUsers", &mut |_, value, _| {
         let user: messages::User = count(value).and_then(|()| decode(value, "a user"))?;
         let Some(name) = text("user", user.name) else { return Ok(()) };
         let held = user.roles.iter().filter_map(|role| std::str::from_utf8(role).ok());
@@ -73,7 +73,7 @@ pub(super) fn users_of(file: &Reader<File>) -> Result<(Vec<Account>, Roles), Str
         Ok(())
     })?;
     if !not_text.is_empty() {
-        return Err(refusal(&[not_text, refused_alone(&roles)].concat()));
+        return Err(refusal(&[not_text, individually_refused(&roles)].concat()));
     }
     Ok((roles.holders.iter().map(|holder| account(&holder.name)).collect(), roles))
 }
@@ -83,7 +83,7 @@ pub(super) fn users_of(file: &Reader<File>) -> Result<(Vec<Account>, Roles), Str
 fn try_restore(accounts: Vec<Account>, roles: Roles, enforced: bool) -> Result<(), Error> {
     let mut store = Mvcc::default();
     store.raise_level(Mvcc::highest_level());
-    for part in [Restore::Begin { revision: 0, clock: 0 }, Beginning::end(accounts, roles, enforced)] {
+    for part in [Restore::Begin { revision: 0, clock: 0 }, Preamble::end(accounts, roles, enforced)] {
         if let Reply::Returned(returned) = store.apply(&Call::new(Caller::Anonymous, Request::Restore(part)).into()) {
             returned.result.clone()?;
         }
@@ -92,7 +92,7 @@ fn try_restore(accounts: Vec<Account>, roles: Roles, enforced: bool) -> Result<(
 }
 
 /// Returns the quoted names of the users and roles that the store refuses individually.
-fn refused_alone(all: &Roles) -> Vec<String> {
+fn individually_refused(all: &Roles) -> Vec<String> {
     let is_refused = |accounts, roles, holders| try_restore(accounts, Roles { roles, holders }, false).is_err();
     let without_roles = |holder: &Holder| Holder { roles: Vec::new(), ..holder.clone() };
     let users =
@@ -105,10 +105,12 @@ fn refused_alone(all: &Roles) -> Vec<String> {
 /// Fails unless an empty store accepts these users. Users are restored last, so without this early
 /// check a refusal would leave the restore unfinished.
 pub fn check_users(accounts: &[Account], roles: &Roles, enforced: bool) -> Result<(), String> {
-    try_restore(accounts.to_vec(), roles.clone(), enforced).map_err(|error| match (&refused_alone(roles)[..], error) {
-        ([], Error::InvalidUser | Error::RequestTooLarge) => too_many(),
-        ([], error) => format!("has users that this store refuses: {error}"),
-        (named, _) => refusal(named),
+    try_restore(accounts.to_vec(), roles.clone(), enforced).map_err(|error| {
+        match (&individually_refused(roles)[..], error) {
+            ([], Error::InvalidUser | Error::RequestTooLarge) => too_many(),
+            ([], error) => format!("has users that this store refuses: {error}"),
+            (named, _) => refusal(named),
+        }
     })
 }
 

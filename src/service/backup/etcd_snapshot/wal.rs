@@ -1,7 +1,7 @@
 //! Reads the records of etcd's write-ahead log (WAL), and recognises a WAL that `etcdutl snapshot
 //! restore` has written.
 
-use super::messages::{Numbers, WalEntry, WalRecord, decode};
+use super::messages::{WalEntry, WalPair, WalRecord, decode};
 use paxos_model::mvcc::EtcdWal;
 use serde::{Deserialize, Serialize};
 use std::io::{BufRead, Read};
@@ -103,7 +103,7 @@ impl RestoredCluster {
         let mut found = EtcdWal::default();
         each_record(wal, |kind, data| {
             match kind {
-                METADATA => Numbers { first: cluster.own, second: cluster.id } = decode(data, "").ok()?,
+                METADATA => WalPair { first: cluster.own, second: cluster.id } = decode(data, "").ok()?,
                 ENTRY => {
                     let entry: WalEntry = decode(data, "").ok()?;
                     let change: WalEntry = decode(&entry.data, "").ok()?;
@@ -114,7 +114,7 @@ impl RestoredCluster {
                     cluster.members.push(serde_json::from_slice(&change.data).ok()?);
                 }
                 HARD_STATE => found.committed = decode::<WalEntry>(data, "").map(|it| (it.first, it.third)).ok()?,
-                _ => found.snapshot = decode::<Numbers>(data, "").ok()?.first,
+                _ => found.snapshot = decode::<WalPair>(data, "").ok()?.first,
             }
             (cluster.members.len() <= MEMBERS_MAX).then_some(())
         })?;

@@ -161,7 +161,7 @@ pub fn role_of(name: &str, permissions: impl Iterator<Item = (KeyRange, i32)>) -
 #[derive(Clone, Debug, Default)]
 #[allow(missing_docs, reason = "the fields match the documented lines of a backup")]
 #[doc(hidden)]
-pub struct Beginning {
+pub struct Preamble {
     pub revision: Revision,
     pub floor: u64,
     pub settings: BTreeMap<String, u64>,
@@ -170,7 +170,7 @@ pub struct Beginning {
     pub enforced: bool,
 }
 
-impl Beginning {
+impl Preamble {
     /// Returns the last request of a restore, which restores the users and roles.
     pub(crate) fn end(accounts: Vec<Account>, roles: Roles, enforced: bool) -> Restore {
         let secret = random_text().into();
@@ -315,13 +315,13 @@ impl Parts {
         };
         let roles = (includes_users && **table.roles() != Roles::default()).then(|| RolesLine::from(&**table.roles()));
         let mut parts = Parts::begin(if roles.is_some() { WITH_ROLES } else { FORMAT }, cluster, slot, store);
-        push_line(&mut parts.beginning, &State { revision: parts.store.revision(), settings, users });
+        push_line(&mut parts.preamble, &State { revision: parts.store.revision(), settings, users });
         for user in table.all().iter().filter(|_| includes_users) {
-            push_line(&mut parts.beginning, &User::from(user.account.clone()));
+            push_line(&mut parts.preamble, &User::from(user.account.clone()));
         }
-        roles.iter().for_each(|roles| push_line(&mut parts.beginning, roles));
+        roles.iter().for_each(|roles| push_line(&mut parts.preamble, roles));
         for (id, lease) in parts.store.leases() {
-            push_line(&mut parts.beginning, &Lease { lease: id, ttl: lease.ttl });
+            push_line(&mut parts.preamble, &Lease { lease: id, ttl: lease.ttl });
         }
         parts
     }
@@ -338,12 +338,12 @@ pub struct Writer<W> {
 impl<W: Write> Writer<W> {
     /// Writes the first lines of a backup of `cluster` at `revision`, without users or settings.
     pub fn new(output: W, cluster: &str, revision: Revision) -> io::Result<Self> {
-        Writer::with(output, cluster, &Beginning { revision, ..Beginning::default() })
+        Writer::with(output, cluster, &Preamble { revision, ..Preamble::default() })
     }
 
-    /// Like [`Writer::new`], but also writes the users and settings in `beginning`.
-    pub fn with(output: W, cluster: &str, beginning: &Beginning) -> io::Result<Self> {
-        let Beginning { revision, floor, settings, accounts, roles, enforced } = beginning.clone();
+    /// Like [`Writer::new`], but also writes the users and settings in `preamble`.
+    pub fn with(output: W, cluster: &str, preamble: &Preamble) -> io::Result<Self> {
+        let Preamble { revision, floor, settings, accounts, roles, enforced } = preamble.clone();
         let roles = (roles != Roles::default()).then(|| RolesLine::from(&roles));
         let users = match enforced {
             true => Users::Enforced,
