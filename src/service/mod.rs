@@ -62,7 +62,7 @@ pub use backup::format as backup_format;
 pub use backup::from_data_directory as backup_of_directory;
 pub(crate) use backup::{BackupFormat, BackupSource, RestoredBatch, required_to_restore, revision_jump};
 pub(crate) use lifecycle::Phase;
-pub(crate) use monitor::{Figures, NodeStatus};
+pub(crate) use monitor::{EtcdMetrics, NodeStatus};
 pub use monitor::{checked_build, diagnosis};
 pub use node::About;
 pub(crate) use node::{Link, queue_deadline};

@@ -344,7 +344,9 @@ impl Call {
             }
             // Wait for the first leader instead of failing. etcd serves no client before its first
             // election, and watches rely on that to survive a restart.
-            Box::pin(timeout_at(self.context().deadline, self.service().leader.led())).await.map_err(|_| STARTING)?;
+            Box::pin(timeout_at(self.context().deadline, self.service().leader.until_leader_known()))
+                .await
+                .map_err(|_| STARTING)?;
         }
         let answered = (method.handler)(self, inbox, outbox);
         if method.shape == Shape::Unary {

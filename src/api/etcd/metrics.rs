@@ -6,7 +6,7 @@ use super::VERSION;
 use super::call::member_id;
 use super::methods::{METHODS, Method};
 use super::status::{CLIENT_GONE, Status};
-use crate::service::Figures;
+use crate::service::EtcdMetrics;
 use metrics::{Counter, Histogram, counter, histogram};
 use std::fmt::Write;
 use std::sync::LazyLock;
@@ -46,7 +46,7 @@ const COPIES: [MetricAlias; 17] = [
     alias("etcd_debugging_mvcc_watcher_total", "gauge", "paxos_watches"),
 ];
 
-/// The name and help text of each operation counter, in the order of [`Figures::operations`].
+/// The name and help text of each operation counter, in the order of [`EtcdMetrics::operations`].
 const OPERATIONS: [(&str, &str); 4] = [
     ("etcd_mvcc_put_total", "the puts that this node has applied"),
     ("etcd_mvcc_delete_total", "the deletes that this node has applied"),
@@ -56,7 +56,7 @@ const OPERATIONS: [(&str, &str); 4] = [
 
 /// Rewrites a `line` of the native metric under etcd's name. Returns `None` if the line belongs to
 /// another metric, to another node in this process, or to a peer that is not a member.
-fn copy_of(line: &str, etcd_name: &str, native_name: &str, figures: &Figures) -> Option<String> {
+fn copy_of(line: &str, etcd_name: &str, native_name: &str, figures: &EtcdMetrics) -> Option<String> {
     let (series, value) = line.strip_prefix(native_name)?.rsplit_once(' ')?;
     let (suffix, labels) = series.trim_end_matches('}').split_once('{').unwrap_or((series, ""));
     let mut new_labels = Vec::new();
@@ -76,7 +76,7 @@ fn copy_of(line: &str, etcd_name: &str, native_name: &str, figures: &Figures) ->
 }
 
 /// Appends etcd's metrics to `text`, which contains the rendered native metrics.
-pub(in crate::api) fn append_to(text: &mut String, figures: &Figures) {
+pub(in crate::api) fn append_to(text: &mut String, figures: &EtcdMetrics) {
     let mut added = String::new();
     for MetricAlias { etcd_name, kind, native_name } in COPIES {
         let _ = writeln!(added, "# HELP {etcd_name} the same as {native_name}\n# TYPE {etcd_name} {kind}");

@@ -24,7 +24,7 @@ pub(crate) struct DatabaseSize {
 /// Caches [`Mvcc::compacted_revision_bytes`] for one compacted revision, since computing it is slow
 /// after a large delete.
 #[derive(Default)]
-pub(super) struct RecordBytes(Arc<Mutex<CompactedSize>>);
+pub(super) struct RecordSizeCache(Arc<Mutex<CompactedSize>>);
 
 #[derive(Default)]
 struct CompactedSize {
@@ -32,7 +32,7 @@ struct CompactedSize {
     bytes: u64,
 }
 
-impl RecordBytes {
+impl RecordSizeCache {
     /// Returns the size of the keys and the readable history, in bytes. Returns `None` unless
     /// `node` emulates etcd.
     pub(super) async fn measure(&self, node: &Node, store: &Mvcc) -> Option<u64> {

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 /// The polling interval, which bounds how late the tracker notices that the node loop has ended.
-const READ_PAUSE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Tracks the leader and its term, as this node sees them.
 pub(crate) struct LeaderTracker {
@@ -38,7 +38,7 @@ impl LeaderTracker {
     }
 
     /// Resolves once this node knows a leader.
-    pub(crate) async fn led(&self) {
+    pub(crate) async fn until_leader_known(&self) {
         let _ = self.has_leader.subscribe().wait_for(|has_leader| *has_leader).await;
     }
 
@@ -65,7 +65,7 @@ impl LeaderTracker {
             self.term.fetch_max(leader_round.map_or(0, |round| round.max(1)), Relaxed);
             let has_leader = leader_round.is_some();
             self.has_leader.send_if_modified(|known| std::mem::replace(known, has_leader) != has_leader);
-            let _ = tokio::time::timeout(READ_PAUSE, self.vitals.leader_changed.notified()).await;
+            let _ = tokio::time::timeout(POLL_INTERVAL, self.vitals.leader_changed.notified()).await;
         }
         self.has_leader.send_replace(false);
         std::future::pending().await

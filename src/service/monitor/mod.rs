@@ -12,4 +12,4 @@ mod summary;
 mod survey;
 
 pub(crate) use leader::LeaderTracker;
-pub(crate) use status::{Figures, Monitor, NodeStatus};
+pub(crate) use status::{EtcdMetrics, Monitor, NodeStatus};

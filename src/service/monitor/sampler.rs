@@ -43,7 +43,7 @@ impl Sampler {
 
     /// Generates activity for an idle node to measure: disk syncs, and at the leader a round of
     /// heartbeats.
-    pub(super) async fn exercise(&self) {
+    pub(super) async fn generate_samples(&self) {
         if self.node.status().borrow().role == "leader" {
             self.node.start_barrier(self.node.deadline_after(PROBE_TIMEOUT));
         }

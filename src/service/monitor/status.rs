@@ -1,6 +1,6 @@
 //! Reports this node's readiness, status and metrics.
 
-use super::database_size::{DatabaseSize, RecordBytes};
+use super::database_size::{DatabaseSize, RecordSizeCache};
 use super::diagnosis::Diagnosis;
 use super::diagnosis::status::{Memory, Vitals};
 use super::sampler::Sampler;
@@ -35,7 +35,7 @@ const LOOP_TIMEOUT: Duration = Duration::from_millis(750);
 
 /// Statistics of a store that has revisions, which requires feature level 2.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Revisions {
+pub(crate) struct StoreStats {
     pub(crate) present: Revision,
     /// The revision up to which the history is compacted. Earlier revisions cannot be read. 0 if
     /// nothing is compacted.
@@ -84,13 +84,13 @@ pub(crate) struct NodeStatus {
     /// Whether clients can authenticate as users with certificates.
     pub(crate) takes_certificates: bool,
     /// `None` if the store has no revisions, or if the node loop did not respond in time.
-    pub(crate) revisions: Option<Revisions>,
+    pub(crate) revisions: Option<StoreStats>,
     /// Whether the node loop has not published its state in time.
     is_loop_late: bool,
 }
 
 /// The values that etcd's metrics report, and that this store's own metrics lack.
-pub(crate) struct Figures {
+pub(crate) struct EtcdMetrics {
     pub(crate) node: u64,
     pub(crate) members: Vec<u64>,
     pub(crate) has_leader: bool,
@@ -120,7 +120,7 @@ pub(crate) struct Monitor {
     watches: Watches,
     metrics: PrometheusHandle,
     sampler: Sampler,
-    pub(super) record_bytes: RecordBytes,
+    pub(super) record_bytes: RecordSizeCache,
     /// The lock is held while the members are queried.
     pub(super) latest_diagnosis: Arc<Mutex<Option<CachedDiagnosis>>>,
 }
@@ -142,7 +142,7 @@ impl Monitor {
     ) -> Monitor {
         let sampler = Sampler::new(node.clone(), auth.clone());
         Monitor {
-            record_bytes: RecordBytes::default(),
+            record_bytes: RecordSizeCache::default(),
             node,
             auth,
             gate,
@@ -214,7 +214,7 @@ impl Monitor {
     /// Collects the slow parts of the status, from the disk and the node loop. Returns a function
     /// that adds the remaining parts without waiting.
     pub(super) async fn own_status(&self, with_vitals: bool) -> impl Fn() -> NodeStatus {
-        let probe = OptionFuture::from(with_vitals.then(|| self.sampler.exercise()));
+        let probe = OptionFuture::from(with_vitals.then(|| self.sampler.generate_samples()));
         let data = &self.node.about.data;
         let (store_bytes, file_system, revisions, probed) =
             tokio::join!(bytes_on_disk(data), file_system(data), self.revisions(), probe);
@@ -265,13 +265,13 @@ impl Monitor {
     }
 
     /// Returns the store's statistics, or `None` if it has no revisions.
-    pub(super) async fn revisions(&self) -> Result<Option<Revisions>, Error> {
+    pub(super) async fn revisions(&self) -> Result<Option<StoreStats>, Error> {
         let state = self.gate.state_with_revisions(Instant::now() + LOOP_TIMEOUT).await?;
         let record_bytes = match &state {
             Some(state) => self.record_bytes.measure(&self.node, &state.machine).await,
             None => None,
         };
-        Ok(state.as_ref().map(|state| (state, &state.machine)).map(|(state, store)| Revisions {
+        Ok(state.as_ref().map(|state| (state, &state.machine)).map(|(state, store)| StoreStats {
             present: store.revision(),
             compacted: store.compacted().max(0),
             is_restoring: store.is_restoring(),
@@ -287,7 +287,7 @@ impl Monitor {
 
     /// Sets the store's gauges. If `revisions` is `None`, the gauges that depend on it keep their
     /// values.
-    fn set_store_gauges(&self, revisions: Option<Revisions>) {
+    fn set_store_gauges(&self, revisions: Option<StoreStats>) {
         let set = |name, value| ::metrics::gauge!(name, "node" => self.node.about.node.to_string()).set(value);
         set("paxos_store_damaged", f64::from(u8::from(self.node.vitals().read().damage.is_some())));
         set("paxos_memory_full", f64::from(u8::from(self.node.lacks_memory())));
@@ -325,13 +325,13 @@ impl Monitor {
 
     /// Returns the metrics of this process in Prometheus's text format, and the additional values
     /// for etcd's metrics.
-    pub(crate) async fn metrics(&self, context: &Context<'_>) -> Result<(String, Figures), Error> {
+    pub(crate) async fn metrics(&self, context: &Context<'_>) -> Result<(String, EtcdMetrics), Error> {
         let status = match self.node.deployment.has_open_metrics {
             true => (self.own_status(false).await)(),
             false => self.status(context, false).await?,
         };
         let keys = if status.is_loop_late { None } else { self.count_keys().await };
-        let figures = self.figures(&status, keys);
+        let etcd_metrics = self.etcd_metrics(&status, keys);
         let NodeStatus {
             about, replica, members, voters, refuses, fenced, store_bytes, revisions, is_loop_late, ..
         } = status;
@@ -347,7 +347,7 @@ impl Monitor {
             metrics::tell_refused(about.node, peer, is_refused);
         }
         metrics::tell_process();
-        Ok((self.metrics.render(), figures))
+        Ok((self.metrics.render(), etcd_metrics))
     }
 
     async fn count_keys(&self) -> Option<u64> {
@@ -356,13 +356,13 @@ impl Monitor {
         spawn_blocking(count).await.ok()
     }
 
-    fn database_size(&self, revisions: Option<Revisions>) -> DatabaseSize {
+    fn database_size(&self, revisions: Option<StoreStats>) -> DatabaseSize {
         let used = self.node.vitals().space().0.used;
         DatabaseSize::new(&self.node, revisions.and_then(|it| it.record_bytes), used.max(1))
     }
 
     /// Returns the database size at which new values are refused.
-    pub(super) fn quota_bytes(&self, revisions: Option<Revisions>) -> u64 {
+    pub(super) fn quota_bytes(&self, revisions: Option<StoreStats>) -> u64 {
         let limit = self.node.vitals().space().0.limit;
         let configured = self.node.deployment.serving.quota_bytes.filter(|bytes| *bytes <= limit);
         let disk_quota = configured.unwrap_or(limit - limit / 10);
@@ -376,8 +376,8 @@ impl Monitor {
         disk_quota.min((self.database_size(revisions).total as f64 / used_fraction) as u64)
     }
 
-    fn figures(&self, status: &NodeStatus, keys: Option<u64>) -> Figures {
-        Figures {
+    fn etcd_metrics(&self, status: &NodeStatus, keys: Option<u64>) -> EtcdMetrics {
+        EtcdMetrics {
             node: status.about.node,
             members: status.members.keys().copied().collect(),
             has_leader: status.replica.leader.is_some() && !self.is_excluded(),

@@ -17,7 +17,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
 /// How long a diagnosis is reused for other callers.
-const SHARED_FOR: Duration = Duration::from_millis(500);
+const DIAGNOSIS_CACHE_TIME: Duration = Duration::from_millis(500);
 
 impl Monitor {
     /// Queries all members and diagnoses the cluster. Needs no quorum. `as_answer` encodes this
@@ -36,7 +36,7 @@ impl Monitor {
         let monitor = self.clone();
         // The task keeps the lock if the caller gives up, so that rounds never pile up.
         let round = tokio::spawn(async move {
-            if let Some(cached) = latest.as_ref().filter(|cached| cached.made_at.elapsed() < SHARED_FOR) {
+            if let Some(cached) = latest.as_ref().filter(|cached| cached.made_at.elapsed() < DIAGNOSIS_CACHE_TIME) {
                 return cached.diagnosis.clone();
             }
             let diagnosis = Arc::new(Diagnosis::from_answers(monitor.ask_members(as_answer, allowance).await));

@@ -5,7 +5,7 @@
 //! right: even a cluster that serves may have been started on empty disks.
 
 use super::Overview;
-use super::status::{Sketch, Status};
+use super::status::{NodeSummary, Status};
 use std::cmp::Reverse;
 
 /// A group of nodes that belong to the same cluster.
@@ -13,22 +13,22 @@ pub(super) struct Cluster<'a> {
     /// The statuses of the nodes that responded, ordered by applied slots, highest first.
     pub(super) answered: Vec<&'a Status>,
     /// All nodes: those that responded, and those that only a peer has seen.
-    nodes: Vec<Sketch>,
+    nodes: Vec<NodeSummary>,
 }
 
 pub(super) fn refuse_each_other(one: &Status, other: &Status) -> bool {
-    let refuses = |by: &Status, peer: &Status| by.takes_part() && by.refuses.iter().any(|it| it.node == peer.node);
+    let refuses = |by: &Status, peer: &Status| by.is_active() && by.refuses.iter().any(|it| it.node == peer.node);
     refuses(one, other) && refuses(other, one)
 }
 
 /// Returns whether two nodes belong to different clusters. Clusters without an ID, and copies of
 /// one cluster, can be distinguished only by their disk IDs.
-fn are_apart(one: &Status, other: &Status) -> bool {
+fn are_in_different_clusters(one: &Status, other: &Status) -> bool {
     let reports_as_foreign = |by: &Status, peer: &Status| {
-        let is_peer = |it: &Sketch| it.cluster_id.is_none() && it.address == peer.setup().rpc;
+        let is_peer = |it: &NodeSummary| it.cluster_id.is_none() && it.address == peer.setup().rpc;
         by.applied > 0 && peer.applied > 0 && peer.cluster_id.is_none() && by.other_clusters.iter().any(is_peer)
     };
-    !one.may_be_with(other)
+    !one.may_share_cluster_with(other)
         || refuse_each_other(one, other)
         || reports_as_foreign(one, other)
         || reports_as_foreign(other, one)
@@ -38,21 +38,21 @@ fn are_apart(one: &Status, other: &Status) -> bool {
 /// smaller ones.
 pub(super) fn group_nodes(overview: &Overview) -> Vec<Cluster<'_>> {
     let all = overview.answered.iter().map(|(_, status)| status);
-    let mut statuses: Vec<&Status> = all.filter(|it| it.takes_part() || !it.removed && it.applied > 0).collect();
+    let mut statuses: Vec<&Status> = all.filter(|it| it.is_active() || !it.removed && it.applied > 0).collect();
     statuses.sort_by_key(|it| Reverse(it.applied));
     let mut clusters = Vec::<Cluster<'_>>::new();
     for status in &statuses {
-        match clusters.iter_mut().find(|it| !it.answered.iter().any(|known| are_apart(known, status))) {
+        match clusters.iter_mut().find(|it| !it.answered.iter().any(|known| are_in_different_clusters(known, status))) {
             Some(cluster) => {
                 cluster.answered.push(status);
-                cluster.nodes.push(status.sketch());
+                cluster.nodes.push(status.node_summary());
             }
-            None => clusters.push(Cluster { answered: vec![status], nodes: vec![status.sketch()] }),
+            None => clusters.push(Cluster { answered: vec![status], nodes: vec![status.node_summary()] }),
         }
     }
     // Ignore a peer's report about an address if the node there has responded itself, which is more
     // recent.
-    let is_outdated = |heard: &&Sketch| overview.answered.iter().any(|(_, it)| it.setup().rpc == heard.address);
+    let is_outdated = |heard: &&NodeSummary| overview.answered.iter().any(|(_, it)| it.setup().rpc == heard.address);
     for heard in statuses.iter().flat_map(|it| &it.other_clusters).filter(|it| !is_outdated(it)) {
         let has_seen_it = |it: &&Status| it.other_clusters.iter().any(|other| other.address == heard.address);
         let is_own_cluster = |it: &&mut Cluster<'_>| {
@@ -108,7 +108,7 @@ impl Cluster<'_> {
 
     /// Returns whether this cluster has seen a node of `other`, or has a member at the address of
     /// one. If not, the two clusters only appear in the same list of endpoints.
-    pub(super) fn meets(&self, other: &Cluster<'_>) -> bool {
+    pub(super) fn knows_of(&self, other: &Cluster<'_>) -> bool {
         let heard = self.answered.iter().flat_map(|it| &it.other_clusters).map(|it| &it.address);
         let mut known = heard.chain(self.answered.iter().flat_map(|it| &it.members).map(|it| &it.rpc));
         known.any(|address| other.nodes.iter().any(|it| it.address == *address))

@@ -282,7 +282,7 @@ impl Rules<'_> {
     /// Advises a recovery from the most up-to-date node. If there are several clusters, asks the
     /// operator to choose one first, since their slots cannot be compared.
     fn advise_recovery(&mut self) {
-        let best = self.overview.statuses().filter(|it| it.applied > 0).max_by_key(|it| (it.applied, it.takes_part()));
+        let best = self.overview.statuses().filter(|it| it.applied > 0).max_by_key(|it| (it.applied, it.is_active()));
         if self.clusters.len() > 1 {
             self.advise("But first decide which cluster has your data: see `two_clusters`.");
         } else if let Some(best) = best {
@@ -291,7 +291,7 @@ impl Rules<'_> {
                  responds ({}).",
                 best.setup().recover(),
                 best.node,
-                best.sketch().data()
+                best.node_summary().data()
             ));
             if best.setup().is_etcd() {
                 self.advise("Or restart that member with --force-new-cluster: see docs/operate/force-new-cluster.md.");
@@ -322,7 +322,7 @@ impl Rules<'_> {
         let all = self.clusters;
         let Some((first, rest @ [second, ..])) = all.split_first() else { return };
         let rivals_of = |one: &Cluster<'_>| {
-            Vec::from_iter(all.iter().filter(|it| !std::ptr::eq(*it, one) && (it.meets(one) || one.meets(it))))
+            Vec::from_iter(all.iter().filter(|it| !std::ptr::eq(*it, one) && (it.knows_of(one) || one.knows_of(it))))
         };
         let title = format!("{} different clusters answer", all.len());
         let detail = joined(all.iter().map(Cluster::describe));
@@ -349,14 +349,16 @@ impl Rules<'_> {
         let leaders = all.iter().filter(|(_, status)| status.leads());
         // Compare node numbers and members, because the same node may respond at two addresses.
         let has_rival = |one: &Status| {
-            leaders.clone().any(|(_, it)| it.may_be_with(one) && (it.node, &it.members) != (one.node, &one.members))
+            leaders
+                .clone()
+                .any(|(_, it)| it.may_share_cluster_with(one) && (it.node, &it.members) != (one.node, &one.members))
         };
         let rivals: Vec<_> = leaders.clone().filter(|(_, status)| has_rival(status)).collect();
         if !rivals.is_empty() {
             let nodes: Vec<u64> = rivals.iter().map(|(_, status)| status.node).collect();
-            let each = rivals
-                .iter()
-                .map(|(at, it)| format!("node {} at {at} has ballot {} ({})", it.node, it.ballot, it.sketch().data()));
+            let each = rivals.iter().map(|(at, it)| {
+                format!("node {} at {at} has ballot {} ({})", it.node, it.ballot, it.node_summary().data())
+            });
             self.add(TWO_LEADERS, &nodes, format!("{} leaders at once", nodes.len()), joined(each));
         }
     }
@@ -376,7 +378,7 @@ impl Rules<'_> {
     fn quorum(&mut self) {
         let overview = self.overview;
         if overview.leader.is_none() {
-            let up = overview.voters().filter(|voter| voter.status.as_ref().is_some_and(Status::takes_part)).count();
+            let up = overview.voters().filter(|voter| voter.status.as_ref().is_some_and(Status::is_active)).count();
             let all = overview.voters().count();
             let needed = overview.quorum();
             let detail = format!(
@@ -475,9 +477,9 @@ impl Rules<'_> {
         }
         // Ignore the refusals of a fenced or displaced node, since they are based on the wrong data
         // directory.
-        let is_credible = status.takes_part() && !self.is_displaced(node);
+        let is_credible = status.is_active() && !self.is_displaced(node);
         for peer in status.refuses.iter().filter(|_| is_credible) {
-            let has_other_finding = |it: &Status| !it.takes_part() || refuse_each_other(status, it);
+            let has_other_finding = |it: &Status| !it.is_active() || refuse_each_other(status, it);
             let member = self.overview.members.iter().find(|it| it.node == peer.node);
             if !self.is_displaced(peer.node)
                 && member.is_some_and(|it| !it.status.as_ref().is_some_and(has_other_finding))
@@ -538,12 +540,12 @@ impl Rules<'_> {
         let Some(status) = &member.status else {
             let detail = format!("at {address}: {}{heard}", member.error.as_deref().unwrap_or_default());
             let silent = if self.overview.statuses().any(|it| it.setup().is_etcd()) { SILENT_ETCD } else { SILENT };
-            return match member.in_contact || self.overview.misses_leader() {
+            return match member.in_contact || self.overview.lacks_leader_status() {
                 true => self.add(UNREACHABLE, &[node], format!("node {node} does not report its status"), detail),
                 false => self.add(silent, &[node], format!("node {node} is silent"), detail),
             };
         };
-        let Some(leader) = self.overview.leader.filter(|_| status.takes_part()) else { return };
+        let Some(leader) = self.overview.leader.filter(|_| status.is_active()) else { return };
         if !member.in_contact {
             let way = if status.leader == Some(leader) { "is not heard by" } else { "does not hear" };
             let detail = format!("it answers clients, but {way} node {leader}{heard}");
@@ -616,7 +618,7 @@ impl Rules<'_> {
     /// Reports followers that answer the leader slowly. If all of several followers do, blames the
     /// leader's network.
     fn slow_links(&mut self) {
-        let Some(Status { node: leader, vitals: Some(vitals), .. }) = self.overview.at_leader() else { return };
+        let Some(Status { node: leader, vitals: Some(vitals), .. }) = self.overview.leader_status() else { return };
         let limit = SLOW_LINK_MS.max(vitals.reading.resend_ms);
         let peers = self.overview.members.iter().filter(|it| it.in_contact && it.node != *leader);
         let slow_trip = |peer: &Member| {
@@ -688,7 +690,7 @@ impl Rules<'_> {
         }
         let exposed_without = |has: fn(&Vitals) -> bool| {
             // Skip fenced nodes: they serve no keys, and with an empty disk they know no users.
-            move |it: &Status| it.takes_part() && it.vitals.as_ref().is_some_and(|it| it.exposed && !has(it))
+            move |it: &Status| it.is_active() && it.vitals.as_ref().is_some_and(|it| it.exposed && !has(it))
         };
         self.add_where(
             NO_TLS,
@@ -707,7 +709,7 @@ impl Rules<'_> {
             ADMITS_EVERYBODY,
             "clients need no certificate at",
             "it has a CA for clients, but a client without a certificate can read and change everything",
-            |it| it.takes_part() && it.vitals.as_ref().is_some_and(is_open),
+            |it| it.is_active() && it.vitals.as_ref().is_some_and(is_open),
         );
         self.add_where(
             CLIENT_AT_PEER_PORT,

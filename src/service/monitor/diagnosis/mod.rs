@@ -118,7 +118,7 @@ impl Overview {
         // Take the member list from the most up-to-date node of the largest cluster that serves.
         let best = all().max_by_key(|it| {
             (
-                it.takes_part(),
+                it.is_active(),
                 !it.members.is_empty(),
                 cluster_serves(it),
                 it.cluster_id.is_some(),
@@ -126,16 +126,16 @@ impl Overview {
                 it.applied,
             )
         });
-        let same_cluster = || all().filter(|it| best.is_some_and(|best| best.may_be_with(it)));
-        let status_of = |node| same_cluster().filter(|it| it.node == node).max_by_key(|it| it.takes_part());
+        let same_cluster = || all().filter(|it| best.is_some_and(|best| best.may_share_cluster_with(it)));
+        let status_of = |node| same_cluster().filter(|it| it.node == node).max_by_key(|it| it.is_active());
         let with_leader = same_cluster()
-            .filter(|it| it.takes_part() && it.leader.is_some_and(|node| status_of(node).is_none_or(Status::leads)));
+            .filter(|it| it.is_active() && it.leader.is_some_and(|node| status_of(node).is_none_or(Status::leads)));
         let leader = with_leader.max_by_key(|it| it.promised()).and_then(|it| it.leader);
-        let at_leader = leader.and_then(status_of);
-        let expected_applied = at_leader.map_or(0, |it| {
+        let leader_status = leader.and_then(status_of);
+        let expected_applied = leader_status.map_or(0, |it| {
             it.vitals.as_ref().map_or(it.decided.saturating_sub(LAG_SLOTS), |vitals| vitals.reading.decided_earlier)
         });
-        let allowance_ms = at_leader.map_or(0, |it| it.allowance_ms);
+        let allowance_ms = leader_status.map_or(0, |it| it.allowance_ms);
         let grace_ms = GRACE_MS.saturating_add(allowance_ms);
         // In a cluster this slow, a whole window of slots may still be in transit without being a
         // lag.
@@ -148,8 +148,8 @@ impl Overview {
         let member = |listed: &status::Member| {
             let node = listed.node;
             let status = status_of(listed.node);
-            let contact = at_leader.and_then(|it| it.contact(node));
-            let is_heard = match at_leader {
+            let contact = leader_status.and_then(|it| it.contact(node));
+            let is_heard = match leader_status {
                 Some(Status { vitals: Some(vitals), .. }) => {
                     let is_recent = contact.is_some_and(|contact| !contact.silent);
                     let is_new =
@@ -163,7 +163,7 @@ impl Overview {
                 }
                 _ => status.is_some(),
             };
-            let follows = leader.is_some() && status.is_none_or(|it| it.takes_part() && it.leader == leader);
+            let follows = leader.is_some() && status.is_none_or(|it| it.is_active() && it.leader == leader);
             let why = errors.iter().find(|(failed_node, ..)| *failed_node == Some(node)).map(|(.., why)| why.clone());
             Member {
                 node,
@@ -196,17 +196,17 @@ impl Overview {
 
     /// Returns whether any responding node is neither fenced nor removed.
     fn has_active_node(&self) -> bool {
-        self.answered.iter().any(|(_, status)| status.takes_part())
+        self.answered.iter().any(|(_, status)| status.is_active())
     }
 
-    fn at_leader(&self) -> Option<&Status> {
+    fn leader_status(&self) -> Option<&Status> {
         self.statuses().find(|status| Some(status.node) == self.leader)
     }
 
     /// Returns whether there is a leader, but its status is missing. Only the leader knows whether
     /// a member that does not respond is still working.
-    fn misses_leader(&self) -> bool {
-        self.leader.is_some() && self.at_leader().is_none()
+    fn lacks_leader_status(&self) -> bool {
+        self.leader.is_some() && self.leader_status().is_none()
     }
 
     fn quorum(&self) -> usize {
@@ -267,7 +267,7 @@ impl Diagnosis {
             _ => format!("Not healthy: {} (and {} more)", findings[0].title, problems - 1),
         };
         let fault_tolerance = match survives {
-            _ if overview.misses_leader() => "Only the leader knows how many failures it survives".into(),
+            _ if overview.lacks_leader_status() => "Only the leader knows how many failures it survives".into(),
             None if all_answer => "Serves no writes".into(),
             None => "No node that answers serves writes".into(),
             Some(0) => "Survives no further failure".into(),
@@ -279,7 +279,7 @@ impl Diagnosis {
             Some(false) => "Not all nodes run",
             None => "All nodes that answer run",
         };
-        let summary = match overview.statuses().find(|status| status.takes_part()) {
+        let summary = match overview.statuses().find(|status| status.is_active()) {
             Some(_) => format!("{health}. {fault_tolerance}. {protocol} the checked protocol."),
             None => format!("{health}."),
         };

@@ -9,7 +9,7 @@ use super::status::Replacement;
 const CODES: [&str; 4] = ["silent", "fenced", "store_refused", "slow_disk"];
 
 pub(super) fn revise(overview: &Overview, findings: &mut [Finding]) {
-    let latest = overview.statuses().filter(|it| it.takes_part()).max_by_key(|it| it.applied);
+    let latest = overview.statuses().filter(|it| it.is_active()).max_by_key(|it| it.applied);
     for &Replacement { old, new } in latest.iter().flat_map(|it| &it.vitals).flat_map(|it| &it.replacements) {
         let has_started = overview.members.iter().any(|it| it.node == new && (it.in_contact || it.status.is_some()));
         let next = if has_started {

@@ -17,7 +17,7 @@ pub(super) struct Status {
     pub(super) decided: u64,
     pub(super) applied: u64,
     pub(super) revision: Option<i64>,
-    pub(super) other_clusters: Vec<Sketch>,
+    pub(super) other_clusters: Vec<NodeSummary>,
     pub(super) version: String,
     pub(super) level: Level,
     pub(super) protocol: Protocol,
@@ -64,7 +64,7 @@ pub(super) struct Refusal {
 
 /// A short description of a node, with enough data to distinguish its cluster from others.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Sketch {
+pub(super) struct NodeSummary {
     /// The node's peer address.
     pub(super) address: String,
     pub(super) cluster_id: Option<String>,
@@ -72,7 +72,7 @@ pub(super) struct Sketch {
     keys: Option<u64>,
 }
 
-impl Sketch {
+impl NodeSummary {
     /// Formats the cluster ID, the revision and the number of keys.
     pub(super) fn data(&self) -> String {
         let mut text = format!("cluster ID {}", self.cluster_id.as_deref().unwrap_or("none"));
@@ -135,16 +135,16 @@ pub(crate) struct Traffic {
 
 impl Status {
     pub(super) fn leads(&self) -> bool {
-        self.role == "leader" && self.takes_part()
+        self.role == "leader" && self.is_active()
     }
 
     /// Returns whether the node is neither removed nor fenced.
-    pub(super) fn takes_part(&self) -> bool {
+    pub(super) fn is_active(&self) -> bool {
         !self.removed && self.fenced.is_none()
     }
 
     pub(super) fn serves(&self) -> bool {
-        self.takes_part() && self.leader.is_some()
+        self.is_active() && self.leader.is_some()
     }
 
     fn as_member(&self) -> Option<&Member> {
@@ -171,9 +171,9 @@ impl Status {
         self.setup().url_of(self.as_member().map_or("HOST:PORT", |it| &it.store))
     }
 
-    pub(super) fn sketch(&self) -> Sketch {
+    pub(super) fn node_summary(&self) -> NodeSummary {
         let keys = self.vitals.as_ref().and_then(|it| it.keys);
-        Sketch { address: self.setup().rpc, cluster_id: self.cluster_id.clone(), revision: self.revision, keys }
+        NodeSummary { address: self.setup().rpc, cluster_id: self.cluster_id.clone(), revision: self.revision, keys }
     }
 
     /// Returns the node's promised ballot as `[round, node]`, which sorts in ballot order.
@@ -187,7 +187,7 @@ impl Status {
 
     /// Returns whether both nodes may belong to the same cluster. A node that has applied nothing
     /// has no cluster ID yet, and matches any ID.
-    pub(super) fn may_be_with(&self, other: &Status) -> bool {
+    pub(super) fn may_share_cluster_with(&self, other: &Status) -> bool {
         self.cluster == other.cluster
             && self.cluster_id.as_ref().zip(other.cluster_id.as_ref()).is_none_or(|(a, b)| a == b)
     }
