@@ -17,9 +17,9 @@ pub fn in_words(error: &Error, time: Duration) -> String {
             ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => {
                 "the connection was closed before the answer was complete".into()
             }
-            _ => tls_errors::of_io(error),
+            _ => tls_errors::describe_io_error(error),
         },
-        Error::Rustls(error) => tls_errors::of(error),
+        Error::Rustls(error) => tls_errors::describe_tls_error(error),
         other => other.to_string(),
     }
 }

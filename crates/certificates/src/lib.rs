@@ -13,7 +13,7 @@ use rustls::sign::{CertifiedKey, SigningKey};
 use rustls::{Error, RootCertStore};
 use std::path::Path;
 use std::sync::Arc;
-use tls_errors::{KEYS, of_refused};
+use tls_errors::{SUPPORTED_KEYS, describe_rejection};
 
 /// Returns the crypto provider, `ring`. The alternative, `aws-lc-rs`, adds post-quantum algorithms
 /// but takes minutes to build.
@@ -34,7 +34,7 @@ pub fn system_ca_file() -> Option<&'static Path> {
 pub fn root_store(roots: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore>, String> {
     let mut store = RootCertStore::empty();
     for (number, root) in (1..).zip(roots) {
-        store.add(root.clone()).map_err(|error| format!("certificate {number}: {}", of_refused(&error)))?;
+        store.add(root.clone()).map_err(|error| format!("certificate {number}: {}", describe_rejection(&error)))?;
     }
     Ok(store.into())
 }
@@ -43,7 +43,7 @@ pub fn root_store(roots: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore
 #[doc(hidden)]
 pub fn load_key(key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, String> {
     provider().key_provider.load_private_key(key).map_err(|_| {
-        format!("the key is damaged, or has an unsupported type, such as P-521: create one that is {KEYS}")
+        format!("the key is damaged, or has an unsupported type, such as P-521: create one that is {SUPPORTED_KEYS}")
     })
 }
 
@@ -72,6 +72,6 @@ pub fn check_pair(
         Error::InconsistentKeys(_) => {
             ("key", format!("it does not belong to the certificate {}: copy both files again", chain_path.display()))
         }
-        other => ("certificate", of_refused(&other)),
+        other => ("certificate", describe_rejection(&other)),
     })
 }

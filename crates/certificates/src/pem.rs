@@ -16,25 +16,25 @@ const BEGIN: &str = "-----BEGIN ";
 const DASHES: &str = "-----";
 /// The DER prefix of each attribute in an X.509 name. It reveals binary certificates and revocation
 /// lists.
-const DER_NAME: [u8; 4] = [0x06, 0x03, 0x55, 0x04];
+const DER_NAME_PREFIX: [u8; 4] = [0x06, 0x03, 0x55, 0x04];
 const ENCRYPTED_KEY: &str = "ENCRYPTED PRIVATE KEY";
 
 /// A PEM block: the text from a `BEGIN` line to its `END` line.
 #[doc(hidden)]
 #[derive(Clone)]
-pub struct Part {
+pub struct PemBlock {
     label: String,
     base64: String,
 }
 
-impl Part {
+impl PemBlock {
     /// Returns whether the block is a certificate.
     pub fn is_certificate(&self) -> bool {
         self.label == "CERTIFICATE"
     }
 
     /// Returns whether the block is a revocation list.
-    pub fn is_list(&self) -> bool {
+    pub fn is_revocation_list(&self) -> bool {
         self.label == "X509 CRL"
     }
 
@@ -44,7 +44,7 @@ impl Part {
 
     /// Returns the block in the strict format of RFC 7468.
     pub fn text(&self) -> String {
-        let Part { label, base64 } = self;
+        let PemBlock { label, base64 } = self;
         let lines: Vec<_> = base64.as_bytes().chunks(64).map(String::from_utf8_lossy).collect();
         format!("{BEGIN}{label}{DASHES}\n{}\n-----END {label}{DASHES}\n", lines.join("\n"))
     }
@@ -58,7 +58,7 @@ impl Part {
     }
 
     /// Returns the error message for a block of this type in a file where it does not belong.
-    pub fn misplaced(&self) -> String {
+    pub fn misplaced_error(&self) -> String {
         let remedy = match &*self.label {
             "CERTIFICATE" => "a certificate must be revoked by its CA, for example with `node certs --revoke`",
             "X509 CRL" => "a revocation list belongs in the file that the node's option `revoked` names",
@@ -89,14 +89,14 @@ pub fn read_pem(file: &Path) -> Result<String, String> {
     if bytes.len() as u64 > BYTES_MAX {
         return Err(file_error(format!("it is too large: at most {BYTES_MAX} bytes are read")));
     }
-    let parts = parts(&bytes).map_err(file_error)?;
-    if parts.is_empty() {
-        return Err(file_error(not_pem("it")));
+    let blocks = blocks(&bytes).map_err(file_error)?;
+    if blocks.is_empty() {
+        return Err(file_error(not_pem_error("it")));
     }
-    Ok(parts.iter().map(Part::text).collect())
+    Ok(blocks.iter().map(PemBlock::text).collect())
 }
 
-fn not_pem(what: &str) -> String {
+fn not_pem_error(what: &str) -> String {
     format!(
         "{what} is not in PEM format, which begins with `-----BEGIN`. `openssl x509 -inform der` converts a \
          certificate, `openssl crl -inform der` a revocation list, and `openssl pkcs12 -nodes` a .p12 or .pfx file"
@@ -106,27 +106,27 @@ fn not_pem(what: &str) -> String {
 /// Splits a file into its PEM blocks. Text between blocks is ignored as a comment, unless it looks
 /// like a fragment of a damaged block.
 #[doc(hidden)]
-pub fn parts(bytes: &[u8]) -> Result<Vec<Part>, String> {
+pub fn blocks(bytes: &[u8]) -> Result<Vec<PemBlock>, String> {
     // PEM is ASCII. Dropping zero bytes and non-ASCII bytes turns UTF-8 and UTF-16, with or without
     // byte order marks, into the same text. This also works for concatenated files with different
     // encodings.
     let text: String = bytes.iter().filter(|byte| (1..0x80).contains(*byte)).map(|byte| char::from(*byte)).collect();
-    if bytes.windows(DER_NAME.len()).any(|window| window == DER_NAME) {
-        return Err(not_pem(if text.contains(BEGIN) { "a part of it" } else { "it" }));
+    if bytes.windows(DER_NAME_PREFIX.len()).any(|window| window == DER_NAME_PREFIX) {
+        return Err(not_pem_error(if text.contains(BEGIN) { "a part of it" } else { "it" }));
     }
     let line_error = |offset: usize, why: &str| format!("line {}: {why}", 1 + text[..offset].matches('\n').count());
-    let mut parts = Vec::new();
+    let mut blocks = Vec::new();
     let mut offset = 0;
     loop {
         let comment = text[offset..].split(BEGIN).next().unwrap_or_default();
-        if let Some(found) = remains(comment) {
+        if let Some(found) = find_block_fragment(comment) {
             return Err(line_error(
                 offset + found,
                 "a PEM block is damaged, or has no beginning (`-----BEGIN`): copy it again",
             ));
         }
         offset += comment.len();
-        let Some(rest) = text[offset..].strip_prefix(BEGIN) else { return Ok(parts) };
+        let Some(rest) = text[offset..].strip_prefix(BEGIN) else { return Ok(blocks) };
         if comment.rsplit(['\n', '\r']).next().is_some_and(|line| line.contains('#')) {
             return Err(line_error(offset, "a PEM block begins in a comment: remove the block, or the `#`"));
         }
@@ -138,9 +138,9 @@ pub fn parts(bytes: &[u8]) -> Result<Vec<Part>, String> {
         }
         let base64: String = body.split_ascii_whitespace().collect();
         if base64.starts_with("Proc-Type:4,ENCRYPTED") {
-            parts.push(Part { label: ENCRYPTED_KEY.into(), base64: String::new() });
+            blocks.push(PemBlock { label: ENCRYPTED_KEY.into(), base64: String::new() });
         } else if base64.chars().all(is_base64) {
-            parts.push(Part { label: label.into(), base64 });
+            blocks.push(PemBlock { label: label.into(), base64 });
         } else {
             return Err(line_error(offset, "a PEM block contains characters that are not base64: copy it again"));
         }
@@ -154,7 +154,7 @@ fn is_base64(char: char) -> bool {
 
 /// Returns the offset of the first sign of a damaged PEM block in `comment`: a piece of a `BEGIN`
 /// or `END` line, or a line of base64 content.
-fn remains(comment: &str) -> Option<usize> {
+fn find_block_fragment(comment: &str) -> Option<usize> {
     let marks = ["-----BEG", "-----END", "BEGIN CERTIFICATE", "END CERTIFICATE", "BEGIN X509", "END X509", "KEY---"];
     let capitals = comment.to_ascii_uppercase();
     let marked = marks.iter().filter_map(|mark| if mark.contains('-') { &capitals } else { comment }.find(mark));
@@ -168,11 +168,11 @@ fn remains(comment: &str) -> Option<usize> {
 /// their key.
 pub fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let mut found = Vec::new();
-    for part in parts(text.as_bytes())? {
-        if part.is_certificate() {
-            found.push(part.der()?.into());
-        } else if !part.is_key() && !part.label.ends_with("PARAMETERS") {
-            return Err(part.misplaced());
+    for block in blocks(text.as_bytes())? {
+        if block.is_certificate() {
+            found.push(block.der()?.into());
+        } else if !block.is_key() && !block.label.ends_with("PARAMETERS") {
+            return Err(block.misplaced_error());
         }
     }
     if found.is_empty() { Err("it has no certificate (`BEGIN CERTIFICATE`)".into()) } else { Ok(found) }
@@ -188,7 +188,7 @@ pub fn key(text: &str) -> Result<PrivateKeyDer<'static>, String> {
 /// not be encrypted.
 #[doc(hidden)]
 pub fn key_text(text: &str) -> Result<String, String> {
-    let keys: Vec<Part> = parts(text.as_bytes())?.into_iter().filter(Part::is_key).collect();
+    let keys: Vec<PemBlock> = blocks(text.as_bytes())?.into_iter().filter(PemBlock::is_key).collect();
     match &keys[..] {
         [] => Err("it has no private key (`BEGIN PRIVATE KEY`)".into()),
         [key] if key.label == ENCRYPTED_KEY => Err("the key is encrypted: remove the passphrase with \

@@ -6,13 +6,13 @@ use std::fmt::Debug;
 use std::io;
 
 /// The key types that `ring` supports, for use in error messages.
-pub(crate) const KEYS: &str = "P-256, P-384, Ed25519, or RSA of 2048 to 4096 bits";
+pub(crate) const SUPPORTED_KEYS: &str = "P-256, P-384, Ed25519, or RSA of 2048 to 4096 bits";
 
 /// The phrase for a revoked certificate, which the messages on both sides of a connection contain.
 pub const REVOKED: &str = "it was revoked";
 
 /// Converts the name of an error's variant to lowercase words: `BadDer` becomes "bad der".
-fn spelled(error: &dyn Debug) -> String {
+fn variant_in_words(error: &dyn Debug) -> String {
     let mut words = String::new();
     let mut in_word = false;
     for char in format!("{error:?}").chars().take_while(char::is_ascii_alphanumeric) {
@@ -26,7 +26,7 @@ fn spelled(error: &dyn Debug) -> String {
 }
 
 /// Explains why this side of the connection rejected a certificate.
-fn of_certificate(error: &CertificateError) -> String {
+fn describe_certificate_error(error: &CertificateError) -> String {
     match error {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => "it has expired: renew it".into(),
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
@@ -47,7 +47,7 @@ fn of_certificate(error: &CertificateError) -> String {
         CertificateError::UnsupportedSignatureAlgorithmContext { .. }
         | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => format!(
             "it was signed with an algorithm that is not supported, such as P-521, Ed448 or SHA-1: issue it with \
-             SHA-256 or SHA-384, from a CA whose key is {KEYS}"
+             SHA-256 or SHA-384, from a CA whose key is {SUPPORTED_KEYS}"
         ),
         CertificateError::NotValidForNameContext { expected, presented } => {
             // rustls formats each name like `DnsName("db-1")`, so extract the quoted part.
@@ -69,14 +69,14 @@ fn of_certificate(error: &CertificateError) -> String {
              `extendedKeyUsage=serverAuth,clientAuth`, and a user `clientAuth`"
                 .into()
         }
-        CertificateError::Other(other) => of_webpki(&spelled(&other.0)),
-        other => of_webpki(&spelled(other)),
+        CertificateError::Other(other) => describe_webpki_error(&variant_in_words(&other.0)),
+        other => describe_webpki_error(&variant_in_words(other)),
     }
 }
 
 /// Explains an error for which rustls has no variant of its own. `name` is the name of the
 /// underlying `webpki` error, in words.
-fn of_webpki(name: &str) -> String {
+fn describe_webpki_error(name: &str) -> String {
     match name {
         "ca used as end entity" => {
             "it is the certificate of a CA (CA:TRUE), as the self-signed ones of `openssl req -x509` are: issue one \
@@ -101,15 +101,15 @@ fn of_webpki(name: &str) -> String {
 
 /// Explains why this side rejected a certificate. The message calls the certificate "it", so the
 /// caller must name the certificate first.
-pub fn of_refused(error: &Error) -> String {
+pub fn describe_rejection(error: &Error) -> String {
     match error {
-        Error::InvalidCertificate(error) => of_certificate(error),
-        other => of(other),
+        Error::InvalidCertificate(error) => describe_certificate_error(error),
+        other => describe_tls_error(other),
     }
 }
 
 /// Explains an alert with which the other side ended the handshake.
-fn of_alert(alert: AlertDescription) -> String {
+fn describe_alert(alert: AlertDescription) -> String {
     let why = match alert {
         AlertDescription::CertificateExpired => "it has expired, or is not valid yet: renew it, or set the clock",
         AlertDescription::CertificateRevoked => &format!("{REVOKED}: get a new one"),
@@ -127,18 +127,20 @@ fn of_alert(alert: AlertDescription) -> String {
         AlertDescription::BadCertificate | AlertDescription::CertificateUnknown => {
             "it may be self-signed, or lack a name or an extension: see the other side's log"
         }
-        other => return format!("the other side ended the TLS handshake ({}): see its log", spelled(&other)),
+        other => return format!("the other side ended the TLS handshake ({}): see its log", variant_in_words(&other)),
     };
     format!("the other side refused this side's certificate: {why}")
 }
 
 /// Explains why a TLS connection failed.
-pub fn of(error: &Error) -> String {
+pub fn describe_tls_error(error: &Error) -> String {
     let protocol_violation =
-        |how: &dyn Debug| format!("the other side does not follow the TLS protocol ({})", spelled(how));
+        |how: &dyn Debug| format!("the other side does not follow the TLS protocol ({})", variant_in_words(how));
     match error {
-        Error::InvalidCertificate(error) => format!("the certificate of the other side: {}", of_certificate(error)),
-        Error::AlertReceived(alert) => of_alert(*alert),
+        Error::InvalidCertificate(error) => {
+            format!("the certificate of the other side: {}", describe_certificate_error(error))
+        }
+        Error::AlertReceived(alert) => describe_alert(*alert),
         Error::NoCertificatesPresented => "the other side has no certificate".into(),
         Error::InvalidMessage(InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion) => {
             "the other side does not speak TLS: turn on TLS there, or use http:// in place of https://".into()
@@ -147,19 +149,19 @@ pub fn of(error: &Error) -> String {
         Error::PeerMisbehaved(how) => protocol_violation(how),
         Error::InappropriateMessage { .. } | Error::InappropriateHandshakeMessage { .. } => protocol_violation(error),
         Error::PeerIncompatible(how) => format!(
-            "the two sides have no TLS version or algorithm in common ({}): use TLS 1.3, and keys that are {KEYS}",
-            spelled(how)
+            "the two sides have no TLS version or algorithm in common ({}): use TLS 1.3, and keys that are {SUPPORTED_KEYS}",
+            variant_in_words(how)
         ),
         Error::General(why) => why.clone(),
-        other => format!("TLS failed ({})", spelled(other)),
+        other => format!("TLS failed ({})", variant_in_words(other)),
     }
 }
 
 /// Explains an I/O error on a connection, whether or not TLS caused it.
-pub fn of_io(error: &io::Error) -> String {
+pub fn describe_io_error(error: &io::Error) -> String {
     if error.kind() == io::ErrorKind::UnexpectedEof {
         return "the other side closed the connection".into();
     }
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
-    inner.map_or_else(|| error.to_string(), of)
+    inner.map_or_else(|| error.to_string(), describe_tls_error)
 }

@@ -25,7 +25,7 @@ use paxos_runtime::memory::Pressure;
 use paxos_runtime::memory::connections::{ConnectionLimit, ConnectionPermits};
 use paxos_runtime::options::Audience;
 use paxos_runtime::telemetry::log_throttle;
-use paxos_runtime::tls::{ClientCertificate, Incoming, Secured, Tls, of_io};
+use paxos_runtime::tls::{ClientCertificate, Incoming, Secured, Tls, describe_io_error};
 use std::collections::VecDeque;
 use std::io::ErrorKind::{ConnectionReset, UnexpectedEof};
 use std::net::SocketAddr;
@@ -235,7 +235,11 @@ impl Accepted {
                     // This is not worth a warning.
                     Ok(Err(error)) if matches!(error.kind(), UnexpectedEof | ConnectionReset) => return,
                     Ok(Err(error)) => {
-                        log_throttle::warn("the TLS handshake of a client failed", "handshake", of_io(&error));
+                        log_throttle::warn(
+                            "the TLS handshake of a client failed",
+                            "handshake",
+                            describe_io_error(&error),
+                        );
                         return;
                     }
                     Err(_) => return,

@@ -5,9 +5,9 @@
 //! nodes can switch certificates one at a time. These two files may also come from another tool,
 //! such as OpenSSL.
 
-use super::issuer::{Issuer, Key};
-use super::revocation::List;
-use super::{material, names};
+use super::issuer::{CaKey, Issuer};
+use super::revocation::RevocationList;
+use super::{credentials, names};
 use crate::util::private_files::{NewFile, create_directory};
 use paxos_certificates::pem;
 use rcgen::{
@@ -27,17 +27,17 @@ use x509_cert::name::Name;
 /// How long a new CA is valid, in days.
 const AUTHORITY_DAYS: u32 = 3650;
 /// Certificates are backdated by this much, since some hosts' clocks are off by days.
-const EARLIER: Duration = Duration::from_secs(30 * 24 * 3600);
+const BACKDATE_BY: Duration = Duration::from_secs(30 * 24 * 3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// The file with the certificates of the trusted CAs.
-const AUTHORITIES: &str = "ca.pem";
-const AUTHORITY_KEY: &str = "ca.key";
+const CA_FILE: &str = "ca.pem";
+const CA_KEY_FILE: &str = "ca.key";
 /// The file with the revocation lists.
-const REVOKED: &str = "revoked.pem";
+const REVOKED_FILE: &str = "revoked.pem";
 /// The last line of a certificate in PEM format.
 const CERTIFICATE_END: &str = "-----END CERTIFICATE-----";
 /// The archive of replaced certificates, which are kept so that they can still be revoked.
-const REPLACED: &str = "replaced.pem";
+const REPLACED_FILE: &str = "replaced.pem";
 
 /// The subject of a certificate to issue: a node or a user.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,15 +86,15 @@ pub struct Authority {
     directory: PathBuf,
     cluster: String,
     /// The certificates of all trusted CAs, in PEM format.
-    believed: String,
+    trusted_pem: String,
     issuer: Issuer,
 }
 
 impl Authority {
     /// Opens the CA in `directory`, or creates one if there is none.
     pub fn open(directory: &Path, cluster: &str) -> Result<Authority, String> {
-        let file = directory.join(AUTHORITIES);
-        let key_file = directory.join(AUTHORITY_KEY);
+        let file = directory.join(CA_FILE);
+        let key_file = directory.join(CA_KEY_FILE);
         if !file.exists() {
             if key_file.exists() {
                 let key_file = key_file.display();
@@ -103,47 +103,47 @@ impl Authority {
                     "{key_file}: the CA key has no certificate. Copy the certificate to {file}, or move the key away"
                 ));
             }
-            return Authority::make(directory, cluster, "");
+            return Authority::create(directory, cluster, "");
         }
         let file_error = |why: String| format!("{}: {why}", file.display());
-        let believed = pem::read_pem(&file)?;
-        let key = pem::key(&pem::read_pem(&key_file)?).and_then(Key::new);
+        let trusted_pem = pem::read_pem(&file)?;
+        let key = pem::key(&pem::read_pem(&key_file)?).and_then(CaKey::new);
         let key = key.map_err(|why| format!("{}: {why}", key_file.display()))?;
-        let own_ca = pem::certificates(&believed).map_err(file_error)?.into_iter().find(|ca| key.belongs_to(ca));
+        let own_ca = pem::certificates(&trusted_pem).map_err(file_error)?.into_iter().find(|ca| key.belongs_to(ca));
         let key_mismatch = || {
             file_error(format!("no CA in this file belongs to the key {}: copy both files again", key_file.display()))
         };
         let issuer = Issuer::new(own_ca.ok_or_else(key_mismatch)?, key).map_err(file_error)?;
-        Authority { directory: directory.into(), cluster: cluster.into(), believed, issuer }.with_list()
+        Authority { directory: directory.into(), cluster: cluster.into(), trusted_pem, issuer }.ensure_revocation_list()
     }
 
     /// Creates a new CA. The CAs in `previous_pem` stay trusted alongside it.
-    fn make(directory: &Path, cluster: &str, previous_pem: &str) -> Result<Authority, String> {
+    fn create(directory: &Path, cluster: &str, previous_pem: &str) -> Result<Authority, String> {
         let failed = |error: rcgen::Error| format!("cannot create a CA: {error}");
         // The random suffix keeps the names of a cluster's CAs distinct.
         let name = format!("{cluster} authority {:08x}", rand::random::<u32>());
         let params = authority_params(&name);
         let key = new_key().map_err(failed)?;
         let new_pem = params.self_signed(&key).map_err(failed)?.pem();
-        let believed = new_pem + previous_pem;
+        let trusted_pem = new_pem + previous_pem;
         create_directory(directory).map_err(|error| format!("{}: {error}", directory.display()))?;
-        write_file(directory, AUTHORITY_KEY, &key.serialize_pem())?;
-        write_file(directory, AUTHORITIES, &believed)?;
+        write_file(directory, CA_KEY_FILE, &key.serialize_pem())?;
+        write_file(directory, CA_FILE, &trusted_pem)?;
         Authority::open(directory, cluster)
     }
 
     /// Creates an empty revocation list if there is none, so that nodes can be configured with it
     /// before anything is revoked.
-    fn with_list(self) -> Result<Authority, String> {
-        if !self.directory.join(REVOKED).exists() {
-            self.write_list(&[], "")?;
+    fn ensure_revocation_list(self) -> Result<Authority, String> {
+        if !self.directory.join(REVOKED_FILE).exists() {
+            self.write_revocation_list(&[], "")?;
         }
         Ok(self)
     }
 
     /// Creates a new CA, which signs all certificates from now on. The earlier CAs stay trusted.
     pub fn renew(self) -> Result<Authority, String> {
-        Authority::make(&self.directory, &self.cluster, &self.believed)
+        Authority::create(&self.directory, &self.cluster, &self.trusted_pem)
     }
 
     /// Stops trusting all but the newest CA. Fails if certificates signed by an older CA are still
@@ -159,12 +159,12 @@ impl Authority {
                 old.join(", ")
             ));
         }
-        self.believed = self.issuer.text();
-        write_file(&self.directory, AUTHORITIES, &self.believed)
+        self.trusted_pem = self.issuer.text();
+        write_file(&self.directory, CA_FILE, &self.trusted_pem)
     }
 
     /// Returns the node and user certificates in the directory, except the revoked ones.
-    fn issued_certificates(&self) -> Result<Vec<Present>, String> {
+    fn issued_certificates(&self) -> Result<Vec<IssuedCertificate>, String> {
         let lists = self.lists()?;
         let unreadable = |error: io::Error| format!("{}: {error}", self.directory.display());
         let mut issued = Vec::new();
@@ -179,7 +179,7 @@ impl Authority {
             }
             let file_error = |why: String| format!("{}: {why}", file.display());
             let text = pem::read_pem(&file)?;
-            let certificate = parsed(&text).map_err(file_error)?;
+            let certificate = parse_first_certificate(&text).map_err(file_error)?;
             let content = certificate.tbs_certificate();
             let issuer = content.issuer().clone();
             let serial = content.serial_number().as_bytes();
@@ -190,11 +190,11 @@ impl Authority {
             let wanted = match (number, user) {
                 (Some(number), _) => {
                     let first = pem::certificates(&text).map_err(file_error)?.remove(0);
-                    Wanted::Node(number, names::Content::parse(&first).map_err(file_error)?.hosts())
+                    Wanted::Node(number, names::CertificateInfo::parse(&first).map_err(file_error)?.hosts())
                 }
                 (None, user) => Wanted::User(user.unwrap_or_default().to_owned()),
             };
-            issued.push(Present { file, issuer, wanted, has_ended: has_ended(&certificate) });
+            issued.push(IssuedCertificate { file, issuer, wanted, has_expired: has_expired(&certificate) });
         }
         issued.sort_by(|a, b| a.file.cmp(&b.file));
         Ok(issued)
@@ -216,7 +216,7 @@ impl Authority {
         // A revoked or expired certificate is treated as missing.
         let issued = if file.exists() && !may_replace { self.issued_certificates()? } else { Vec::new() };
         let existing =
-            issued.iter().find(|issued| issued.file == file && !issued.has_ended).map(|issued| &issued.wanted);
+            issued.iter().find(|issued| issued.file == file && !issued.has_expired).map(|issued| &issued.wanted);
         if let Some(existing) = existing {
             // The hosts of the existing certificate are copied to the new one. Without this check,
             // the CA would sign hosts taken from a certificate that it never issued.
@@ -228,16 +228,16 @@ impl Authority {
                 return Ok(None);
             }
         }
-        let ca_error = |why: String| format!("{}: {why}", self.directory.join(AUTHORITIES).display());
-        self.issuer.check_time(moment(0)).map_err(ca_error)?;
+        let ca_error = |why: String| format!("{}: {why}", self.directory.join(CA_FILE).display());
+        self.issuer.check_time(days_from_now(0)).map_err(ca_error)?;
         let failed = |error: rcgen::Error| format!("cannot create a certificate for {name}: {error}");
         let mut params = match wanted {
             Wanted::Node(number, hosts) => {
                 let mut alt_names = vec![names::of_node(&self.cluster, *number)];
-                alt_names.extend(hosts.iter().flat_map(|host| all_names(host)));
+                alt_names.extend(hosts.iter().flat_map(|host| host_aliases(host)));
                 // Keep the existing certificate's hosts, because clients may still use them.
                 if let Some(Wanted::Node(_, hosts)) = existing {
-                    alt_names.extend(hosts.iter().flat_map(|host| all_names(host)));
+                    alt_names.extend(hosts.iter().flat_map(|host| host_aliases(host)));
                 }
                 alt_names.sort();
                 alt_names.dedup();
@@ -255,40 +255,40 @@ impl Authority {
             }
         };
         params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
-        params.not_before = (moment(0) - EARLIER).into();
-        params.not_after = moment(days).into();
+        params.not_before = (days_from_now(0) - BACKDATE_BY).into();
+        params.not_after = days_from_now(days).into();
         let (certificate, key) = self.issue(&name, params)?;
         self.verify(&certificate)
             .map_err(|why| ca_error(format!("a certificate from this CA for {wanted} would be refused: {why}")))?;
         if file.exists() {
-            self.keep_replaced(&file)?;
+            self.archive_replaced(&file)?;
         }
         self.save(&name, &certificate, &key).map(Some)
     }
 
     /// Verifies a certificate in the same way as a node that trusts `ca.pem`.
     fn verify(&self, text: &str) -> Result<(), String> {
-        let verifier = material::client_verifier(&pem::certificates(&self.believed)?, &Default::default(), true)?;
-        material::check(verifier.as_ref(), &pem::certificates(text)?)
+        let verifier = credentials::client_verifier(&pem::certificates(&self.trusted_pem)?, &Default::default(), true)?;
+        credentials::check(verifier.as_ref(), &pem::certificates(text)?)
     }
 
     /// Archives a replaced certificate, without its key, so that it can still be revoked. Expired
     /// certificates are discarded.
-    fn keep_replaced(&self, file: &Path) -> Result<(), String> {
+    fn archive_replaced(&self, file: &Path) -> Result<(), String> {
         let replaced = self.read_replaced()? + &pem::read_pem(file)?;
         let mut kept = String::new();
         for text in replaced.split_inclusive(CERTIFICATE_END).filter(|text| text.contains(CERTIFICATE_END)) {
-            if !has_ended(&parsed(text).map_err(|why| format!("{REPLACED}: {why}"))?) {
+            if !has_expired(&parse_first_certificate(text).map_err(|why| format!("{REPLACED_FILE}: {why}"))?) {
                 kept += text.trim_start();
                 kept.push('\n');
             }
         }
-        write_file(&self.directory, REPLACED, &kept)
+        write_file(&self.directory, REPLACED_FILE, &kept)
     }
 
     /// Returns the archive of replaced certificates, in PEM format.
     fn read_replaced(&self) -> Result<String, String> {
-        let file = self.directory.join(REPLACED);
+        let file = self.directory.join(REPLACED_FILE);
         match fs::metadata(&file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
             // The file is empty if all archived certificates have expired.
@@ -326,7 +326,7 @@ impl Authority {
     /// lists are unchanged. Returns the path of the file that holds the lists.
     pub fn revoke(&self, file: &Path) -> Result<PathBuf, String> {
         let file_error = |why: String| format!("{}: {why}", file.display());
-        let certificate = parsed(&pem::read_pem(file)?).map_err(file_error)?;
+        let certificate = parse_first_certificate(&pem::read_pem(file)?).map_err(file_error)?;
         let certificate = certificate.tbs_certificate();
         let issuer = self.issuer.name().clone();
         if certificate.subject() == certificate.issuer() {
@@ -344,7 +344,7 @@ impl Authority {
         let mut serials = vec![certificate.serial_number().as_bytes().to_vec()];
         let mut other_lists = String::new();
         for replaced in self.read_replaced()?.split_inclusive(CERTIFICATE_END).filter(|text| !text.trim().is_empty()) {
-            let replaced = parsed(replaced).map_err(|why| format!("{REPLACED}: {why}"))?;
+            let replaced = parse_first_certificate(replaced).map_err(|why| format!("{REPLACED_FILE}: {why}"))?;
             let replaced = replaced.tbs_certificate();
             if (replaced.subject(), replaced.issuer()) == (certificate.subject(), &issuer) {
                 serials.push(replaced.serial_number().as_bytes().to_vec());
@@ -355,20 +355,20 @@ impl Authority {
         }
         serials.sort();
         serials.dedup();
-        self.write_list(&serials, other_lists.trim_start())?;
-        Ok(self.directory.join(REVOKED))
+        self.write_revocation_list(&serials, other_lists.trim_start())?;
+        Ok(self.directory.join(REVOKED_FILE))
     }
 
     /// Reads the revocation lists of all CAs from `revoked.pem`.
-    fn lists(&self) -> Result<Vec<List>, String> {
-        let file = self.directory.join(REVOKED);
-        List::parse_all(&pem::read_pem(&file)?).map_err(|why| format!("{}: {why}", file.display()))
+    fn lists(&self) -> Result<Vec<RevocationList>, String> {
+        let file = self.directory.join(REVOKED_FILE);
+        RevocationList::parse_all(&pem::read_pem(&file)?).map_err(|why| format!("{}: {why}", file.display()))
     }
 
     /// Writes this CA's revocation list, followed by `other_lists`, the PEM text of other CAs'
     /// lists.
-    fn write_list(&self, serials: &[Vec<u8>], other_lists: &str) -> Result<(), String> {
-        let now = moment(0);
+    fn write_revocation_list(&self, serials: &[Vec<u8>], other_lists: &str) -> Result<(), String> {
+        let now = days_from_now(0);
         let revoked = |serial: &Vec<u8>| RevokedCertParams {
             serial_number: SerialNumber::from_slice(serial),
             revocation_time: now.into(),
@@ -377,39 +377,39 @@ impl Authority {
         };
         let params = CertificateRevocationListParams {
             this_update: now.into(),
-            next_update: moment(AUTHORITY_DAYS).into(),
+            next_update: days_from_now(AUTHORITY_DAYS).into(),
             // The list number must increase with each list, so the current time serves as one.
             crl_number: SerialNumber::from(now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs()),
             issuing_distribution_point: None,
             revoked_certs: serials.iter().map(revoked).collect(),
             key_identifier_method: self.issuer.key_id(),
         };
-        let own_list = self.issuer.list(&params).map_err(|error| format!("cannot sign {REVOKED}: {error}"))?;
-        write_file(&self.directory, REVOKED, &(own_list + other_lists))
+        let own_list = self.issuer.list(&params).map_err(|error| format!("cannot sign {REVOKED_FILE}: {error}"))?;
+        write_file(&self.directory, REVOKED_FILE, &(own_list + other_lists))
     }
 }
 
 /// A certificate in the directory.
-struct Present {
+struct IssuedCertificate {
     file: PathBuf,
     /// The name of the CA that signed the certificate.
     issuer: Name,
     wanted: Wanted,
-    has_ended: bool,
+    has_expired: bool,
 }
 
 /// Parses the first certificate in a PEM text.
-fn parsed(text: &str) -> Result<x509_cert::Certificate, String> {
+fn parse_first_certificate(text: &str) -> Result<x509_cert::Certificate, String> {
     let first = pem::certificates(text)?.into_iter().next().ok_or("it is empty")?;
     x509_cert::Certificate::from_der(&first).map_err(|error| error.to_string())
 }
 
-fn has_ended(certificate: &x509_cert::Certificate) -> bool {
-    certificate.tbs_certificate().validity().not_after.to_system_time() < moment(0)
+fn has_expired(certificate: &x509_cert::Certificate) -> bool {
+    certificate.tbs_certificate().validity().not_after.to_system_time() < days_from_now(0)
 }
 
 /// Returns the names by which clients may reach `host`. A loopback host has three.
-fn all_names(host: &str) -> Vec<String> {
+fn host_aliases(host: &str) -> Vec<String> {
     let host = host.trim_matches(['[', ']']);
     if matches!(host, "localhost" | "127.0.0.1" | "::1") {
         return ["localhost", "127.0.0.1", "::1"].map(str::to_owned).to_vec();
@@ -423,14 +423,14 @@ fn authority_params(name: &str) -> CertificateParams {
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    params.not_before = (moment(0) - EARLIER).into();
-    params.not_after = moment(AUTHORITY_DAYS).into();
+    params.not_before = (days_from_now(0) - BACKDATE_BY).into();
+    params.not_after = days_from_now(AUTHORITY_DAYS).into();
     params
 }
 
 /// Returns the time `days` days from now.
 #[allow(clippy::disallowed_methods, reason = "certificates are valid by the clock")]
-fn moment(days: u32) -> SystemTime {
+fn days_from_now(days: u32) -> SystemTime {
     SystemTime::now() + DAY * days
 }
 

@@ -9,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 /// The certificate that a client presented on its connection.
 #[derive(Clone)]
 pub struct ClientCertificate {
-    shown: Arc<PresentedChain>,
+    presented_chain: Arc<PresentedChain>,
     holder: Holder,
 }
 
@@ -17,9 +17,9 @@ impl ClientCertificate {
     /// Returns the certificate that the client of `stream` presented. Returns `None` if there is
     /// none, or if login by certificate is off.
     pub fn of<S: AsyncRead + AsyncWrite + Unpin>(tls: &Arc<Tls>, stream: &Secured<S>) -> Option<ClientCertificate> {
-        let shown = PresentedChain::of((tls.rules().login != CertificateLogin::Off).then_some(tls), stream)?;
-        let holder = tls.holder(shown.chain())?;
-        Some(ClientCertificate { shown: Arc::new(shown), holder })
+        let presented_chain = PresentedChain::of((tls.rules().login != CertificateLogin::Off).then_some(tls), stream)?;
+        let holder = tls.holder(presented_chain.chain())?;
+        Some(ClientCertificate { presented_chain: Arc::new(presented_chain), holder })
     }
 
     /// Resolves with the reason once the certificate on `stream` has expired or is revoked, so that
@@ -29,10 +29,10 @@ impl ClientCertificate {
         tls: Option<&Arc<Tls>>,
         stream: &Secured<S>,
     ) -> impl Future<Output = String> + use<S> {
-        let shown = PresentedChain::of(tls.filter(|tls| tls.rules().requires_client_certificate), stream);
+        let presented_chain = PresentedChain::of(tls.filter(|tls| tls.rules().requires_client_certificate), stream);
         async move {
-            let Some(shown) = shown else { return std::future::pending().await };
-            shown
+            let Some(presented_chain) = presented_chain else { return std::future::pending().await };
+            presented_chain
                 .until_refused(|credentials, chain| {
                     credentials.check_peer(chain).or_else(|_| credentials.check_user(chain))
                 })
@@ -46,7 +46,7 @@ impl ClientCertificate {
             Holder::Node(_) => Credentials::check_peer,
             Holder::User(_) => Credentials::check_user,
         };
-        self.shown.check(check).is_ok().then_some(&self.holder)
+        self.presented_chain.check(check).is_ok().then_some(&self.holder)
     }
 }
 

@@ -1,16 +1,16 @@
 //! Reads a node's certificates, keys and revocation lists, and reports problems in plain language.
 
-use super::revocation::List;
+use super::revocation::RevocationList;
 use crate::options::{TlsOptions, TlsRules};
 use paxos_certificates::check_pair;
-use paxos_certificates::pem::{self, Part, certificates, key, read_pem};
+use paxos_certificates::pem::{self, PemBlock, certificates, key, read_pem};
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 /// The maximum size of a revocation list in DER format, in bytes.
-const LIST_BYTES_MAX: u64 = 4 << 20;
+const CRL_BYTES_MAX: u64 = 4 << 20;
 
 /// The options that name a certificate and its private key.
 #[derive(Clone, Copy)]
@@ -25,13 +25,13 @@ pub(super) const INCOMING: PairOptions = PairOptions { certificate: "certificate
 pub(super) const OUTGOING: PairOptions = PairOptions { certificate: "client_certificate", key: "client_key" };
 
 /// A certificate chain, and the private key of its first certificate.
-pub(super) struct Pair {
+pub(super) struct ChainAndKey {
     pub(super) chain: Vec<CertificateDer<'static>>,
     pub(super) key: PrivateKeyDer<'static>,
 }
 
 #[derive(Clone, PartialEq, Eq)]
-struct File {
+struct LoadedFile {
     path: PathBuf,
     text: String,
     is_pipe: bool,
@@ -39,27 +39,31 @@ struct File {
 
 /// The contents of all TLS files of a node, keyed by the name of the option that sets the path.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub(super) struct Texts(BTreeMap<&'static str, File>);
+pub(super) struct TlsFiles(BTreeMap<&'static str, LoadedFile>);
 
 /// Reads a revocation list in DER, the format that etcd accepts, and converts it to PEM.
-fn list_in_der(path: &Path) -> Option<String> {
-    path.metadata().ok().filter(|metadata| metadata.is_file() && metadata.len() <= LIST_BYTES_MAX)?;
+fn read_der_revocation_list(path: &Path) -> Option<String> {
+    path.metadata().ok().filter(|metadata| metadata.is_file() && metadata.len() <= CRL_BYTES_MAX)?;
     let text = ::pem::encode(&::pem::Pem::new("X509 CRL", std::fs::read(path).ok()?));
-    List::parse_all(&text).is_ok().then_some(text)
+    RevocationList::parse_all(&text).is_ok().then_some(text)
 }
 
 /// Reads the revocation lists that are currently in a regular file. Returns none if the file is
 /// unusable; the periodic reload reports that error.
-pub(super) fn lists_now(path: &Path) -> Vec<List> {
-    let text = path.is_file().then(|| read_pem(path).ok().or_else(|| list_in_der(path))).flatten();
-    text.and_then(|text| List::parse_all(&text).ok()).unwrap_or_default()
+pub(super) fn read_revocation_lists(path: &Path) -> Vec<RevocationList> {
+    let text = path.is_file().then(|| read_pem(path).ok().or_else(|| read_der_revocation_list(path))).flatten();
+    text.and_then(|text| RevocationList::parse_all(&text).ok()).unwrap_or_default()
 }
 
-impl Texts {
+impl TlsFiles {
     /// Reads each file once, even if several options name it. A pipe can be read only once, so a
     /// reload reuses the pipe's text from `previous`.
-    pub(super) fn read(options: &TlsOptions, rules: &TlsRules, previous: Option<&Texts>) -> Result<Texts, String> {
-        let mut texts = Texts::default();
+    pub(super) fn read(
+        options: &TlsOptions,
+        rules: &TlsRules,
+        previous: Option<&TlsFiles>,
+    ) -> Result<TlsFiles, String> {
+        let mut texts = TlsFiles::default();
         let outgoing = rules
             .outgoing
             .iter()
@@ -73,9 +77,10 @@ impl Texts {
                     if is_pipe && previous.is_some() {
                         return Err(format!("{option}: {}: a pipe can only be read at startup", path.display()));
                     }
-                    let text = read_pem(path)
-                        .or_else(|why| (option == "revoked").then(|| list_in_der(path)).flatten().ok_or(why));
-                    File { path: path.into(), text: text.map_err(|why| format!("{option}: {why}"))?, is_pipe }
+                    let text = read_pem(path).or_else(|why| {
+                        (option == "revoked").then(|| read_der_revocation_list(path)).flatten().ok_or(why)
+                    });
+                    LoadedFile { path: path.into(), text: text.map_err(|why| format!("{option}: {why}"))?, is_pipe }
                 }
             };
             texts.0.insert(option, file);
@@ -97,8 +102,14 @@ impl Texts {
         if options_with_path == 1 || self.path("revoked") != file.path {
             return Ok(Some(file.text.clone()));
         }
-        let parts = pem::parts(file.text.as_bytes()).map_err(|why| self.option_error(option, why))?;
-        Ok(Some(parts.iter().filter(|part| part.is_list() == (option == "revoked")).map(Part::text).collect()))
+        let blocks = pem::blocks(file.text.as_bytes()).map_err(|why| self.option_error(option, why))?;
+        Ok(Some(
+            blocks
+                .iter()
+                .filter(|part| part.is_revocation_list() == (option == "revoked"))
+                .map(PemBlock::text)
+                .collect(),
+        ))
     }
 
     /// Returns the certificates in the file that `option` names, or none if the option is not set.
@@ -110,15 +121,15 @@ impl Texts {
 
     /// Returns the certificate chain and the key that `options` name. Does not check that they
     /// match.
-    pub(super) fn pair(&self, options: PairOptions) -> Result<Pair, String> {
+    pub(super) fn pair(&self, options: PairOptions) -> Result<ChainAndKey, String> {
         let chain = self.certificates(options.certificate)?;
         let key = key(self.key_text(options)).map_err(|why| self.option_error(options.key, why))?;
-        Ok(Pair { chain, key })
+        Ok(ChainAndKey { chain, key })
     }
 
     /// Fails unless the key of `pair` belongs to its certificate. `options` supplies the names for
     /// the error message.
-    pub(super) fn check_pair(&self, pair: &Pair, options: PairOptions) -> Result<(), String> {
+    pub(super) fn check_pair(&self, pair: &ChainAndKey, options: PairOptions) -> Result<(), String> {
         check_pair(&pair.chain, self.path(options.certificate), pair.key.clone_key()).map_err(|(part, why)| {
             self.option_error(if part == "key" { options.key } else { options.certificate }, why)
         })
@@ -129,9 +140,9 @@ impl Texts {
         self.0.get(options.key).map_or("", |file| &file.text)
     }
 
-    pub(super) fn revocation_lists(&self) -> Result<Vec<List>, String> {
+    pub(super) fn revocation_lists(&self) -> Result<Vec<RevocationList>, String> {
         self.text("revoked")?
-            .map_or(Ok(Vec::new()), |text| List::parse_all(&text))
+            .map_or(Ok(Vec::new()), |text| RevocationList::parse_all(&text))
             .map_err(|why| self.option_error("revoked", why))
     }
 

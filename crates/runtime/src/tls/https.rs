@@ -31,24 +31,28 @@ pub(super) fn agent(
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
     if uses_own_connector
         && let Ok(name) = ServerName::try_from(host.to_owned())
-        && let Some(tls) = credentials.to_peer(std::slice::from_ref(&name))
+        && let Some(tls) = credentials.config_for_dialing(std::slice::from_ref(&name))
     {
-        return Agent::with_parts(config.build(), ToPeer { tls: Arc::new(tls), name }, DefaultResolver::default());
+        return Agent::with_parts(
+            config.build(),
+            PeerConnector { tls: Arc::new(tls), name },
+            DefaultResolver::default(),
+        );
     }
-    Agent::new_with_config(config.tls_config(credentials.questions.clone()).build())
+    Agent::new_with_config(config.tls_config(credentials.https_config.clone()).build())
 }
 
 /// Opens TLS connections to a peer, and verifies its certificate against the revocation lists too.
 #[derive(Debug)]
-struct ToPeer {
+struct PeerConnector {
     tls: Arc<ClientConfig>,
     name: ServerName<'static>,
 }
 
-impl Connector for ToPeer {
-    type Out = Connection;
+impl Connector for PeerConnector {
+    type Out = PeerConnection;
 
-    fn connect(&self, details: &ConnectionDetails, _: Option<()>) -> Result<Option<Connection>, Error> {
+    fn connect(&self, details: &ConnectionDetails, _: Option<()>) -> Result<Option<PeerConnection>, Error> {
         let started = Instant::now();
         let time_limit = *details.timeout.after;
         let timeout_per_address = time_limit / details.addrs.len().max(1) as u32;
@@ -60,7 +64,7 @@ impl Connector for ToPeer {
         let socket = TimedSocket { stream: stream?, started, time_limit };
         socket.stream.set_nodelay(true)?;
         let stream = StreamOwned::new(ClientConnection::new(self.tls.clone(), self.name.clone())?, socket);
-        Ok(Some(Connection { stream, buffers: LazyBuffers::new(BUFFER_BYTES, BUFFER_BYTES) }))
+        Ok(Some(PeerConnection { stream, buffers: LazyBuffers::new(BUFFER_BYTES, BUFFER_BYTES) }))
     }
 }
 
@@ -108,12 +112,12 @@ impl Write for TimedSocket {
 /// A TLS connection to a peer. The first write performs the handshake, and sends no data unless the
 /// peer's certificate is accepted.
 #[derive(Debug)]
-struct Connection {
+struct PeerConnection {
     stream: StreamOwned<ClientConnection, TimedSocket>,
     buffers: LazyBuffers,
 }
 
-impl Transport for Connection {
+impl Transport for PeerConnection {
     fn buffers(&mut self) -> &mut dyn Buffers {
         &mut self.buffers
     }

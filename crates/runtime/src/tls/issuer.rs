@@ -1,6 +1,6 @@
 //! Signs certificates and revocation lists with a CA, which may have been created by another tool.
 
-use super::signed::Signed;
+use super::signed::SignedDer;
 use paxos_certificates::load_key;
 use rcgen::{CertificateParams, CertificateRevocationListParams, KeyIdMethod, KeyPair, SignatureAlgorithm};
 use std::time::SystemTime;
@@ -15,7 +15,7 @@ use x509_cert::{Certificate, TbsCertificate, Version};
 
 /// The private key of a CA. It is parsed by rustls, because `rcgen` only reads the PKCS #8 format.
 #[derive(Debug)]
-pub(super) struct Key {
+pub(super) struct CaKey {
     signer: Box<dyn Signer>,
     algorithm: &'static SignatureAlgorithm,
     /// The DER-encoded `SubjectPublicKeyInfo`, as it appears in a certificate.
@@ -23,8 +23,8 @@ pub(super) struct Key {
     public_key_bytes: Vec<u8>,
 }
 
-impl Key {
-    pub(super) fn new(key: PrivateKeyDer<'static>) -> Result<Key, String> {
+impl CaKey {
+    pub(super) fn new(key: PrivateKeyDer<'static>) -> Result<CaKey, String> {
         let key = load_key(key)?;
         let algorithms = [
             (SignatureScheme::ECDSA_NISTP256_SHA256, &rcgen::PKCS_ECDSA_P256_SHA256),
@@ -43,7 +43,7 @@ impl Key {
                 .subject_public_key
                 .raw_bytes()
                 .to_vec();
-            Some(Key { signer, algorithm, public_key_info, public_key_bytes })
+            Some(CaKey { signer, algorithm, public_key_info, public_key_bytes })
         };
         usable().ok_or_else(|| "this kind of key cannot sign certificates: use one on the curve P-256".into())
     }
@@ -56,7 +56,7 @@ impl Key {
     }
 }
 
-impl rcgen::PublicKeyData for Key {
+impl rcgen::PublicKeyData for CaKey {
     fn der_bytes(&self) -> &[u8] {
         &self.public_key_bytes
     }
@@ -66,7 +66,7 @@ impl rcgen::PublicKeyData for Key {
     }
 }
 
-impl rcgen::SigningKey for Key {
+impl rcgen::SigningKey for CaKey {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
         self.signer.sign(message).map_err(|_| rcgen::Error::RingUnspecified)
     }
@@ -79,25 +79,25 @@ pub(super) struct Issuer {
     content: TbsCertificate,
     key_id: KeyIdMethod,
     /// Holds the CA's key, but only a placeholder for its name, because `rcgen` cannot encode names
-    /// such as `DC=com,DC=example`. `named` inserts the real name.
-    nameless: rcgen::Issuer<'static, Key>,
+    /// such as `DC=com,DC=example`. `resign_with_ca_name` inserts the real name.
+    unnamed_issuer: rcgen::Issuer<'static, CaKey>,
 }
 
-fn damaged(_: der::Error) -> String {
+fn damaged_error(_: der::Error) -> String {
     "it is damaged, or is not an X.509 certificate: copy it again".into()
 }
 
 impl Issuer {
-    pub(super) fn new(certificate: CertificateDer<'static>, key: Key) -> Result<Issuer, String> {
-        let content = Certificate::from_der(&certificate).map_err(damaged)?.tbs_certificate().clone();
+    pub(super) fn new(certificate: CertificateDer<'static>, key: CaKey) -> Result<Issuer, String> {
+        let content = Certificate::from_der(&certificate).map_err(damaged_error)?.tbs_certificate().clone();
         // OpenSSL finds the CA of a certificate by this identifier.
-        let key_id = match content.get_extension::<SubjectKeyIdentifier>().map_err(damaged)? {
+        let key_id = match content.get_extension::<SubjectKeyIdentifier>().map_err(damaged_error)? {
             Some((_, id)) => KeyIdMethod::PreSpecified(id.0.as_bytes().to_vec()),
             None => KeyIdMethod::Sha256,
         };
         let mut params = CertificateParams::default();
         params.key_identifier_method = key_id.clone();
-        let issuer = Issuer { certificate, content, key_id, nameless: rcgen::Issuer::new(params, key) };
+        let issuer = Issuer { certificate, content, key_id, unnamed_issuer: rcgen::Issuer::new(params, key) };
         issuer.check_purpose().map(|()| issuer)
     }
 
@@ -105,17 +105,18 @@ impl Issuer {
     /// accepts any certificate as a trust anchor.
     fn check_purpose(&self) -> Result<(), String> {
         let content = &self.content;
-        let constraints = content.get_extension::<BasicConstraints>().map_err(damaged)?;
+        let constraints = content.get_extension::<BasicConstraints>().map_err(damaged_error)?;
         let is_ca = constraints.map_or(content.version() == Version::V1, |(_, constraints)| constraints.ca);
         if !is_ca {
             return Err("it is not a CA certificate: create it with `basicConstraints=critical,CA:TRUE`".into());
         }
-        if content.get_extension::<KeyUsage>().map_err(damaged)?.is_some_and(|(_, usage)| !usage.key_cert_sign()) {
+        if content.get_extension::<KeyUsage>().map_err(damaged_error)?.is_some_and(|(_, usage)| !usage.key_cert_sign())
+        {
             return Err(
                 "it is not permitted to sign certificates: create it with `keyUsage=keyCertSign,cRLSign`".into()
             );
         }
-        let purposes = content.get_extension::<ExtendedKeyUsage>().map_err(damaged)?;
+        let purposes = content.get_extension::<ExtendedKeyUsage>().map_err(damaged_error)?;
         if purposes.is_some_and(|(_, all)| !all.0.contains(&ID_KP_SERVER_AUTH) || !all.0.contains(&ID_KP_CLIENT_AUTH)) {
             return Err(
                 "it does not permit both server and client authentication: create it without `extendedKeyUsage`".into(),
@@ -146,7 +147,7 @@ impl Issuer {
 
     /// Returns the CA's certificate in PEM format.
     pub(super) fn text(&self) -> String {
-        encode("CERTIFICATE", self.certificate.to_vec())
+        encode_pem("CERTIFICATE", self.certificate.to_vec())
     }
 
     /// Returns the identifier by which a revocation list refers to the CA's key.
@@ -156,24 +157,30 @@ impl Issuer {
 
     /// Signs a certificate for `key`, and returns it in PEM format.
     pub(super) fn certificate(&self, params: &CertificateParams, key: &KeyPair) -> Result<String, String> {
-        self.named("CERTIFICATE", params.signed_by(key, &self.nameless).map_err(|error| error.to_string())?.der())
+        self.resign_with_ca_name(
+            "CERTIFICATE",
+            params.signed_by(key, &self.unnamed_issuer).map_err(|error| error.to_string())?.der(),
+        )
     }
 
     /// Signs a revocation list, and returns it in PEM format.
     pub(super) fn list(&self, params: &CertificateRevocationListParams) -> Result<String, String> {
-        self.named("X509 CRL", params.signed_by(&self.nameless).map_err(|error| error.to_string())?.der())
+        self.resign_with_ca_name(
+            "X509 CRL",
+            params.signed_by(&self.unnamed_issuer).map_err(|error| error.to_string())?.der(),
+        )
     }
 
     /// Sets the CA as the issuer of the certificate or list `der`, signs it again, and returns it
     /// as a PEM block with this `label`.
-    fn named(&self, label: &str, der: &[u8]) -> Result<String, String> {
-        let sign = |message: &[u8]| self.nameless.key().signer.sign(message).ok();
+    fn resign_with_ca_name(&self, label: &str, der: &[u8]) -> Result<String, String> {
+        let sign = |message: &[u8]| self.unnamed_issuer.key().signer.sign(message).ok();
         let reissued =
-            Signed::read(der).and_then(|original| original.issued_by(&Signed::read(&self.certificate)?, sign));
-        reissued.map(|der| encode(label, der)).map_err(|error| error.to_string())
+            SignedDer::read(der).and_then(|original| original.reissue(&SignedDer::read(&self.certificate)?, sign));
+        reissued.map(|der| encode_pem(label, der)).map_err(|error| error.to_string())
     }
 }
 
-fn encode(label: &str, der: Vec<u8>) -> String {
+fn encode_pem(label: &str, der: Vec<u8>) -> String {
     pem::encode_config(&pem::Pem::new(label, der), pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF))
 }

@@ -1,10 +1,10 @@
 //! Checks of a client certificate that etcd makes and rustls does not. They run after the
 //! handshake, on nodes that were started with etcd's flags.
 
-use super::files::lists_now;
-use super::material::{self, Chain};
-use super::names::Content;
-use super::signed::Signed;
+use super::credentials::{self, Chain};
+use super::files::read_revocation_lists;
+use super::names::CertificateInfo;
+use super::signed::SignedDer;
 use std::net::IpAddr;
 use std::path::Path;
 use std::slice;
@@ -35,9 +35,9 @@ fn intermediates_max(ca: &[u8]) -> Option<usize> {
 }
 
 /// Returns whether `certificate` names `ca` as its issuer. Does not check the signature.
-fn names_issuer(certificate: &[u8], ca: &[u8]) -> bool {
-    let issuer = Signed::read(certificate).and_then(|signed| signed.issuer());
-    issuer.is_ok_and(|issuer| Signed::read(ca).and_then(|ca| ca.subject()).is_ok_and(|subject| subject == issuer))
+fn is_named_issuer(certificate: &[u8], ca: &[u8]) -> bool {
+    let issuer = SignedDer::read(certificate).and_then(|signed| signed.issuer());
+    issuer.is_ok_and(|issuer| SignedDer::read(ca).and_then(|ca| ca.subject()).is_ok_and(|subject| subject == issuer))
 }
 
 /// Checks the validity periods and the constraints of the trusted CAs themselves, which rustls
@@ -62,12 +62,12 @@ pub(super) fn check_cas(roots: &Chain, chain: &Chain) -> Result<(), String> {
             path.extend(unused.drain(..).cloned());
         }
         while path.len() <= depth_max
-            && let Some(index) = unused.iter().position(|ca| path.last().is_some_and(|last| names_issuer(last, ca)))
+            && let Some(index) = unused.iter().position(|ca| path.last().is_some_and(|last| is_named_issuer(last, ca)))
         {
             path.push(unused.remove(index).clone());
         }
-        let verifier = material::client_verifier(slice::from_ref(root), &Default::default(), true)?;
-        if material::check(verifier.as_ref(), &path).is_ok() {
+        let verifier = credentials::client_verifier(slice::from_ref(root), &Default::default(), true)?;
+        if credentials::check(verifier.as_ref(), &path).is_ok() {
             return Ok(());
         }
     }
@@ -79,8 +79,8 @@ pub(super) fn check_cas(roots: &Chain, chain: &Chain) -> Result<(), String> {
 /// Fails if a revocation list in `file` has the serial number of a certificate in `chain`,
 /// regardless of the issuer. Reads the file on every call, so it blocks.
 pub(super) fn check_revoked(file: &Path, chain: &Chain) -> Result<(), String> {
-    let lists = lists_now(file);
-    let mut serials = chain.iter().filter_map(|certificate| Signed::read(certificate).ok()?.serial().ok());
+    let lists = read_revocation_lists(file);
+    let mut serials = chain.iter().filter_map(|certificate| SignedDer::read(certificate).ok()?.serial().ok());
     if serials.any(|serial| lists.iter().any(|list| list.serials.contains(&serial))) {
         return Err(format!("its serial number is revoked in {}", file.display()));
     }
@@ -93,7 +93,7 @@ pub(super) fn check_revoked(file: &Path, chain: &Chain) -> Result<(), String> {
 /// partition a cluster.
 pub(super) fn check_source(chain: &Chain, from: IpAddr) -> Result<(), String> {
     let Some(certificate) = chain.first() else { return Ok(()) };
-    let Content { names, addresses, .. } = Content::parse(certificate)?;
+    let CertificateInfo { names, addresses, .. } = CertificateInfo::parse(certificate)?;
     let from = from.to_canonical();
     if addresses.is_empty()
         || addresses.iter().any(|address| address.to_canonical() == from)
@@ -108,8 +108,9 @@ pub(super) fn check_source(chain: &Chain, from: IpAddr) -> Result<(), String> {
 }
 
 /// Returns whether a DNS name in the certificate resolves to `address`.
-pub(super) async fn has_name_for(chain: &Chain, address: IpAddr) -> bool {
-    let Some(Ok(Content { names, .. })) = chain.first().map(|certificate| Content::parse(certificate)) else {
+pub(super) async fn has_name_resolving_to(chain: &Chain, address: IpAddr) -> bool {
+    let Some(Ok(CertificateInfo { names, .. })) = chain.first().map(|certificate| CertificateInfo::parse(certificate))
+    else {
         return false;
     };
     for name in names.iter().filter(|name| !name.starts_with('*')) {

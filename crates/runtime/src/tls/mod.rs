@@ -24,19 +24,19 @@
 #[cfg(feature = "server")]
 pub mod authority;
 mod client_certificate;
+mod credentials;
 mod files;
 #[cfg(feature = "server")]
 mod https;
 #[cfg(feature = "server")]
 mod issuer;
 mod like_etcd;
-mod material;
 pub mod names;
+mod presented_chain;
 mod revocation;
 mod rules;
 mod secured;
 mod server_as_caller;
-mod shown;
 mod signed;
 #[cfg(feature = "server")]
 pub mod simulated;
@@ -46,20 +46,21 @@ mod tests;
 #[cfg(test)]
 mod usual_files;
 
-pub(crate) use material::{Chain, Credentials};
+pub(crate) use credentials::{Chain, Credentials};
+pub(crate) use presented_chain::PresentedChain;
 pub(crate) use secured::WritingHalf;
-pub(crate) use shown::PresentedChain;
 #[doc(hidden)]
 pub use {
-    client_certificate::ClientCertificate, names::Holder, paxos_certificates::tls_errors::of_io, secured::Secured,
+    client_certificate::ClientCertificate, names::Holder, paxos_certificates::tls_errors::describe_io_error,
+    secured::Secured,
 };
 
 use crate::memory::{Gauge, shares};
 use crate::options::{Options, TlsMode, TlsOptions, TlsRules, split};
 use crate::telemetry::{group, log_throttle, metrics};
 use crate::util::mutex::Mutex;
-use files::Texts;
-use material::{LocalNode, MonitoredCertificate};
+use credentials::{LocalNode, MonitoredCertificate};
+use files::TlsFiles;
 #[cfg(feature = "server")]
 pub use paxos_client::tls as agent;
 use std::collections::BTreeMap;
@@ -79,24 +80,24 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use ureq::{config::ConfigBuilder, typestate::AgentScope};
 
 /// The timeout for a handshake, counted from its first bytes.
-const HANDSHAKE_TIME: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the TLS files are checked for changes.
-const LOOK_AGAIN: Duration = Duration::from_secs(10);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// The node warns about a certificate that expires within this many days.
 #[doc(hidden)]
 pub const WARN_DAYS: u64 = 30;
 /// The interval between repeated warnings about expiring or unusable certificates.
-const WARN_AGAIN: Duration = Duration::from_secs(24 * 3600);
+const WARNING_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 /// The log message for changed files that fail validation.
-const UNUSABLE: &str = "the new certificates cannot be used, so the old ones stay in use";
+const UNUSABLE_MESSAGE: &str = "the new certificates cannot be used, so the old ones stay in use";
 /// Signals all nodes in this process to reload their certificates immediately.
-static ASKED: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
+static RELOAD_REQUESTS: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
 
 /// Tells all nodes in this process to reload their certificates now. Returns whether any node uses
 /// TLS.
 pub fn read_again() -> bool {
-    ASKED.send(()).is_ok()
+    RELOAD_REQUESTS.send(()).is_ok()
 }
 
 /// The result of accepting a connection.
@@ -118,13 +119,13 @@ pub struct Tls {
     options: TlsOptions,
     node: LocalNode,
     /// The credentials in use. Subscribers are notified of each reload.
-    present: watch::Sender<Arc<Credentials>>,
+    credentials: watch::Sender<Arc<Credentials>>,
     /// The contents of the files at the last read, even if they failed validation.
-    seen: Mutex<Texts>,
+    last_read: Mutex<TlsFiles>,
     /// The error of the last attempt to read the files, if it failed.
-    unreadable: Mutex<Option<String>>,
+    read_error: Mutex<Option<String>>,
     /// Why the files that were read last failed validation. `None` if they are in use.
-    unusable: Mutex<Option<String>>,
+    validation_error: Mutex<Option<String>>,
 }
 
 impl fmt::Debug for Tls {
@@ -145,9 +146,9 @@ impl Tls {
     pub(crate) fn open(options: &TlsOptions, node: LocalNode) -> Result<Tls, String> {
         let options = options.of_node(node.number);
         let with_prefix = |why| format!("tls.{why}");
-        let texts = Texts::read(&options, &node.rules, None).map_err(with_prefix)?;
-        let present = Credentials::new(&options, &texts, &node).map_err(with_prefix)?;
-        if let Some(Err(why)) = node.rules.starts_untrusted.then(|| present.check_own(&node)) {
+        let texts = TlsFiles::read(&options, &node.rules, None).map_err(with_prefix)?;
+        let credentials = Credentials::new(&options, &texts, &node).map_err(with_prefix)?;
+        if let Some(Err(why)) = node.rules.starts_untrusted.then(|| credentials.check_own_certificates(&node)) {
             log_throttle::warn("peers will refuse this member, so it can only serve alone", "own certificate", why);
         }
         Ok(Tls {
@@ -155,16 +156,16 @@ impl Tls {
             memory: None,
             options,
             node,
-            present: watch::Sender::new(Arc::new(present)),
-            seen: Mutex::new(texts),
-            unreadable: Mutex::default(),
-            unusable: Mutex::default(),
+            credentials: watch::Sender::new(Arc::new(credentials)),
+            last_read: Mutex::new(texts),
+            read_error: Mutex::default(),
+            validation_error: Mutex::default(),
         })
     }
 
     /// Returns the credentials that are currently in use.
-    pub(crate) fn present(&self) -> Arc<Credentials> {
-        self.present.borrow().clone()
+    pub(crate) fn credentials(&self) -> Arc<Credentials> {
+        self.credentials.borrow().clone()
     }
 
     /// Returns the requirements on certificates beyond the signature of a trusted CA.
@@ -190,15 +191,15 @@ impl Tls {
 
     /// Returns whether `chain` identifies peer `number`, whose address has this `host`.
     pub(crate) fn is_node(&self, chain: &Chain, number: u64, host: Option<&str>) -> bool {
-        rules::stands_for_any_host(self.rules(), chain)
+        rules::is_valid_for_any_host(self.rules(), chain)
             || chain
                 .first()
-                .is_some_and(|certificate| material::has_name(certificate, &self.accepted_names(number, host)))
+                .is_some_and(|certificate| credentials::has_name(certificate, &self.accepted_names(number, host)))
     }
 
     /// Returns whether `chain` is valid for a peer at `host`.
     pub(crate) fn has_host(&self, chain: &Chain, host: &str) -> bool {
-        rules::stands_for_any_host(self.rules(), chain) || rules::has_host(chain, host)
+        rules::is_valid_for_any_host(self.rules(), chain) || rules::has_host(chain, host)
     }
 
     /// Returns whether a DNS name in `chain` resolves to `caller`, the IP address that a peer
@@ -206,7 +207,7 @@ impl Tls {
     /// advertised host. etcd has the same fallback, and separate client certificates rely on it if
     /// the peer URLs contain IP addresses.
     pub(crate) async fn resolves_to_caller(&self, chain: &Chain, caller: IpAddr) -> bool {
-        self.rules().outgoing.is_some() && like_etcd::has_name_for(chain, caller).await
+        self.rules().outgoing.is_some() && like_etcd::has_name_resolving_to(chain, caller).await
     }
 
     /// Applies the [`TlsRules`] to the certificate chain of an incoming connection, after the
@@ -216,10 +217,10 @@ impl Tls {
         if !self.rules().checks_callers_like_etcd() || chain.is_empty() {
             return Ok(());
         }
-        let present = self.present();
+        let credentials = self.credentials();
         let revoked = self.options.revoked.clone();
         let checked = tokio::task::spawn_blocking(move || {
-            like_etcd::check_cas(&present.roots, &chain)?;
+            like_etcd::check_cas(&credentials.roots, &chain)?;
             revoked.map_or(Ok(()), |file| like_etcd::check_revoked(&file, &chain))
         });
         checked.await.map_err(|_| "the check of its certificate was interrupted")?
@@ -229,21 +230,29 @@ impl Tls {
     /// verify it without knowing its host.
     #[doc(hidden)]
     pub fn has_node_name(&self) -> bool {
-        let present = self.present();
-        let own = present.certificates.iter().find(|monitored| monitored.option == "certificate");
+        let credentials = self.credentials();
+        let own = credentials.certificates.iter().find(|monitored| monitored.option == "certificate");
         own.is_some_and(|own| matches!(own.content.holder(&self.node.cluster), Holder::Node(_)))
     }
 
     /// Returns the node or user that `chain` identifies.
     pub(crate) fn holder(&self, chain: &Chain) -> Option<Holder> {
-        Some(names::Content::parse(chain.first()?).ok()?.named_by(self.rules()).holder(&self.node.cluster))
+        Some(
+            names::CertificateInfo::parse(chain.first()?)
+                .ok()?
+                .with_subject_for(self.rules())
+                .holder(&self.node.cluster),
+        )
     }
 
     /// Accepts a connection from a peer, and verifies the peer's certificate.
     pub(crate) async fn accept_peer(&self, stream: TcpStream) -> Result<Secured<TcpStream>, String> {
-        let config = self.present().of_peers.clone();
-        let from = stream.peer_addr().map_err(|error| of_io(&error))?.ip();
-        match accept(stream, self.peers(), config, self.buffer_bytes()).await.map_err(|error| of_io(&error))? {
+        let config = self.credentials().peer_server_config.clone();
+        let from = stream.peer_addr().map_err(|error| describe_io_error(&error))?.ip();
+        match accept(stream, self.peers(), config, self.buffer_bytes())
+            .await
+            .map_err(|error| describe_io_error(&error))?
+        {
             Incoming::Secured(stream) => {
                 let chain = stream.certificates().unwrap_or_default();
                 if self.rules().checks_callers_like_etcd() && !self.rules().allows_any_peer_host {
@@ -262,7 +271,7 @@ impl Tls {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let mut config = self.present().of_clients.clone();
+        let mut config = self.credentials().client_server_config.clone();
         if prefers_http1 {
             Arc::make_mut(&mut config).alpn_protocols.reverse();
         }
@@ -281,7 +290,8 @@ impl Tls {
         stream: TcpStream,
         names: &[ServerName<'static>],
     ) -> io::Result<Secured<TcpStream>> {
-        let config = self.present().to_peer(names).ok_or(io::Error::other("no CA for nodes is configured"))?;
+        let config =
+            self.credentials().config_for_dialing(names).ok_or(io::Error::other("no CA for nodes is configured"))?;
         let name = names.first().ok_or(io::Error::other("the peer has no name to verify"))?.clone();
         let stream = TlsConnector::from(Arc::new(config)).connect(name, secured::PeekedStream::new(stream)).await;
         let stream = Secured::Encrypted(Box::new(stream?.into()));
@@ -294,22 +304,22 @@ impl Tls {
     #[cfg(feature = "server")]
     pub(crate) fn agent(&self, address: &str, config: ConfigBuilder<AgentScope>) -> ureq::Agent {
         let uses_own_connector = self.options.revoked.is_some() || self.rules().skips_verification;
-        https::agent(&self.present(), uses_own_connector, address, config)
+        https::agent(&self.credentials(), uses_own_connector, address, config)
     }
 
     /// Reloads the certificate files if they have changed: all of them, or none if one is unusable.
     /// If `always_logs` is set, logs the result even if nothing changed.
-    fn look(&self, always_logs: bool) {
-        let mut seen = self.seen.lock();
-        let texts = match Texts::read(&self.options, self.rules(), Some(&seen)) {
+    fn reload(&self, always_logs: bool) {
+        let mut last_read = self.last_read.lock();
+        let texts = match TlsFiles::read(&self.options, self.rules(), Some(&last_read)) {
             Ok(texts) => {
-                if self.unreadable.lock().take().is_some() {
+                if self.read_error.lock().take().is_some() {
                     tracing::info!("the certificates can be read again");
                 }
                 texts
             }
             Err(why) => {
-                *self.unreadable.lock() = Some(why.clone());
+                *self.read_error.lock() = Some(why.clone());
                 const UNREADABLE_MESSAGE: &str = "the certificates cannot be read, so the old ones stay in use";
                 if always_logs {
                     tracing::warn!(%why, "{UNREADABLE_MESSAGE}")
@@ -319,11 +329,11 @@ impl Tls {
                 return;
             }
         };
-        let mut unusable = self.unusable.lock();
-        let is_unchanged = *seen == texts;
+        let mut validation_error = self.validation_error.lock();
+        let is_unchanged = *last_read == texts;
         // Validate unusable files again even if they are unchanged: a certificate may have become
         // valid since.
-        if is_unchanged && unusable.is_none() {
+        if is_unchanged && validation_error.is_none() {
             if always_logs {
                 tracing::info!("the certificates have not changed");
             }
@@ -332,12 +342,12 @@ impl Tls {
         #[allow(clippy::disallowed_methods, reason = "certificates are valid by the clock")]
         let now = SystemTime::now();
         let loaded = Credentials::new(&self.options, &texts, &self.node).and_then(|loaded| {
-            if self.rules().starts_untrusted && self.present().check_own(&self.node).is_ok() {
-                loaded.check_own(&self.node)?;
+            if self.rules().starts_untrusted && self.credentials().check_own_certificates(&self.node).is_ok() {
+                loaded.check_own_certificates(&self.node)?;
             }
             // Do not replace a currently valid certificate with one that is expired or not yet
             // valid.
-            if self.present().check_time(now).is_ok() {
+            if self.credentials().check_time(now).is_ok() {
                 loaded.check_time(now)?;
             }
             Ok(loaded)
@@ -346,34 +356,34 @@ impl Tls {
             Ok(loaded) => {
                 // Clear the expiry gauges of the old certificates, or they would raise false
                 // alarms.
-                for old in &self.present().certificates {
+                for old in &self.credentials().certificates {
                     group::within(self.group.clone(), || {
                         metrics::set_certificate_days(self.node.number, old.option, &old.content.subject, None)
                     });
                 }
-                self.present.send_replace(Arc::new(loaded));
-                *unusable = None;
+                self.credentials.send_replace(Arc::new(loaded));
+                *validation_error = None;
                 tracing::info!("the certificates were read again");
             }
             Err(why) => {
-                if always_logs || !is_unchanged || unusable.as_ref() != Some(&why) {
-                    tracing::warn!(%why, "{UNUSABLE}");
+                if always_logs || !is_unchanged || validation_error.as_ref() != Some(&why) {
+                    tracing::warn!(%why, "{UNUSABLE_MESSAGE}");
                 }
-                *unusable = Some(why);
+                *validation_error = Some(why);
             }
         }
-        *seen = texts;
+        *last_read = texts;
     }
 
     /// Returns whether the files that were read last failed validation.
-    fn has_unusable(&self) -> bool {
-        self.unusable.lock().is_some()
+    fn has_validation_error(&self) -> bool {
+        self.validation_error.lock().is_some()
     }
 
     /// Returns why the current files could not be loaded, if so. The node still runs with its
     /// earlier certificates, but its next start will read these files.
     pub fn file_error(&self) -> Option<String> {
-        [&self.unreadable, &self.unusable].iter().find_map(|why| why.lock().clone())
+        [&self.read_error, &self.validation_error].iter().find_map(|why| why.lock().clone())
     }
 
     /// See [`TlsOptions::is_required`].
@@ -386,19 +396,23 @@ impl Tls {
     pub fn first_expiry(&self) -> Option<(u64, &'static str)> {
         #[allow(clippy::disallowed_methods, reason = "certificates end by the clock")]
         let now = SystemTime::now();
-        self.present().certificates.iter().map(|monitored| (monitored.content.days(now), monitored.option)).min()
+        self.credentials()
+            .certificates
+            .iter()
+            .map(|monitored| (monitored.content.days_left(now), monitored.option))
+            .min()
     }
 
     /// Updates the expiry gauge of each certificate. If `should_warn` is set, also logs a warning
     /// for each certificate that expires soon.
-    fn tell_days(&self, should_warn: bool) {
+    fn report_expiry(&self, should_warn: bool) {
         #[allow(clippy::disallowed_methods, reason = "certificates end by the clock")]
         let now = SystemTime::now();
-        let present = self.present();
+        let credentials = self.credentials();
         let mut earliest: BTreeMap<_, u64> = BTreeMap::new();
-        for MonitoredCertificate { option, path, content } in &present.certificates {
+        for MonitoredCertificate { option, path, content } in &credentials.certificates {
             let subject = content.subject.as_str();
-            let days = content.days(now);
+            let days = content.days_left(now);
             // Two CAs may have the same name. The gauge then shows the one that expires first.
             earliest.entry((*option, subject)).and_modify(|earliest| *earliest = days.min(*earliest)).or_insert(days);
             if should_warn && days <= WARN_DAYS {
@@ -454,19 +468,20 @@ where
         return Ok(if mode == TlsMode::Optional { Incoming::Secured(plain) } else { Incoming::Refused(plain) });
     }
     let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "the handshake was not completed in time");
-    let mut stream = timeout(HANDSHAKE_TIME, TlsAcceptor::from(config).accept(peeked)).await.map_err(timed_out)??;
+    let mut stream =
+        timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(peeked)).await.map_err(timed_out)??;
     stream.get_mut().1.set_buffer_limit(Some(buffer_bytes));
     Ok(Incoming::Secured(Secured::Encrypted(Box::new(stream.into()))))
 }
 
 /// Reloads a node's TLS files when they change or on request, until the task is aborted.
 pub(crate) async fn reload_on_change(tls: Arc<Tls>) {
-    let mut reload_requests = ASKED.subscribe();
+    let mut reload_requests = RELOAD_REQUESTS.subscribe();
     let mut last_warning: Option<Instant> = None;
     let mut is_requested = false;
     loop {
         let task_tls = tls.clone();
-        let should_warn = last_warning.is_none_or(|at| at.elapsed() >= WARN_AGAIN);
+        let should_warn = last_warning.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL);
         if should_warn {
             last_warning = Some(Instant::now());
         }
@@ -475,12 +490,12 @@ pub(crate) async fn reload_on_change(tls: Arc<Tls>) {
         let reload = tokio::task::spawn_blocking(move || {
             let _entered = span.enter();
             // Repeat the warning about unusable files once a day, like the expiry warnings.
-            task_tls.look(is_requested || should_warn && task_tls.has_unusable());
-            task_tls.tell_days(should_warn);
+            task_tls.reload(is_requested || should_warn && task_tls.has_validation_error());
+            task_tls.report_expiry(should_warn);
         });
         let _ = reload.await;
         is_requested = tokio::select! {
-            () = sleep(LOOK_AGAIN) => false,
+            () = sleep(RELOAD_INTERVAL) => false,
             _ = reload_requests.changed() => true,
         };
     }

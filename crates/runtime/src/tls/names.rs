@@ -18,9 +18,9 @@ use x509_cert::ext::pkix::name::{DirectoryString, GeneralName};
 const DOMAIN: &str = ".paxos.internal";
 /// The longest cluster name, in bytes, that is used verbatim in nodes' DNS names. A longer name is
 /// replaced by its hash. This limit must stay within the 63 bytes of a DNS label.
-const PLAIN_MAX: usize = 48;
+const PLAIN_LABEL_BYTES_MAX: usize = 48;
 /// The prefix of a DNS label that holds the hash of a cluster name.
-const HASHED: &str = "x--";
+const HASHED_LABEL_PREFIX: &str = "x--";
 
 /// Returns the DNS name that identifies node `node` of `cluster` in its certificate.
 pub fn of_node(cluster: &str, node: u64) -> String {
@@ -31,12 +31,12 @@ pub fn of_node(cluster: &str, node: u64) -> String {
 /// label, or is too long, is hashed.
 fn cluster_label(cluster: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-    let fits = (1..=PLAIN_MAX).contains(&cluster.len()) && cluster.bytes().all(is_plain);
-    if fits && !cluster.starts_with('-') && !cluster.ends_with('-') && !cluster.starts_with(HASHED) {
+    let fits = (1..=PLAIN_LABEL_BYTES_MAX).contains(&cluster.len()) && cluster.bytes().all(is_plain);
+    if fits && !cluster.starts_with('-') && !cluster.ends_with('-') && !cluster.starts_with(HASHED_LABEL_PREFIX) {
         return cluster.to_owned();
     }
     let hash: [u8; 16] = *Sha256::digest(cluster).first_chunk().expect("a SHA-256 hash has 32 bytes");
-    format!("{HASHED}{:032x}", u128::from_be_bytes(hash))
+    format!("{HASHED_LABEL_PREFIX}{:032x}", u128::from_be_bytes(hash))
 }
 
 /// The node or user that a certificate identifies.
@@ -51,25 +51,25 @@ pub enum Holder {
 
 /// The names and the validity period of a certificate.
 #[derive(Clone, Debug)]
-pub(crate) struct Content {
+pub(crate) struct CertificateInfo {
     /// The DNS names.
     pub(super) names: Vec<String>,
     pub(super) addresses: Vec<IpAddr>,
     /// The subject's first common name, or an empty string if it has none.
     pub(crate) subject: String,
     /// The subject's last common name, which is the one that etcd uses.
-    last_subject: String,
-    pub(super) begins: SystemTime,
-    pub(crate) ends: SystemTime,
+    last_common_name: String,
+    pub(super) not_before: SystemTime,
+    pub(crate) not_after: SystemTime,
 }
 
-impl Content {
-    pub(crate) fn parse(certificate: &CertificateDer<'_>) -> Result<Content, String> {
+impl CertificateInfo {
+    pub(crate) fn parse(certificate: &CertificateDer<'_>) -> Result<CertificateInfo, String> {
         let unreadable = |error: x509_cert::der::Error| format!("a certificate is damaged ({error}): copy it again");
         let certificate = Certificate::from_der(certificate).map_err(unreadable)?;
         let content = certificate.tbs_certificate();
         let subject = content.subject().common_name().ok().flatten();
-        let last_subject = content.subject().iter().filter(|part| part.oid == COMMON_NAME).last().map(|part| {
+        let last_common_name = content.subject().iter().filter(|part| part.oid == COMMON_NAME).last().map(|part| {
             let as_ascii = |_| String::from_utf8_lossy(part.value.value()).into_owned();
             DirectoryString::try_from(&part.value).map_or_else(as_ascii, |name| name.value().into_owned())
         });
@@ -89,21 +89,21 @@ impl Content {
             }
             _ => None,
         });
-        Ok(Content {
+        Ok(CertificateInfo {
             names: dns.collect(),
             addresses: addresses.collect(),
             subject: subject.map(|name| name.value().into_owned()).unwrap_or_default(),
-            last_subject: last_subject.unwrap_or_default(),
-            begins: content.validity().not_before.to_system_time(),
-            ends: content.validity().not_after.to_system_time(),
+            last_common_name: last_common_name.unwrap_or_default(),
+            not_before: content.validity().not_before.to_system_time(),
+            not_after: content.validity().not_after.to_system_time(),
         })
     }
 
     /// Sets `subject` to the common name that `rules` select: the last one in etcd mode, otherwise
     /// the first.
-    pub(super) fn named_by(mut self, rules: &TlsRules) -> Content {
+    pub(super) fn with_subject_for(mut self, rules: &TlsRules) -> CertificateInfo {
         if rules.is_like_etcd {
-            self.subject.clone_from(&self.last_subject);
+            self.subject.clone_from(&self.last_common_name);
         }
         self
     }
@@ -123,8 +123,8 @@ impl Content {
     }
 
     /// Returns the number of whole days until the certificate expires, or 0 if it has expired.
-    pub(crate) fn days(&self, now: SystemTime) -> u64 {
-        self.ends.duration_since(now).unwrap_or(Duration::ZERO).as_secs() / (24 * 3600)
+    pub(crate) fn days_left(&self, now: SystemTime) -> u64 {
+        self.not_after.duration_since(now).unwrap_or(Duration::ZERO).as_secs() / (24 * 3600)
     }
 }
 

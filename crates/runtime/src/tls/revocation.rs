@@ -3,7 +3,7 @@
 //!
 //! The lists are not passed to rustls, because rustls only reads the first list of each CA.
 
-use super::signed::Signed;
+use super::signed::SignedDer;
 use paxos_certificates::pem;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,32 +18,39 @@ use x509_cert::name::Name;
 
 /// One revocation list.
 #[derive(Debug)]
-pub(super) struct List {
+pub(super) struct RevocationList {
     pub(super) issuer: Name,
     pub(super) serials: BTreeSet<Vec<u8>>,
     /// The list in PEM format.
     #[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the CA needs it"))]
     pub(super) text: String,
-    signed: Signed,
+    signed: SignedDer,
 }
 
-impl List {
+impl RevocationList {
     /// Parses the revocation lists in a PEM text. Fails if there are none, or if the text has other
     /// PEM blocks.
-    pub(super) fn parse_all(text: &str) -> Result<Vec<List>, String> {
-        let parts = pem::parts(text.as_bytes())?;
-        if !parts.iter().any(pem::Part::is_list) {
+    pub(super) fn parse_all(text: &str) -> Result<Vec<RevocationList>, String> {
+        let blocks = pem::blocks(text.as_bytes())?;
+        if !blocks.iter().any(pem::PemBlock::is_revocation_list) {
             return Err("it has no revocation list (`BEGIN X509 CRL`)".into());
         }
-        parts.iter().map(|part| if part.is_list() { List::read(part) } else { Err(part.misplaced()) }).collect()
+        blocks
+            .iter()
+            .map(
+                |block| {
+                    if block.is_revocation_list() { RevocationList::read(block) } else { Err(block.misplaced_error()) }
+                },
+            )
+            .collect()
     }
 
-    fn read(part: &pem::Part) -> Result<List, String> {
+    fn read(block: &pem::PemBlock) -> Result<RevocationList, String> {
         let damaged = |_: der::Error| "a revocation list is damaged: copy the file again".to_owned();
-        let signed = Signed::read(&part.der()?).map_err(damaged)?;
+        let signed = SignedDer::read(&block.der()?).map_err(damaged)?;
         let issuer = signed.issuer().map_err(damaged)?;
         let mut serials = BTreeSet::new();
-        for (serial, extensions) in signed.revoked().map_err(damaged)? {
+        for (serial, extensions) in signed.revoked_entries().map_err(damaged)? {
             let extensions = extensions.map(|all| Extensions::from_der(&all.to_der()?)).transpose().map_err(damaged)?;
             if extensions.iter().flatten().any(|extension| extension.extn_id == ID_CE_CERTIFICATE_ISSUER) {
                 return Err(format!(
@@ -53,29 +60,29 @@ impl List {
             }
             serials.insert(serial);
         }
-        Ok(List { issuer, serials, text: part.text(), signed })
+        Ok(RevocationList { issuer, serials, text: block.text(), signed })
     }
 }
 
 /// All revocation lists of a node.
 #[derive(Debug, Default)]
-pub(super) struct Revoked {
+pub(super) struct Revocations {
     /// Each list, with the CA that signed it. The CA is `None` if it is not in the node's files, as
     /// may happen for an intermediate CA.
-    lists: Vec<(List, Option<Signed>)>,
+    lists: Vec<(RevocationList, Option<SignedDer>)>,
     /// The CAs in the node's files that are themselves revoked.
-    cas: Vec<Signed>,
+    cas: Vec<SignedDer>,
 }
 
-impl Revoked {
+impl Revocations {
     /// Combines `lists`. Fails if a list names one of `cas` as its issuer, but was not signed by
     /// that CA.
     pub(super) fn new<'a>(
-        lists: Vec<List>,
+        lists: Vec<RevocationList>,
         cas: impl Iterator<Item = &'a CertificateDer<'static>>,
-    ) -> Result<Revoked, String> {
-        let cas: Vec<Signed> = cas.filter_map(|ca| Signed::read(ca).ok()).collect();
-        let mut revoked = Revoked::default();
+    ) -> Result<Revocations, String> {
+        let cas: Vec<SignedDer> = cas.filter_map(|ca| SignedDer::read(ca).ok()).collect();
+        let mut revoked = Revocations::default();
         for list in lists {
             let cas_with_name: Vec<_> =
                 cas.iter().filter(|ca| ca.subject().is_ok_and(|name| name == list.issuer)).collect();
@@ -94,7 +101,7 @@ impl Revoked {
     }
 
     /// Returns whether `certificate` or its CA is revoked.
-    fn is_revoked(&self, certificate: &Signed) -> der::Result<bool> {
+    fn is_revoked(&self, certificate: &SignedDer) -> der::Result<bool> {
         let issuer = certificate.issuer()?;
         let serial = certificate.serial()?;
         let mut matching_lists =
@@ -110,7 +117,7 @@ impl Revoked {
             return Ok(());
         }
         for certificate in intermediates.iter().map(|other| &other[..]).chain([&first[..]]) {
-            let lookup = Signed::read(certificate).and_then(|certificate| self.is_revoked(&certificate));
+            let lookup = SignedDer::read(certificate).and_then(|certificate| self.is_revoked(&certificate));
             if lookup.map_err(|_| CertificateError::BadEncoding)? {
                 return Err(CertificateError::Revoked.into());
             }
@@ -121,12 +128,12 @@ impl Revoked {
 
 /// Accepts the client certificates that `verifier` accepts, unless they are revoked.
 #[derive(Debug)]
-pub(super) struct UnlessRevoked {
+pub(super) struct RevocationCheckingVerifier {
     pub(super) verifier: Arc<dyn ClientCertVerifier>,
-    pub(super) revoked: Arc<Revoked>,
+    pub(super) revoked: Arc<Revocations>,
 }
 
-impl ClientCertVerifier for UnlessRevoked {
+impl ClientCertVerifier for RevocationCheckingVerifier {
     fn client_auth_mandatory(&self) -> bool {
         self.verifier.client_auth_mandatory()
     }

@@ -1,7 +1,7 @@
 //! Applies the [`TlsRules`] that go beyond the signature of a CA.
 
-use super::material::{Chain, has_name};
-use super::names::Content;
+use super::credentials::{Chain, has_name};
+use super::names::CertificateInfo;
 use crate::options::TlsRules;
 use paxos_certificates::provider;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use tokio_rustls::rustls::version::{TLS12, TLS13};
 use tokio_rustls::rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 
 /// Returns the cipher suites and the TLS versions that clients may use.
-pub(super) fn for_clients(
+pub(super) fn client_suites_and_versions(
     rules: &TlsRules,
 ) -> Result<(Arc<CryptoProvider>, Vec<&'static SupportedProtocolVersion>), String> {
     let is_allowed = |suite: &SupportedCipherSuite| match (suite.tls13(), &rules.tls12_suites) {
@@ -45,12 +45,12 @@ pub(super) fn has_host(chain: &Chain, host: &str) -> bool {
 
 /// Returns whether a peer that connects with `chain` is exempt from the check of its host. The
 /// chain must already be verified.
-pub(super) fn stands_for_any_host(rules: &TlsRules, chain: &Chain) -> bool {
+pub(super) fn is_valid_for_any_host(rules: &TlsRules, chain: &Chain) -> bool {
     // Separate client certificates often name no host, and etcd accepts them. In a cluster that
     // does not use separate client certificates, a certificate without a host probably belongs to a
     // user.
     let names_no_host = || {
-        let content = chain.first().and_then(|certificate| Content::parse(certificate).ok());
+        let content = chain.first().and_then(|certificate| CertificateInfo::parse(certificate).ok());
         content.is_some_and(|content| content.names.is_empty() && content.addresses.is_empty())
     };
     let has_shared_name = rules.shared_name.as_ref().is_some_and(|name| has_host(chain, name));
@@ -63,8 +63,8 @@ pub(super) fn check_names(rules: &TlsRules, chain: &Chain) -> Result<(), String>
     let subject = || {
         chain
             .first()
-            .and_then(|certificate| Content::parse(certificate).ok())
-            .map(|content| content.named_by(rules).subject)
+            .and_then(|certificate| CertificateInfo::parse(certificate).ok())
+            .map(|content| content.with_subject_for(rules).subject)
     };
     if !allowed_names.is_empty() && !subject().is_some_and(|name| allowed_names.contains(&name)) {
         return Err(format!("its certificate has none of the allowed common names {allowed_names:?}"));

@@ -12,30 +12,30 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 /// Matches the first three bytes of a TLS handshake of any version. Unencrypted traffic never
 /// matches: an HTTP request starts with a letter, and a peer's first message starts with its
 /// length. Read as a length, these three bytes would exceed the limit for that message.
-const HANDSHAKE: [fn(u8) -> bool; 3] = [|byte| byte == 0x16, |byte| byte == 3, |byte| byte > 0];
+const HANDSHAKE_PREFIX: [fn(u8) -> bool; 3] = [|byte| byte == 0x16, |byte| byte == 3, |byte| byte > 0];
 
 /// A stream whose first bytes may have been read ahead to detect TLS. Reads return these bytes
 /// first.
 #[derive(Debug)]
 #[doc(hidden)]
 pub struct PeekedStream<S> {
-    first: [u8; HANDSHAKE.len()],
-    /// The range of `first` that was read ahead and has not yet been returned to the reader.
-    left: std::ops::Range<usize>,
+    peeked_bytes: [u8; HANDSHAKE_PREFIX.len()],
+    /// The range of `peeked_bytes` that was read ahead and has not yet been returned to the reader.
+    unread: std::ops::Range<usize>,
     stream: S,
 }
 
 impl<S: AsyncRead + Unpin> PeekedStream<S> {
     pub(crate) fn new(stream: S) -> Self {
-        PeekedStream { first: [0; HANDSHAKE.len()], left: 0..0, stream }
+        PeekedStream { peeked_bytes: [0; HANDSHAKE_PREFIX.len()], unread: 0..0, stream }
     }
 
     /// Reads up to three bytes ahead, and returns whether they begin a TLS handshake.
     pub(super) async fn begins_handshake(&mut self) -> io::Result<bool> {
-        for (index, matches_handshake) in HANDSHAKE.iter().enumerate() {
-            self.first[index] = self.stream.read_u8().await?;
-            self.left.end = index + 1;
-            if !matches_handshake(self.first[index]) {
+        for (index, matches_handshake) in HANDSHAKE_PREFIX.iter().enumerate() {
+            self.peeked_bytes[index] = self.stream.read_u8().await?;
+            self.unread.end = index + 1;
+            if !matches_handshake(self.peeked_bytes[index]) {
                 return Ok(false);
             }
         }
@@ -45,13 +45,13 @@ impl<S: AsyncRead + Unpin> PeekedStream<S> {
 
 impl<S: AsyncRead + Unpin> AsyncRead for PeekedStream<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        if self.left.is_empty() {
+        if self.unread.is_empty() {
             return Pin::new(&mut self.stream).poll_read(cx, buffer);
         }
-        let count = self.left.len().min(buffer.remaining());
-        let begin = self.left.start;
-        buffer.put_slice(&self.first[begin..begin + count]);
-        self.left.start += count;
+        let count = self.unread.len().min(buffer.remaining());
+        let begin = self.unread.start;
+        buffer.put_slice(&self.peeked_bytes[begin..begin + count]);
+        self.unread.start += count;
         Poll::Ready(Ok(()))
     }
 }

@@ -15,12 +15,12 @@ use tokio_rustls::rustls::{DigitallySignedStruct, DistinguishedName, Error, Root
 /// Accepts the certificates that `verifier` accepts, and also server certificates signed by one of
 /// `roots`.
 #[derive(Debug)]
-pub(super) struct ServerAsCaller {
+pub(super) struct ServerCertAsClientVerifier {
     pub(super) verifier: Arc<dyn ClientCertVerifier>,
     pub(super) roots: Arc<RootCertStore>,
 }
 
-impl ClientCertVerifier for ServerAsCaller {
+impl ClientCertVerifier for ServerCertAsClientVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         // Send no list of acceptable CAs. A peer has only one certificate to choose from, and the
         // system's trust store has more than a hundred CAs.

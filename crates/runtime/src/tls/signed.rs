@@ -10,17 +10,17 @@ use x509_cert::name::Name;
 
 /// The index of the issuer among the fields of type `SEQUENCE`, in both certificates and revocation
 /// lists.
-const ISSUER: usize = 1;
+const ISSUER_INDEX: usize = 1;
 /// The index of a revocation list's entries, counted in the same way.
-const REVOKED: usize = 2;
+const ENTRIES_INDEX: usize = 2;
 /// The index of a certificate's subject.
-const SUBJECT: usize = 3;
+const SUBJECT_INDEX: usize = 3;
 /// The index of a certificate's public key.
-const KEY: usize = 4;
+const PUBLIC_KEY_INDEX: usize = 4;
 
 /// A certificate or a revocation list.
 #[derive(Clone, Debug)]
-pub(super) struct Signed {
+pub(super) struct SignedDer {
     fields: Vec<Any>,
     algorithm: Any,
     signature: BitString,
@@ -31,31 +31,36 @@ fn elements(sequence: &Any) -> Result<Vec<Any>> {
     Vec::from_der(&sequence.to_der()?)
 }
 
-fn missing() -> x509_cert::der::Error {
+fn missing_field() -> x509_cert::der::Error {
     Tag::Sequence.value_error().into()
 }
 
 fn serial(fields: &[Any]) -> Result<Vec<u8>> {
-    fields.iter().find(|field| field.tag() == Tag::Integer).map(|field| field.value().to_vec()).ok_or_else(missing)
+    fields
+        .iter()
+        .find(|field| field.tag() == Tag::Integer)
+        .map(|field| field.value().to_vec())
+        .ok_or_else(missing_field)
 }
 
-impl Signed {
-    pub(super) fn read(der: &[u8]) -> Result<Signed> {
-        let [fields, algorithm, signature] = <[Any; 3]>::try_from(Vec::<Any>::from_der(der)?).map_err(|_| missing())?;
-        Ok(Signed { fields: elements(&fields)?, algorithm, signature: BitString::from_der(&signature.to_der()?)? })
+impl SignedDer {
+    pub(super) fn read(der: &[u8]) -> Result<SignedDer> {
+        let [fields, algorithm, signature] =
+            <[Any; 3]>::try_from(Vec::<Any>::from_der(der)?).map_err(|_| missing_field())?;
+        Ok(SignedDer { fields: elements(&fields)?, algorithm, signature: BitString::from_der(&signature.to_der()?)? })
     }
 
     fn sequence(&self, position: usize) -> Result<&Any> {
-        self.fields.iter().filter(|field| field.tag() == Tag::Sequence).nth(position).ok_or_else(missing)
+        self.fields.iter().filter(|field| field.tag() == Tag::Sequence).nth(position).ok_or_else(missing_field)
     }
 
     pub(super) fn issuer(&self) -> Result<Name> {
-        Name::from_der(&self.sequence(ISSUER)?.to_der()?)
+        Name::from_der(&self.sequence(ISSUER_INDEX)?.to_der()?)
     }
 
     /// Returns the subject of a certificate.
     pub(super) fn subject(&self) -> Result<Name> {
-        Name::from_der(&self.sequence(SUBJECT)?.to_der()?)
+        Name::from_der(&self.sequence(SUBJECT_INDEX)?.to_der()?)
     }
 
     /// Returns the serial number of a certificate.
@@ -64,8 +69,8 @@ impl Signed {
     }
 
     /// Returns the serial numbers in a revocation list, each with the extensions of its entry.
-    pub(super) fn revoked(&self) -> Result<Vec<(Vec<u8>, Option<Any>)>> {
-        let entries = self.sequence(REVOKED).map_or(Ok(Vec::new()), elements)?;
+    pub(super) fn revoked_entries(&self) -> Result<Vec<(Vec<u8>, Option<Any>)>> {
+        let entries = self.sequence(ENTRIES_INDEX).map_or(Ok(Vec::new()), elements)?;
         entries
             .iter()
             .map(|entry| elements(entry).and_then(|fields| Ok((serial(&fields)?, fields.get(2).cloned()))))
@@ -73,9 +78,10 @@ impl Signed {
     }
 
     /// Returns whether the signature was made with the key of the certificate `ca`.
-    pub(super) fn is_signed_by(&self, ca: &Signed) -> bool {
+    pub(super) fn is_signed_by(&self, ca: &SignedDer) -> bool {
         let check = || -> Result<bool> {
-            let [key_algorithm, key] = <[Any; 2]>::try_from(elements(ca.sequence(KEY)?)?).map_err(|_| missing())?;
+            let [key_algorithm, key] =
+                <[Any; 2]>::try_from(elements(ca.sequence(PUBLIC_KEY_INDEX)?)?).map_err(|_| missing_field())?;
             let key = BitString::from_der(&key.to_der()?)?;
             let message = self.fields.to_der()?;
             Ok(provider().signature_verification_algorithms.all.iter().any(|algorithm| {
@@ -90,11 +96,11 @@ impl Signed {
     /// Copies the subject of `ca` into the issuer field, byte for byte, and signs the result.
     /// Returns the new DER encoding.
     #[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the CA needs it"))]
-    pub(super) fn issued_by(mut self, ca: &Signed, sign: impl Fn(&[u8]) -> Option<Vec<u8>>) -> Result<Vec<u8>> {
-        let issuer = self.fields.iter_mut().filter(|field| field.tag() == Tag::Sequence).nth(ISSUER);
-        *issuer.ok_or_else(missing)? = ca.sequence(SUBJECT)?.clone();
+    pub(super) fn reissue(mut self, ca: &SignedDer, sign: impl Fn(&[u8]) -> Option<Vec<u8>>) -> Result<Vec<u8>> {
+        let issuer = self.fields.iter_mut().filter(|field| field.tag() == Tag::Sequence).nth(ISSUER_INDEX);
+        *issuer.ok_or_else(missing_field)? = ca.sequence(SUBJECT_INDEX)?.clone();
         let message = self.fields.to_der()?;
-        let signature = BitString::from_bytes(&sign(&message).ok_or_else(missing)?)?;
+        let signature = BitString::from_bytes(&sign(&message).ok_or_else(missing_field)?)?;
         vec![Any::from_der(&message)?, self.algorithm, Any::from_der(&signature.to_der()?)?].to_der()
     }
 }

@@ -41,16 +41,16 @@ impl Nodes {
     /// Connects node `from` to node `to`, and completes the handshake.
     pub fn connect(&self, from: usize, to: usize) -> Result<Link, String> {
         let names = self.0[from].accepted_names(to as u64, None);
-        let config = self.0[from].present().to_peer(&names).ok_or("no CA is configured")?;
+        let config = self.0[from].credentials().config_for_dialing(&names).ok_or("no CA is configured")?;
         let name = names.into_iter().next().ok_or("the node has no name")?;
         let sender = ClientConnection::new(Arc::new(config), name).map_err(|error| error.to_string())?;
-        let config = self.0[to].present().of_peers.clone().ok_or("no CA is configured")?;
+        let config = self.0[to].credentials().peer_server_config.clone().ok_or("no CA is configured")?;
         let receiver = ServerConnection::new(config).map_err(|error| error.to_string())?;
         let mut link = Link { sender: sender.into(), receiver: receiver.into() };
         link.sender.set_buffer_limit(None);
         while link.sender.is_handshaking() || link.receiver.is_handshaking() {
-            take(&mut link.receiver, &give(&mut link.sender)?)?;
-            take(&mut link.sender, &give(&mut link.receiver)?)?;
+            decrypt(&mut link.receiver, &drain_output(&mut link.sender)?)?;
+            decrypt(&mut link.sender, &drain_output(&mut link.receiver)?)?;
         }
         Ok(link)
     }
@@ -67,18 +67,18 @@ impl Link {
     /// Encrypts `bytes` at the sender, and returns the bytes to transmit.
     pub fn send(&mut self, bytes: &[u8]) -> Result<Vec<u8>, String> {
         self.sender.writer().write_all(bytes).map_err(|error| error.to_string())?;
-        give(&mut self.sender)
+        drain_output(&mut self.sender)
     }
 
     /// Decrypts bytes at the receiver. Pass all transmitted bytes, in order. An error makes the
     /// connection unusable.
     pub fn receive(&mut self, encrypted: &[u8]) -> Result<Vec<u8>, String> {
-        take(&mut self.receiver, encrypted)
+        decrypt(&mut self.receiver, encrypted)
     }
 }
 
 /// Returns the encrypted bytes that `end` is waiting to send.
-fn give(end: &mut Connection) -> Result<Vec<u8>, String> {
+fn drain_output(end: &mut Connection) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     while end.wants_write() {
         end.write_tls(&mut bytes).map_err(|error| error.to_string())?;
@@ -87,7 +87,7 @@ fn give(end: &mut Connection) -> Result<Vec<u8>, String> {
 }
 
 /// Passes encrypted `bytes` to `end`, and returns the plaintext that they contain.
-fn take(end: &mut Connection, mut bytes: &[u8]) -> Result<Vec<u8>, String> {
+fn decrypt(end: &mut Connection, mut bytes: &[u8]) -> Result<Vec<u8>, String> {
     let mut plaintext = Vec::new();
     while !bytes.is_empty() {
         end.read_tls(&mut bytes).map_err(|error| error.to_string())?;

@@ -46,20 +46,22 @@ async fn try_connect(server: &Tls, client: &Tls, number: u64) -> Outcomes {
     let address = listener.local_addr().expect("an address");
     let serve = async {
         let (stream, _) = listener.accept().await.expect("a connection");
-        let config = server.present().of_peers.clone();
-        match accept(stream, TlsMode::Required, config, 1 << 16).await.map_err(|error| of_io(&error))? {
+        let config = server.credentials().peer_server_config.clone();
+        match accept(stream, TlsMode::Required, config, 1 << 16).await.map_err(|error| describe_io_error(&error))? {
             Incoming::Secured(mut stream) => {
                 let written = async { stream.write_all(b"x").await.and(stream.flush().await) };
-                written.await.map_err(|error| of_io(&error))
+                written.await.map_err(|error| describe_io_error(&error))
             }
             Incoming::Refused(_) => Err("it is not encrypted".into()),
         }
     };
     let connect = async {
         let stream = TcpStream::connect(address).await.expect("somebody listens");
-        let mut stream =
-            client.connect(stream, &client.accepted_names(number, None)).await.map_err(|error| of_io(&error))?;
-        stream.read_u8().await.map(drop).map_err(|error| of_io(&error))
+        let mut stream = client
+            .connect(stream, &client.accepted_names(number, None))
+            .await
+            .map_err(|error| describe_io_error(&error))?;
+        stream.read_u8().await.map(drop).map_err(|error| describe_io_error(&error))
     };
     let (server, client) = tokio::join!(serve, connect);
     Outcomes { server, client }
@@ -87,7 +89,7 @@ async fn a_node_accepts_valid_certificates_and_explains_why_it_rejects_others() 
     let Outcomes { server, client } = try_connect(&good, &peer, 7).await;
     assert!(client.as_ref().is_err_and(|why| why.contains("belongs to")), "{server:?} {client:?}");
 
-    let params = |begins: i32, ends: i32| {
+    let params = |not_before: i32, not_after: i32| {
         let day = |offset_days: i32| {
             let distance = Duration::from_secs(24 * 3600 * u64::from(offset_days.unsigned_abs()));
             #[allow(clippy::disallowed_methods, reason = "certificates are valid by the clock")]
@@ -96,7 +98,7 @@ async fn a_node_accepts_valid_certificates_and_explains_why_it_rejects_others() 
         };
         let mut params = CertificateParams::new(vec![names::of_node(CLUSTER, 1)]).expect("names");
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        (params.not_before, params.not_after) = (day(begins).into(), day(ends).into());
+        (params.not_before, params.not_after) = (day(not_before).into(), day(not_after).into());
         params
     };
     authority.sign("expired", params(-9, -1)).unwrap();
@@ -166,24 +168,24 @@ async fn a_reload_is_atomic_and_applies_revocations() {
     authority.revoke(&directory.join("user-nobody.pem")).unwrap();
     let good = open(&options(directory, "node0", "ca.pem"), 0).unwrap();
     let peer = open(&options(directory, "node1", "ca.pem"), 1).unwrap();
-    let chain = peer.present().chain_for_tests();
-    let before = good.present();
-    good.look(true);
-    assert!(Arc::ptr_eq(&before, &good.present()), "nothing has changed");
+    let chain = peer.credentials().chain_for_tests();
+    let before = good.credentials();
+    good.reload(true);
+    assert!(Arc::ptr_eq(&before, &good.credentials()), "nothing has changed");
 
     // A key that does not match the certificate is rejected, and the old credentials stay in use.
     let key = std::fs::read(directory.join("node0.key")).unwrap();
     std::fs::copy(directory.join("node1.key"), directory.join("node0.key")).unwrap();
-    good.look(true);
-    assert!(Arc::ptr_eq(&before, &good.present()));
+    good.reload(true);
+    assert!(Arc::ptr_eq(&before, &good.credentials()));
     let refused = open(&options(directory, "node0", "ca.pem"), 0).expect_err("the key belongs to another certificate");
     assert!(refused.contains("does not belong to the certificate"), "{refused}");
     std::fs::write(directory.join("node0.key"), key).unwrap();
 
-    assert_eq!(good.present().check_peer(&chain), Ok(()));
+    assert_eq!(good.credentials().check_peer(&chain), Ok(()));
     authority.revoke(&directory.join("node1.pem")).unwrap();
-    good.look(true);
-    assert_eq!(good.present().check_peer(&chain), Err("it was revoked: its holder needs a new one".into()));
+    good.reload(true);
+    assert_eq!(good.credentials().check_peer(&chain), Err("it was revoked: its holder needs a new one".into()));
     assert!(try_connect(&good, &peer, 0).await.server.as_ref().is_err_and(|why| why.contains("revoked")));
     assert!(try_connect(&peer, &good, 1).await.client.as_ref().is_err_and(|why| why.contains("revoked")));
 
@@ -192,11 +194,11 @@ async fn a_reload_is_atomic_and_applies_revocations() {
     let first = pem::certificates(&pem::read_pem(&directory.join("user-twice.pem")).unwrap()).unwrap();
     assert_eq!(authority.certify(&Wanted::User("twice".into()), 90, false), Ok(None));
     authority.certify(&Wanted::User("twice".into()), 90, true).unwrap();
-    good.look(true);
-    assert_eq!(good.present().check_peer(&first), Ok(()));
+    good.reload(true);
+    assert_eq!(good.credentials().check_peer(&first), Ok(()));
     authority.revoke(&directory.join("user-twice.pem")).unwrap();
-    good.look(true);
-    assert_eq!(good.present().check_peer(&first), Err("it was revoked: its holder needs a new one".into()));
+    good.reload(true);
+    assert_eq!(good.credentials().check_peer(&first), Err("it was revoked: its holder needs a new one".into()));
     assert!(authority.revoke(&directory.join("ca.pem")).is_err_and(|why| why.contains("it is a CA")));
 
     // Rotate the CA: first both CAs are trusted, then only the new one.
@@ -205,9 +207,9 @@ async fn a_reload_is_atomic_and_applies_revocations() {
     assert!(refused.contains("earlier CA"), "{refused}");
     authority.certify(&Wanted::User("later".into()), 90, false).unwrap();
     authority.revoke(&directory.join("user-later.pem")).unwrap();
-    good.look(true);
+    good.reload(true);
     assert_eq!(
-        good.present().check_peer(&chain),
+        good.credentials().check_peer(&chain),
         Err("it was revoked: its holder needs a new one".into()),
         "the earlier list still counts"
     );
@@ -216,12 +218,12 @@ async fn a_reload_is_atomic_and_applies_revocations() {
     assert!(refused.contains("node0.pem") && !refused.contains("node1.pem"), "{refused}");
     assert_eq!(authority.holders(), Ok(vec![Wanted::Node(0, vec!["10.0.0.1".into()])]), "the others were revoked");
     authority.certify(&Wanted::Node(0, Vec::new()), 90, true).unwrap();
-    good.look(true);
+    good.reload(true);
     assert_eq!(try_connect(&good, &good, 0).await, CONNECTED);
     authority.forget_others().unwrap();
-    good.look(true);
+    good.reload(true);
     assert_eq!(try_connect(&good, &good, 0).await, CONNECTED);
-    assert!(good.present().check_peer(&chain).is_err_and(|why| why.contains("signed by no CA")));
+    assert!(good.credentials().check_peer(&chain).is_err_and(|why| why.contains("signed by no CA")));
 }
 
 #[tokio::test]

@@ -17,22 +17,22 @@ fn sample(name: &str) -> String {
 
 /// Returns the certificates in the named sample files, without their keys.
 fn chain(names: &[&str]) -> String {
-    let parts = names.iter().flat_map(|name| pem::parts(sample(&format!("{name}.pem")).as_bytes()).unwrap());
-    parts.filter(pem::Part::is_certificate).map(|part| part.text()).collect()
+    let blocks = names.iter().flat_map(|name| pem::blocks(sample(&format!("{name}.pem")).as_bytes()).unwrap());
+    blocks.filter(pem::PemBlock::is_certificate).map(|block| block.text()).collect()
 }
 
 /// A directory with the files of node 0.
-struct Files(TempDir);
+struct NodeFiles(TempDir);
 
-impl Files {
-    fn new() -> Files {
-        Files(tempfile::tempdir().unwrap())
+impl NodeFiles {
+    fn new() -> NodeFiles {
+        NodeFiles(tempfile::tempdir().unwrap())
     }
 
     /// Creates the files of a node that presents the samples `presented`, has the key of `own`, and
     /// trusts `ca`.
-    fn from_samples(presented: &[&str], own: &str, ca: &[&str]) -> Files {
-        let files = Files::new();
+    fn from_samples(presented: &[&str], own: &str, ca: &[&str]) -> NodeFiles {
+        let files = NodeFiles::new();
         files.write("node0.pem", chain(presented));
         files.write("node0.key", sample(&format!("{own}.pem")));
         files.write("ca.pem", chain(ca));
@@ -84,7 +84,7 @@ fn open(options: &TlsOptions) -> Result<Tls, String> {
 
 #[test]
 fn a_bundle_is_used_whole_or_refused() {
-    let files = Files::new();
+    let files = NodeFiles::new();
     let first = chain(&["company"]);
     let second = chain(&["p384"]);
     let read = |bytes: &[u8]| {
@@ -132,7 +132,7 @@ fn a_bundle_is_used_whole_or_refused() {
 
 #[test]
 fn every_revocation_list_in_a_file_is_applied() {
-    let files = Files::from_samples(&["below-intermediate", "intermediate"], "below-intermediate", &["company"]);
+    let files = NodeFiles::from_samples(&["below-intermediate", "intermediate"], "below-intermediate", &["company"]);
     let empty = sample("empty.crl");
     let revoking = sample("intermediate.crl");
     files.write("revoked.pem", &empty);
@@ -166,7 +166,7 @@ fn a_refusal_names_the_file_the_cause_and_the_remedy() {
         (&["intermediate", "below-intermediate"], "below-intermediate", "company", "node0.pem", "wrong order"),
         (&["nameless"], "self", "company", "node0.key", "does not belong"),
     ] {
-        let files = Files::from_samples(presented, own, &[ca]);
+        let files = NodeFiles::from_samples(presented, own, &[ca]);
         files.assert_refused(file, expected);
         // A client detects these problems in its own files before it connects.
         if ["version 3 is needed", "wrong order"].contains(&expected) || file == "node0.key" {
@@ -180,7 +180,7 @@ fn a_refusal_names_the_file_the_cause_and_the_remedy() {
 #[test]
 fn a_ca_of_another_tool_signs_and_revokes_or_is_refused() {
     let files_with_ca = |cas: &[&str], key: &str| {
-        let files = Files::new();
+        let files = NodeFiles::new();
         files.write("ca.pem", chain(cas));
         files.write("ca.key", sample(&format!("{key}.pem")));
         files
@@ -221,7 +221,7 @@ fn a_ca_of_another_tool_signs_and_revokes_or_is_refused() {
 
 #[test]
 fn a_pipe_is_read_once() {
-    let files = Files::new();
+    let files = NodeFiles::new();
     files.certify().unwrap();
     let pipe = || {
         let (reader, mut writer) = io::pipe().unwrap();
@@ -232,31 +232,31 @@ fn a_pipe_is_read_once() {
     agent::of_files(Some(&files.path("ca.pem")), Some((&both, &both))).unwrap();
     let (both, _open) = pipe();
     let tls = open(&TlsOptions { certificate: both.clone(), key: both, ..files.options() }).unwrap();
-    let before = tls.present();
+    let before = tls.credentials();
     files.write("ca.pem", files.read("ca.pem") + &chain(&["company"]));
-    tls.look(false);
-    assert!(!Arc::ptr_eq(&before, &tls.present()), "the other files are still read again");
+    tls.reload(false);
+    assert!(!Arc::ptr_eq(&before, &tls.credentials()), "the other files are still read again");
 }
 
 #[test]
 #[allow(clippy::disallowed_methods, reason = "certificates are valid by the clock")]
 fn a_certificate_is_loaded_as_soon_as_it_becomes_valid() {
-    let files = Files::new();
+    let files = NodeFiles::new();
     let authority = files.certify().unwrap();
     let nodes = [TlsMode::Required, TlsMode::Off].map(|peers| open(&TlsOptions { peers, ..files.options() }).unwrap());
-    let before = nodes.each_ref().map(Tls::present);
+    let before = nodes.each_ref().map(Tls::credentials);
     let mut params = CertificateParams::new(["10.0.0.1".into()]).unwrap();
-    let begins = SystemTime::now() + Duration::from_secs(2);
-    params.not_before = begins.into();
+    let not_before = SystemTime::now() + Duration::from_secs(2);
+    params.not_before = not_before.into();
     authority.sign("node0", params).unwrap();
     let mut is_loaded = [false; 2];
     while is_loaded != [true; 2] {
         for (index, node) in nodes.iter().enumerate() {
-            let is_due = SystemTime::now() > begins;
-            node.look(false);
-            is_loaded[index] = !Arc::ptr_eq(&before[index], &node.present());
+            let is_due = SystemTime::now() > not_before;
+            node.reload(false);
+            is_loaded[index] = !Arc::ptr_eq(&before[index], &node.credentials());
             // Certificates store times in whole seconds, so allow one second of rounding.
-            let is_early = SystemTime::now() + Duration::from_secs(1) < begins;
+            let is_early = SystemTime::now() + Duration::from_secs(1) < not_before;
             assert!(if is_loaded[index] { !is_early } else { !is_due }, "{index}: {is_loaded:?}");
         }
         std::thread::sleep(Duration::from_millis(100));

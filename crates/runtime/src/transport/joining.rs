@@ -13,7 +13,7 @@ use crate::wire::tcp_frames::{HELLO_MAX, read, write};
 use futures_util::future::{join_all, select_all};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, stream};
-use paxos_certificates::tls_errors::of_io;
+use paxos_certificates::tls_errors::describe_io_error;
 use paxos_model::identity::JoinAnswer;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -124,11 +124,11 @@ async fn ask_on(
         Some(tls) => tls
             .connect(stream, &tls.accepted_names(0, split(member).map(|(host, _)| host)))
             .await
-            .map_err(|it| of_io(&it))?,
+            .map_err(|it| describe_io_error(&it))?,
         None => Secured::plain(stream),
     };
     let request = postcard::to_stdvec(&(JOIN_REQUEST_TAG, request)).expect("a join request can be serialized");
-    write(&mut stream, &request).await.map_err(|error| of_io(&error))?;
+    write(&mut stream, &request).await.map_err(|error| describe_io_error(&error))?;
     let answer = read(&mut stream, Seal::NONE, HELLO_MAX).await.ok();
     let not_a_node = "it does not answer as a node of this store does. It may be etcd, with which this store forms no \
                    cluster, or differ in its use of TLS, or refuse the certificate for peers";

@@ -140,7 +140,7 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
                             reasons.mark_connection_stable();
                             pause = BACKOFF_MIN;
                         }
-                        (tls::of_io(&error), None)
+                        (tls::describe_io_error(&error), None)
                     }
                 }
             }
@@ -454,7 +454,7 @@ async fn accept_handshake(
     book: &AddressBook,
     pins: &Pins,
 ) -> Result<Option<(Handshake, Secured<TcpStream>)>, DropReason> {
-    let fault = |error: io::Error| ("introduction", tls::of_io(&error));
+    let fault = |error: io::Error| ("introduction", tls::describe_io_error(&error));
     stream.set_nodelay(true).map_err(fault)?;
     let caller = stream.peer_addr().map_err(fault)?.ip();
     let mut stream = match &pins.tls {

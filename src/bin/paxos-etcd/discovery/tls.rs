@@ -3,7 +3,7 @@
 
 use crate::flags::Flags;
 use crate::security::system_cas;
-use paxos_certificates::tls_errors::of_io;
+use paxos_certificates::tls_errors::describe_io_error;
 use paxos_certificates::{check_pair, pem, provider, root_store};
 use paxos_runtime::options::split;
 use std::path::Path;
@@ -65,7 +65,7 @@ impl Connector {
     }
 
     pub(super) async fn connect(&self, stream: TcpStream) -> Result<TlsStream<TcpStream>, String> {
-        self.connector.connect(self.server_name.clone(), stream).await.map_err(|error| of_io(&error))
+        self.connector.connect(self.server_name.clone(), stream).await.map_err(|error| describe_io_error(&error))
     }
 }
 

@@ -11,7 +11,7 @@ use crate::options::{TlsMode, split};
 use crate::platform;
 use crate::telemetry::log_throttle;
 use crate::tls::is_revocation;
-use crate::tls::{Secured, of_io};
+use crate::tls::{Secured, describe_io_error};
 use crate::wire::codec::Seal;
 use crate::wire::rejection::Rejection;
 use crate::wire::tcp_frames::{HELLO_MAX, read, write};
@@ -94,7 +94,11 @@ impl From<String> for DialError {
 
 impl From<io::Error> for DialError {
     fn from(error: io::Error) -> DialError {
-        if is_revocation(&error) { DialError::Revoked(of_io(&error)) } else { of_io(&error).into() }
+        if is_revocation(&error) {
+            DialError::Revoked(describe_io_error(&error))
+        } else {
+            describe_io_error(&error).into()
+        }
     }
 }
 

@@ -1,13 +1,13 @@
 //! A node's TLS credentials: its certificate, its key and the CAs that it trusts. All parts come
 //! from one read of the files, so they are consistent.
 
-use super::files::{INCOMING, OUTGOING, Pair, Texts};
-use super::names::{self, Content};
-use super::revocation::{Revoked, UnlessRevoked};
+use super::files::{ChainAndKey, INCOMING, OUTGOING, TlsFiles};
+use super::names::{self, CertificateInfo};
+use super::revocation::{RevocationCheckingVerifier, Revocations};
 use super::rules;
-use super::server_as_caller::ServerAsCaller;
+use super::server_as_caller::ServerCertAsClientVerifier;
 use crate::options::{TlsMode, TlsOptions, TlsRules};
-use paxos_certificates::tls_errors::of_refused;
+use paxos_certificates::tls_errors::describe_rejection;
 use paxos_certificates::{provider, root_store};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -64,20 +64,20 @@ pub(crate) struct Credentials {
     /// The CAs for nodes and for clients.
     pub(super) roots: Vec<CertificateDer<'static>>,
     /// The configuration for incoming connections from peers.
-    pub(super) of_peers: Option<Arc<ServerConfig>>,
+    pub(super) peer_server_config: Option<Arc<ServerConfig>>,
     /// The configuration for outgoing connections to peers. `None` if there is no CA for nodes.
-    to_peers: Option<PeerDialConfig>,
+    peer_dial_config: Option<PeerDialConfig>,
     /// Verifies the certificates of nodes that connect.
     peers_verifier: Option<Arc<dyn ClientCertVerifier>>,
     /// Verifies the certificates of users that connect.
     users_verifier: Option<Arc<dyn ClientCertVerifier>>,
-    revoked: Arc<Revoked>,
+    revoked: Arc<Revocations>,
     skips_verification: bool,
     /// The configuration for incoming connections from clients.
-    pub(super) of_clients: Arc<ServerConfig>,
+    pub(super) client_server_config: Arc<ServerConfig>,
     /// The configuration for HTTPS requests to other nodes.
     #[cfg(feature = "server")]
-    pub(super) questions: ureq::tls::TlsConfig,
+    pub(super) https_config: ureq::tls::TlsConfig,
     /// The certificates whose expiry is monitored. The node's own certificate comes first.
     pub(super) certificates: Vec<MonitoredCertificate>,
 }
@@ -93,14 +93,14 @@ pub(super) struct MonitoredCertificate {
     /// The option that names the file.
     pub(super) option: &'static str,
     pub(super) path: PathBuf,
-    pub(super) content: Content,
+    pub(super) content: CertificateInfo,
 }
 
 /// Builds the verifier for client certificates, or `None` if there is no CA. Unless
 /// `requires_certificate` is set, the verifier also accepts connections without a certificate.
 pub(super) fn client_verifier(
     authorities: &Chain,
-    revoked: &Arc<Revoked>,
+    revoked: &Arc<Revocations>,
     requires_certificate: bool,
 ) -> Result<Option<Arc<dyn ClientCertVerifier>>, String> {
     if authorities.is_empty() {
@@ -109,13 +109,13 @@ pub(super) fn client_verifier(
     let builder = WebPkiClientVerifier::builder_with_provider(root_store(authorities)?, provider());
     let builder = if requires_certificate { builder } else { builder.allow_unauthenticated() };
     let verifier = builder.build().map_err(|error| error.to_string())?;
-    Ok(Some(Arc::new(UnlessRevoked { verifier, revoked: revoked.clone() })))
+    Ok(Some(Arc::new(RevocationCheckingVerifier { verifier, revoked: revoked.clone() })))
 }
 
 impl Credentials {
     /// Builds and validates the credentials of `node` from the contents of its files. An error
     /// begins with the name of the option at fault.
-    pub(super) fn new(options: &TlsOptions, texts: &Texts, node: &LocalNode) -> Result<Credentials, String> {
+    pub(super) fn new(options: &TlsOptions, texts: &TlsFiles, node: &LocalNode) -> Result<Credentials, String> {
         let incoming = texts.pair(INCOMING)?;
         let outgoing_options = if node.rules.outgoing.is_some() { OUTGOING } else { INCOMING };
         let outgoing = texts.pair(outgoing_options)?;
@@ -130,7 +130,7 @@ impl Credentials {
         }
         for (option, file_certificates) in monitored {
             for certificate in file_certificates {
-                let content = Content::parse(certificate).map_err(|why| texts.option_error(option, why))?;
+                let content = CertificateInfo::parse(certificate).map_err(|why| texts.option_error(option, why))?;
                 certificates.push(MonitoredCertificate { option, path: texts.path(option).to_owned(), content });
             }
         }
@@ -138,20 +138,20 @@ impl Credentials {
         if outgoing_chain.is_some() {
             texts.check_pair(&outgoing, OUTGOING)?;
         }
-        let Pair { chain, key } = incoming;
-        let revoked = Revoked::new(texts.revocation_lists()?, roots.iter().chain(&client_roots).chain(&chain[1..]));
+        let ChainAndKey { chain, key } = incoming;
+        let revoked = Revocations::new(texts.revocation_lists()?, roots.iter().chain(&client_roots).chain(&chain[1..]));
         let revoked = Arc::new(revoked.map_err(|why| texts.option_error("revoked", why))?);
         let mut peers_verifier =
             client_verifier(&roots, &revoked, true).map_err(|why| texts.option_error("ca", why))?;
         if let Some(verifier) = peers_verifier.take_if(|_| node.rules.accepts_server_certificates) {
-            let verifier = Arc::new(ServerAsCaller { verifier, roots: root_store(&roots)? });
-            peers_verifier = Some(Arc::new(UnlessRevoked { verifier, revoked: revoked.clone() }));
+            let verifier = Arc::new(ServerCertAsClientVerifier { verifier, roots: root_store(&roots)? });
+            peers_verifier = Some(Arc::new(RevocationCheckingVerifier { verifier, revoked: revoked.clone() }));
         }
         let users_verifier =
             client_verifier(&client_roots, &revoked, true).map_err(|why| texts.option_error("client_ca", why))?;
-        let wrong_key = |error: Error| texts.option_error("certificate", of_refused(&error));
+        let wrong_key = |error: Error| texts.option_error("certificate", describe_rejection(&error));
         let TlsRules { skips_verification, requires_client_certificate, .. } = node.rules;
-        let of_peers = match &peers_verifier {
+        let peer_server_config = match &peers_verifier {
             None => None,
             Some(verifier) => {
                 let config = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]);
@@ -167,7 +167,8 @@ impl Credentials {
                 "client_ca: to require client certificates, set this option, and set `clients` to \"required\"".into(),
             );
         }
-        let (suites, versions) = rules::for_clients(&node.rules).map_err(|why| format!("clients: {why}"))?;
+        let (suites, versions) =
+            rules::client_suites_and_versions(&node.rules).map_err(|why| format!("clients: {why}"))?;
         let config = ServerConfig::builder_with_provider(suites).with_protocol_versions(&versions);
         let config = config.map_err(|error| error.to_string())?;
         // Nodes also send HTTP requests to each other's client port, with their node certificates.
@@ -177,11 +178,11 @@ impl Credentials {
                 Some(verifier) => config.with_client_cert_verifier(verifier),
                 None => config.with_no_client_auth(),
             };
-        let mut of_clients =
+        let mut client_server_config =
             without_resumption(config.with_single_cert(chain.clone(), key.clone_key()).map_err(wrong_key)?);
         // Prefer HTTP/2: a proxy offers both versions, but can forward gRPC only over HTTP/2.
-        of_clients.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        let to_peers = if roots.is_empty() {
+        client_server_config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        let peer_dial_config = if roots.is_empty() {
             None
         } else {
             let builder = WebPkiServerVerifier::builder_with_provider(root_store(&roots)?, provider());
@@ -190,33 +191,33 @@ impl Credentials {
             let config = config.map_err(|error| error.to_string())?.with_webpki_verifier(verifier.clone());
             let config = config.with_client_auth_cert(outgoing.chain.clone(), outgoing.key.clone_key());
             let mut config =
-                config.map_err(|error| texts.option_error(outgoing_options.certificate, of_refused(&error)))?;
+                config.map_err(|error| texts.option_error(outgoing_options.certificate, describe_rejection(&error)))?;
             config.resumption = Resumption::disabled();
             Some(PeerDialConfig { config, verifier })
         };
         let credentials = Credentials {
             roots: all_roots,
-            of_peers,
-            to_peers,
+            peer_server_config,
+            peer_dial_config,
             peers_verifier,
             users_verifier,
             revoked,
             skips_verification,
-            of_clients: Arc::new(of_clients),
+            client_server_config: Arc::new(client_server_config),
             #[cfg(feature = "server")]
-            questions: super::agent::of_node(&roots, &outgoing.chain, texts.key_text(outgoing_options))?,
+            https_config: super::agent::of_node(&roots, &outgoing.chain, texts.key_text(outgoing_options))?,
             chain,
             outgoing_chain,
             certificates,
         };
         if options.peers != TlsMode::Off && !node.rules.starts_untrusted {
-            credentials.check_own(node)?;
+            credentials.check_own_certificates(node)?;
         }
         Ok(credentials)
     }
 
     /// Checks that peers will accept this node's certificates, both as a server and as a client.
-    pub(super) fn check_own(&self, node: &LocalNode) -> Result<(), String> {
+    pub(super) fn check_own_certificates(&self, node: &LocalNode) -> Result<(), String> {
         let option_error = |option: &str, why: String| {
             let path =
                 self.certificates.iter().find(|monitored| monitored.option == option).map(|monitored| &monitored.path);
@@ -234,26 +235,30 @@ impl Credentials {
         let Some(MonitoredCertificate { option, path, content: own }) = self.certificates.first() else {
             return Ok(());
         };
-        if (own.begins..=own.ends).contains(&now) {
+        if (own.not_before..=own.not_after).contains(&now) {
             return Ok(());
         }
-        let error = if now < own.begins { CertificateError::NotValidYet } else { CertificateError::Expired };
-        Err(format!("{option}: {}: {}", path.display(), of_refused(&error.into())))
+        let error = if now < own.not_before { CertificateError::NotValidYet } else { CertificateError::Expired };
+        Err(format!("{option}: {}: {}", path.display(), describe_rejection(&error.into())))
     }
 
     /// Verifies a peer's server certificate, which must match one of `names`.
     pub(crate) fn check_server(&self, chain: &Chain, names: &[ServerName<'static>]) -> Result<(), String> {
-        let Some(PeerDialConfig { verifier, .. }) = &self.to_peers else {
+        let Some(PeerDialConfig { verifier, .. }) = &self.peer_dial_config else {
             return Err("no CA for nodes is configured".into());
         };
-        let name_verifier = self.any_name(verifier, names);
+        let name_verifier = self.any_name_verifier(verifier, names);
         let (first, rest) = chain.split_first().ok_or("no certificate was presented")?;
-        in_words(name_verifier.check(first, rest, &[], UnixTime::now()))
+        describe_error(name_verifier.check(first, rest, &[], UnixTime::now()))
     }
 
-    fn any_name(&self, verifier: &Arc<WebPkiServerVerifier>, names: &[ServerName<'static>]) -> AnyName {
+    fn any_name_verifier(
+        &self,
+        verifier: &Arc<WebPkiServerVerifier>,
+        names: &[ServerName<'static>],
+    ) -> AnyNameVerifier {
         let names = (!self.skips_verification).then(|| names.to_vec());
-        AnyName { verifier: verifier.clone(), revoked: self.revoked.clone(), names }
+        AnyNameVerifier { verifier: verifier.clone(), revoked: self.revoked.clone(), names }
     }
 
     /// Checks the certificate of a node that has connected to this one.
@@ -273,10 +278,10 @@ impl Credentials {
 
     /// Returns the configuration for connecting to a peer whose certificate must have one of
     /// `names`.
-    pub(super) fn to_peer(&self, names: &[ServerName<'static>]) -> Option<ClientConfig> {
-        let PeerDialConfig { config, verifier } = self.to_peers.as_ref()?;
+    pub(super) fn config_for_dialing(&self, names: &[ServerName<'static>]) -> Option<ClientConfig> {
+        let PeerDialConfig { config, verifier } = self.peer_dial_config.as_ref()?;
         let mut config = config.clone();
-        let verifier = self.any_name(verifier, names);
+        let verifier = self.any_name_verifier(verifier, names);
         config.dangerous().set_certificate_verifier(Arc::new(verifier));
         Some(config)
     }
@@ -286,11 +291,11 @@ impl Credentials {
 pub(super) fn check(verifier: Option<&Arc<dyn ClientCertVerifier>>, chain: &Chain) -> Result<(), String> {
     let verifier = verifier.ok_or("no CA is configured to verify it")?;
     let (first, rest) = chain.split_first().ok_or("no certificate was presented")?;
-    in_words(verifier.verify_client_cert(first, rest, UnixTime::now()))
+    describe_error(verifier.verify_client_cert(first, rest, UnixTime::now()))
 }
 
-fn in_words<T>(checked: Result<T, Error>) -> Result<(), String> {
-    checked.map(drop).map_err(|error| of_refused(&error))
+fn describe_error<T>(checked: Result<T, Error>) -> Result<(), String> {
+    checked.map(drop).map_err(|error| describe_rejection(&error))
 }
 
 /// Returns whether `certificate` is valid for one of `names`. The caller must have verified its
@@ -310,15 +315,15 @@ fn without_resumption(mut config: ServerConfig) -> ServerConfig {
 
 /// Verifies a server certificate, and accepts it if it is valid for any of several names.
 #[derive(Debug)]
-struct AnyName {
+struct AnyNameVerifier {
     verifier: Arc<WebPkiServerVerifier>,
-    revoked: Arc<Revoked>,
+    revoked: Arc<Revocations>,
     /// The accepted names. `None` if verification is turned off, so that any certificate is
     /// accepted.
     names: Option<Vec<ServerName<'static>>>,
 }
 
-impl AnyName {
+impl AnyNameVerifier {
     fn check(
         &self,
         certificate: &CertificateDer<'_>,
@@ -340,7 +345,7 @@ impl AnyName {
     }
 }
 
-impl ServerCertVerifier for AnyName {
+impl ServerCertVerifier for AnyNameVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,

@@ -1,6 +1,6 @@
 //! Re-verifies the certificates that the other side of an open connection presented.
 
-use super::names::Content;
+use super::names::CertificateInfo;
 use super::{Chain, Credentials, Secured, Tls};
 use crate::util::mutex::Mutex;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
 /// How often an idle connection checks whether a certificate has expired.
-const CHECK_AGAIN: Duration = Duration::from_secs(1);
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The certificates presented on a connection. They are verified again when one expires, and after
 /// a reload, which may remove a CA or revoke a certificate.
@@ -18,9 +18,9 @@ pub(crate) struct PresentedChain {
     tls: Arc<Tls>,
     chain: Vec<CertificateDer<'static>>,
     /// The earliest expiry time in the chain.
-    ends: Option<SystemTime>,
+    not_after: Option<SystemTime>,
     /// The credentials with which the chain was last verified successfully.
-    accepted: Mutex<Option<Arc<Credentials>>>,
+    last_verified_with: Mutex<Option<Arc<Credentials>>>,
 }
 
 impl PresentedChain {
@@ -31,9 +31,12 @@ impl PresentedChain {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let chain = stream.certificates()?;
-        let ends =
-            chain.iter().filter_map(|certificate| Content::parse(certificate).ok()).map(|content| content.ends).min();
-        Some(PresentedChain { tls: tls?.clone(), chain, ends, accepted: Mutex::default() })
+        let not_after = chain
+            .iter()
+            .filter_map(|certificate| CertificateInfo::parse(certificate).ok())
+            .map(|content| content.not_after)
+            .min();
+        Some(PresentedChain { tls: tls?.clone(), chain, not_after, last_verified_with: Mutex::default() })
     }
 
     pub(crate) fn chain(&self) -> &Chain {
@@ -43,25 +46,27 @@ impl PresentedChain {
     /// Verifies the chain with `check`. A success is cached until the next reload or expiry, so
     /// `check` must be the same function on every call.
     pub(crate) fn check(&self, check: impl Fn(&Credentials, &Chain) -> Result<(), String>) -> Result<(), String> {
-        let present = self.tls.present();
+        let credentials = self.tls.credentials();
         #[allow(clippy::disallowed_methods, reason = "certificates end by the clock")]
-        let has_ended = self.ends.is_some_and(|ends| ends < SystemTime::now());
-        let mut accepted = self.accepted.lock();
-        if has_ended || !accepted.as_ref().is_some_and(|verified_with| Arc::ptr_eq(verified_with, &present)) {
-            check(&present, &self.chain)?;
-            *accepted = Some(present);
+        let has_expired = self.not_after.is_some_and(|not_after| not_after < SystemTime::now());
+        let mut last_verified_with = self.last_verified_with.lock();
+        if has_expired
+            || !last_verified_with.as_ref().is_some_and(|verified_with| Arc::ptr_eq(verified_with, &credentials))
+        {
+            check(&credentials, &self.chain)?;
+            *last_verified_with = Some(credentials);
         }
         Ok(())
     }
 
     /// Waits until `check` fails, and returns the error. A reload triggers a check immediately.
     pub(crate) async fn until_refused(&self, check: impl Fn(&Credentials, &Chain) -> Result<(), String>) -> String {
-        let mut reloads = self.tls.present.subscribe();
+        let mut reloads = self.tls.credentials.subscribe();
         loop {
             if let Err(why) = self.check(&check) {
                 return why;
             }
-            let _ = timeout(CHECK_AGAIN, reloads.changed()).await;
+            let _ = timeout(EXPIRY_CHECK_INTERVAL, reloads.changed()).await;
         }
     }
 }
