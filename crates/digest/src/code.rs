@@ -26,27 +26,27 @@ pub fn code(source: &str) -> Result<String, String> {
         .parse()
         .map_err(|error: proc_macro2::LexError| format!("line {} is not Rust", error.span().start().line))?;
     let mut code = String::new();
-    append(tokens, Commas::Layout, &mut code);
+    append_code(tokens, TrailingComma::Layout, &mut code);
     Ok(code)
 }
 
 /// Whether a comma before a closing delimiter belongs to the code.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Commas {
+enum TrailingComma {
     /// The trailing comma is only layout: the code means the same without it.
     Layout,
     /// The trailing comma is part of the code. This applies to a one-element tuple, and to the
     /// arguments of a macro, which may treat `a, b` and `a, b,` differently. Trailing commas inside
     /// nested delimiters are decided separately.
-    Count,
+    Significant,
     /// Trailing commas are part of the code at every depth. This applies to macro definitions.
-    CountBelow,
+    SignificantAtAnyDepth,
 }
 
 /// Appends to `code` the tokens of a whole file, or those between two delimiters.
-fn append(tokens: TokenStream, commas: Commas, code: &mut String) {
+fn append_code(tokens: TokenStream, commas: TrailingComma, code: &mut String) {
     let tokens = without_docs(tokens.into_iter().collect());
-    let is_kept = |index: usize| commas != Commas::Layout || !is_trailing_comma(&tokens, index);
+    let is_kept = |index: usize| commas != TrailingComma::Layout || !is_trailing_comma(&tokens, index);
     let tokens: Vec<&TokenTree> =
         (0..tokens.len()).filter(|index| is_kept(*index)).map(|index| &tokens[index]).collect();
     for (index, token) in tokens.iter().enumerate() {
@@ -59,7 +59,7 @@ fn append(tokens: TokenStream, commas: Commas, code: &mut String) {
                     Delimiter::None => ("", ""),
                 };
                 *code += open;
-                append(group.stream(), commas_in(group, &tokens[..index], commas), code);
+                append_code(group.stream(), trailing_comma_in(group, &tokens[..index], commas), code);
                 *code += close;
             }
             token => *code += &token.to_string(),
@@ -76,16 +76,16 @@ fn without_docs(tokens: Vec<TokenTree>) -> Vec<TokenTree> {
     let is_doc = |token: &TokenTree| match token {
         TokenTree::Group(group) if group.delimiter() == Delimiter::Bracket => {
             let inner: Vec<TokenTree> = group.stream().into_iter().collect();
-            matches!(&inner[..], [TokenTree::Ident(name), equals, TokenTree::Literal(_)] if name == "doc" && is(equals, '='))
+            matches!(&inner[..], [TokenTree::Ident(name), equals, TokenTree::Literal(_)] if name == "doc" && is_punct(equals, '='))
         }
         _ => false,
     };
     let mut kept: Vec<TokenTree> = Vec::with_capacity(tokens.len());
     for token in tokens {
         if is_doc(&token) {
-            let is_inner_attribute = kept.last().is_some_and(|last| is(last, '!'));
+            let is_inner_attribute = kept.last().is_some_and(|last| is_punct(last, '!'));
             let attribute = kept.len().saturating_sub(1 + usize::from(is_inner_attribute));
-            if kept.get(attribute).is_some_and(|hash| is(hash, '#')) {
+            if kept.get(attribute).is_some_and(|hash| is_punct(hash, '#')) {
                 kept.truncate(attribute);
                 continue;
             }
@@ -98,18 +98,22 @@ fn without_docs(tokens: Vec<TokenTree>) -> Vec<TokenTree> {
 /// Returns whether the token at `index` is a comma that ends a list: the last token between two
 /// delimiters, or the one before the `>` of generic arguments.
 fn is_trailing_comma(tokens: &[TokenTree], index: usize) -> bool {
-    index > 0 && is(&tokens[index], ',') && tokens.get(index + 1).is_none_or(|next| is(next, '>'))
+    index > 0 && is_punct(&tokens[index], ',') && tokens.get(index + 1).is_none_or(|next| is_punct(next, '>'))
 }
 
 /// Decides whether a trailing comma in `group` is layout or code. `before` holds the tokens that
 /// precede the group, and `enclosing` is the decision for the enclosing group.
-fn commas_in(group: &Group, before: &[&TokenTree], enclosing: Commas) -> Commas {
+fn trailing_comma_in(group: &Group, before: &[&TokenTree], enclosing: TrailingComma) -> TrailingComma {
     let is_definition = matches!(before, [.., TokenTree::Ident(word), _, TokenTree::Ident(_)] if word == "macro_rules");
-    if enclosing == Commas::CountBelow || is_definition {
-        return Commas::CountBelow;
+    if enclosing == TrailingComma::SignificantAtAnyDepth || is_definition {
+        return TrailingComma::SignificantAtAnyDepth;
     }
-    let is_macro_call = matches!(before, [.., TokenTree::Ident(_), bang] if is(bang, '!'));
-    if is_macro_call || is_tuple_of_one(group, before.last().copied()) { Commas::Count } else { Commas::Layout }
+    let is_macro_call = matches!(before, [.., TokenTree::Ident(_), bang] if is_punct(bang, '!'));
+    if is_macro_call || is_tuple_of_one(group, before.last().copied()) {
+        TrailingComma::Significant
+    } else {
+        TrailingComma::Layout
+    }
 }
 
 /// Whether `group` is a tuple of one element, `(a,)`. Its trailing comma matters, because `(a)`
@@ -119,10 +123,10 @@ fn commas_in(group: &Group, before: &[&TokenTree], enclosing: Commas) -> Commas 
 /// writes no space between a function's name (or the `>` of its generics) and the parenthesis.
 fn is_tuple_of_one(group: &Group, before: Option<&TokenTree>) -> bool {
     let follows_name = before.is_some_and(|before| {
-        let is_name = matches!(before, TokenTree::Ident(_) | TokenTree::Group(_)) || is(before, '>');
+        let is_name = matches!(before, TokenTree::Ident(_) | TokenTree::Group(_)) || is_punct(before, '>');
         is_name && before.span().byte_range().end == group.span_open().byte_range().start
     });
-    let commas = group.stream().into_iter().filter(|token| is(token, ',')).count();
+    let commas = group.stream().into_iter().filter(|token| is_punct(token, ',')).count();
     group.delimiter() == Delimiter::Parenthesis && commas == 1 && !follows_name
 }
 
@@ -137,6 +141,6 @@ fn is_joined(token: &TokenTree, next: Option<&TokenTree>) -> bool {
     }
 }
 
-fn is(token: &TokenTree, character: char) -> bool {
+fn is_punct(token: &TokenTree, character: char) -> bool {
     matches!(token, TokenTree::Punct(punct) if punct.as_char() == character)
 }

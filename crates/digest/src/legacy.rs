@@ -27,7 +27,7 @@ pub fn resolved(lock: &Table, packages: &[Package]) -> Result<String, String> {
     let mut pending: Vec<&str> = packages.iter().map(|(name, _)| *name).collect();
     let mut found = BTreeSet::new();
     while let Some(wanted) = pending.pop() {
-        let package = locked(lock, wanted)?;
+        let package = find_locked_package(lock, wanted)?;
         if found.insert(["name", "version", "checksum"].map(|key| text(package, key)).join(" ")) {
             pending.extend(dependencies(package));
         }
@@ -37,7 +37,7 @@ pub fn resolved(lock: &Table, packages: &[Package]) -> Result<String, String> {
 
 /// Returns the lock file's entry for `wanted`. `Cargo.lock` writes a dependency as `name`; as
 /// `name version` if several versions are in use; or as `name version (source)`.
-fn locked<'a>(lock: &'a Table, wanted: &str) -> Result<&'a Value, String> {
+fn find_locked_package<'a>(lock: &'a Table, wanted: &str) -> Result<&'a Value, String> {
     let packages = lock.get("package").and_then(Value::as_array).ok_or("Cargo.lock lists no packages")?;
     let mut words = wanted.split(' ');
     let name = words.next().unwrap_or_default();

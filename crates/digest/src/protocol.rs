@@ -36,7 +36,7 @@ pub struct Scopes {
 /// Counts the scopes in the file `record`. Returns `None` if the file cannot be read, or lacks one
 /// of the lists of scopes.
 pub fn scopes(record: &Path) -> Option<Scopes> {
-    let record = read(record);
+    let record = read_record(record);
     let count = |list: &str| record[list].as_array().map(Vec::len);
     let default = count("scopes")?;
     Some(Scopes { checked: default + count("larger")?, total: default + count("all_larger")? })
@@ -45,11 +45,11 @@ pub fn scopes(record: &Path) -> Option<Scopes> {
 /// Returns the model's dependencies as listed in the file `record`, each as `NAME VERSION`.
 #[doc(hidden)]
 pub fn dependencies(record: &Path) -> Vec<String> {
-    serde_json::from_value(read(record)["dependencies"].clone()).unwrap_or_default()
+    serde_json::from_value(read_record(record)["dependencies"].clone()).unwrap_or_default()
 }
 
 /// Reads the record. Returns `null`, which matches no protocol, if the file cannot be read.
-fn read(record: &Path) -> serde_json::Value {
+fn read_record(record: &Path) -> serde_json::Value {
     serde_json::from_str(&fs::read_to_string(record).unwrap_or_default()).unwrap_or_default()
 }
 
@@ -74,7 +74,7 @@ pub fn judge(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsString
         }
     };
     let scopes = scopes(record);
-    let record = read(record);
+    let record = read_record(record);
     let coverage = scopes.map(|Scopes { checked, total }| {
         let methods = record["seeded"].as_u64().zip(record["cases"].as_u64()).map(|(seeded, cases)| {
             let exhausted = (checked as u64).saturating_sub(seeded).saturating_sub(cases);
@@ -88,7 +88,11 @@ pub fn judge(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsString
         let note = match (compiler(rustc), record["compiler"].as_str()) {
             (Ok(used), Some(recorded)) if used == recorded => String::new(),
             (Ok(used), Some(recorded)) => {
-                format!("; the compiler differs from the record's: {}, not {}", short(&used), short(recorded))
+                format!(
+                    "; the compiler differs from the record's: {}, not {}",
+                    version_and_host(&used),
+                    version_and_host(recorded)
+                )
             }
             _ => "; whether the compiler differs from the record's is unknown".into(),
         };
@@ -105,7 +109,7 @@ pub fn judge(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsString
 }
 
 /// Extracts the version and the host from the output of [`compiler`].
-fn short(compiler: &str) -> String {
+fn version_and_host(compiler: &str) -> String {
     let host = compiler.split("; ").find_map(|part| part.strip_prefix("host: "));
     format!("{} on {}", compiler.split("; ").next().unwrap_or_default(), host.unwrap_or("an unknown host"))
 }

@@ -19,7 +19,7 @@ const SAME_CODE: [&[&str]; 14] = [
 ];
 
 /// Each row has two sources whose meanings differ, or may differ.
-const OTHER_CODE: [(&str, &str); 19] = [
+const DIFFERENT_CODE: [(&str, &str); 19] = [
     ("f(a)", "f(b)"),
     ("a b", "ab"),
     ("a + b", "a - b"),
@@ -48,7 +48,7 @@ fn only_comments_and_layout_are_ignored() {
             assert_eq!(code(source), code(sources[0]), "{source}");
         }
     }
-    for (one, other) in OTHER_CODE {
+    for (one, other) in DIFFERENT_CODE {
         assert_ne!(code(one).unwrap(), code(other).unwrap(), "{one} and {other}");
     }
     assert_eq!(code("fn f() {}\n\nfn g( {}"), Err("line 3 is not Rust".into()));

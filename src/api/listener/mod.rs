@@ -121,7 +121,7 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
         };
         let api = api.clone();
         let connections_max = limit.current();
-        let free = permits.free_under(connections_max);
+        let free = permits.semaphore_for_limit(connections_max);
         if let Ok(permit) = free.clone().try_acquire_owned() {
             tokio::spawn(accepted.serve_within(permit, api));
             continue;

@@ -176,6 +176,9 @@ impl Watches {
                 "the node has {watches_max} watches, which is its limit: try another node, or raise connections_max"
             )
         };
-        self.connections.free_under(watches_max).try_acquire_owned().map_err(|_| Unavailable::Busy.because(why()))
+        self.connections
+            .semaphore_for_limit(watches_max)
+            .try_acquire_owned()
+            .map_err(|_| Unavailable::Busy.because(why()))
     }
 }

@@ -54,7 +54,7 @@ async fn hand_over(node: &NodeHandle<Mvcc>, this_node: u64) {
         }
         let Ok(state) = node.applied_states().next().await else { continue };
         // The system may grant less than the quota.
-        let granted = memory::used().filter(|_| node.memory.headroom() == Headroom::Spent);
+        let granted = memory::used().filter(|_| node.memory.headroom() == Headroom::Exhausted);
         let quota = node.memory.quota().min(granted.unwrap_or(u64::MAX));
         let is_outgrown = Mvcc::has_outgrown(&state, this_node);
         let mut larger = Mvcc::voters_with_more_memory(&state, this_node, quota);

@@ -64,7 +64,7 @@ impl Default for ConnectionPermits {
 impl ConnectionPermits {
     /// Resizes the semaphore to `connections_max` permits, and returns it. Connections above a
     /// lowered limit stay open; later calls remove their permits once they are released.
-    pub fn free_under(&self, connections_max: usize) -> Arc<Semaphore> {
+    pub fn semaphore_for_limit(&self, connections_max: usize) -> Arc<Semaphore> {
         let mut total = self.total.lock().unwrap_or_else(PoisonError::into_inner);
         if *total < connections_max {
             self.free.add_permits(connections_max - *total);
@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn a_lower_limit_closes_no_connection_and_admits_none_until_enough_have_ended() {
         let permits = ConnectionPermits::default();
-        let connect = |limit| permits.free_under(limit).try_acquire_owned().ok();
+        let connect = |limit| permits.semaphore_for_limit(limit).try_acquire_owned().ok();
         let mut open = Vec::from_iter(std::iter::from_fn(|| connect(4)));
         assert_eq!(open.len(), 4);
         open.truncate(2);

@@ -14,7 +14,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 /// The default quota leaves at least this many bytes of the machine's memory to other programs.
-const SYSTEM_BYTES: u64 = 384 << 20;
+const SYSTEM_RESERVE_BYTES: u64 = 384 << 20;
 /// How often the cgroup's limit is polled. The kernel sends no notification when it changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -30,7 +30,7 @@ pub(super) struct Limits {
 
 /// The inputs from which [`Limits`] are computed, in bytes.
 #[derive(Debug, Default)]
-pub(super) struct Sources {
+pub(super) struct LimitSources {
     /// The quota that the operator has set.
     explicit_quota: Option<u64>,
     /// The machine's total memory.
@@ -41,9 +41,9 @@ pub(super) struct Sources {
     cgroups: BTreeMap<PathBuf, u64>,
 }
 
-impl Sources {
-    pub(super) fn read(explicit_quota: Option<u64>) -> Sources {
-        let mut sources = Sources {
+impl LimitSources {
+    pub(super) fn read(explicit_quota: Option<u64>) -> LimitSources {
+        let mut sources = LimitSources {
             explicit_quota,
             machine: platform::machine_memory().unwrap_or(16 << 30),
             // Use only two thirds, because this limit also counts pages that are mapped but unused.
@@ -54,7 +54,7 @@ impl Sources {
         sources
     }
 
-    fn read_again(&mut self) {
+    fn refresh(&mut self) {
         let before = self.cgroup_limit();
         self.update_cgroups(platform::cgroup_limits());
         // LXCFS shows a container's limit as the memory of the machine.
@@ -92,7 +92,7 @@ impl Sources {
                 Limits { quota: lowest_limit / 4 * 3, ceiling: lowest_limit, resident_max }
             }
             None => {
-                let quota = machine.saturating_sub(SYSTEM_BYTES).clamp(machine / 4, machine / 5 * 4);
+                let quota = machine.saturating_sub(SYSTEM_RESERVE_BYTES).clamp(machine / 4, machine / 5 * 4);
                 Limits { quota, ceiling: machine, resident_max }
             }
         }
@@ -103,7 +103,7 @@ impl Gauge {
     /// Polls the cgroup's limit until the task is aborted. Every node in the process runs this
     /// task, but only one of them polls at a time.
     pub async fn follow_limit(self) {
-        let _poller_guard = self.0.follower.lock().await;
+        let _poller_guard = self.0.poller.lock().await;
         loop {
             // This may block: reading a cgroup's statistics makes the kernel sum up all its
             // descendants.
@@ -114,7 +114,7 @@ impl Gauge {
 
     fn update_limits(self) {
         let mut sources = self.0.sources.lock();
-        sources.read_again();
+        sources.refresh();
         let limits = sources.limits();
         let before = self.0.limits.swap(limits);
         if limits == before {
@@ -160,14 +160,14 @@ mod tests {
 
     const GIB: u64 = 1 << 30;
 
-    fn read(sources: &mut Sources, files: &[(&str, Option<u64>)]) -> Limits {
+    fn read(sources: &mut LimitSources, files: &[(&str, Option<u64>)]) -> Limits {
         sources.update_cgroups(files.iter().map(|(file, limit)| (file.into(), *limit)).collect());
         sources.limits()
     }
 
     #[test]
     fn the_quota_follows_the_limit_down_and_up_and_to_another_group() {
-        let mut sources = Sources { machine: 20 * GIB, ..Sources::default() };
+        let mut sources = LimitSources { machine: 20 * GIB, ..LimitSources::default() };
         assert_eq!(read(&mut sources, &[("own", Some(8 * GIB))]).quota, 6 * GIB);
         assert_eq!(read(&mut sources, &[("own", Some(4 * GIB))]).quota, 3 * GIB);
         assert_eq!(read(&mut sources, &[("other", Some(12 * GIB))]).quota, 9 * GIB);
@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn a_limit_that_cannot_be_read_stays_in_force() {
-        let mut sources = Sources { machine: 20 * GIB, ..Sources::default() };
+        let mut sources = LimitSources { machine: 20 * GIB, ..LimitSources::default() };
         let first = read(&mut sources, &[("own", Some(4 * GIB)), ("parent", Some(8 * GIB))]);
         assert_eq!(read(&mut sources, &[("own", None), ("parent", Some(8 * GIB))]), first);
         assert_eq!(read(&mut sources, &[("own", None), ("parent", None)]), first);
@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn an_explicit_quota_is_kept_and_the_system_limit_is_still_tracked() {
-        let mut sources = Sources { explicit_quota: Some(2 * GIB), machine: 20 * GIB, ..Sources::default() };
+        let mut sources = LimitSources { explicit_quota: Some(2 * GIB), machine: 20 * GIB, ..LimitSources::default() };
         for resident_max in [8 * GIB, GIB] {
             let limits = read(&mut sources, &[("own", Some(resident_max))]);
             assert_eq!(limits, Limits { quota: 2 * GIB, ceiling: 2 * GIB, resident_max });

@@ -16,7 +16,7 @@ pub mod shares;
 use crate::platform;
 use crate::util::mutex::Mutex;
 use crossbeam_utils::atomic::AtomicCell;
-use limits::{Limits, Sources};
+use limits::{LimitSources, Limits};
 use rlimit::Resource;
 use std::any::Any;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -27,9 +27,9 @@ pub const INSUFFICIENT_MEMORY: &str = "it has too little memory for the data, so
                              intact: start it again with more memory, and a higher --memory-max-mib if that is set";
 
 /// The memory that a running node needs in addition to its loaded data, in bytes.
-const RUNNING_BYTES: u64 = 24 << 20;
+const BASE_OVERHEAD_BYTES: u64 = 24 << 20;
 /// While a node loads its data, memory use is measured each time this many bytes have been loaded.
-const LOAD_STEP_BYTES: usize = 256 << 10;
+const LOAD_CHECK_INTERVAL_BYTES: usize = 256 << 10;
 /// The number of copies of the largest request that may appear in memory between two measurements.
 /// A request exists as a body, a message, a record and a page, and several may be in flight.
 pub(crate) const REQUEST_COPIES: u64 = 12;
@@ -64,7 +64,7 @@ pub(crate) enum Headroom {
     /// Less than twice the safety margin is left.
     Low,
     /// Less than the safety margin is left.
-    Spent,
+    Exhausted,
 }
 
 /// The result of one measurement.
@@ -93,7 +93,7 @@ fn pressure_of(bytes: u64, limit: u64) -> Pressure {
 
 /// Returns the safety margin below `limit`, in bytes: a fifth of a small limit, or a 16th of a
 /// large one.
-fn margin(limit: u64) -> u64 {
+fn safety_margin(limit: u64) -> u64 {
     (limit / 16).max((limit / 5).min(48 << 20)).max(1)
 }
 
@@ -105,21 +105,21 @@ pub fn used() -> Option<u64> {
 /// Tracks the memory use and the quota of a process. All nodes in the process hold copies of one
 /// gauge, which is never freed.
 #[derive(Clone, Copy, Debug)]
-pub struct Gauge(&'static Shared);
+pub struct Gauge(&'static GaugeState);
 
 #[derive(Debug, Default)]
-struct Shared {
+struct GaugeState {
     limits: AtomicCell<Limits>,
-    sources: Mutex<Sources>,
+    sources: Mutex<LimitSources>,
     /// Held by the task that polls the cgroup's limit.
-    follower: tokio::sync::Mutex<()>,
+    poller: tokio::sync::Mutex<()>,
     /// Whether the default quota is enforced: see [`Gauge::enforce`].
     is_enforced: AtomicBool,
     /// Bytes that count as used although they are not allocated yet.
     reserved: AtomicU64,
     /// The size of the largest recent request or message, in bytes. It decays with each
     /// measurement.
-    largest: AtomicU64,
+    largest_recent_bytes: AtomicU64,
     /// The last measurement. Until there is one, the system's limit is not enforced.
     reading: watch::Sender<Option<Reading>>,
     has_refused_load: AtomicBool,
@@ -133,15 +133,15 @@ impl PartialEq for Gauge {
 }
 
 impl Eq for Gauge {}
-impl std::panic::RefUnwindSafe for Shared {}
+impl std::panic::RefUnwindSafe for GaugeState {}
 
 impl Gauge {
     /// Creates a gauge. If `quota` is `None`, the quota is 3/4 of the process's memory limit or, if
     /// it has no limit, at most 4/5 of the machine's memory.
     pub fn new(quota: Option<u64>) -> Gauge {
-        let sources = Sources::read(quota);
+        let sources = LimitSources::read(quota);
         let limits = AtomicCell::new(sources.limits());
-        Gauge(Box::leak(Box::new(Shared { limits, sources: Mutex::new(sources), ..Shared::default() })))
+        Gauge(Box::leak(Box::new(GaugeState { limits, sources: Mutex::new(sources), ..GaugeState::default() })))
     }
 
     /// Returns the quota in bytes.
@@ -190,7 +190,7 @@ impl Gauge {
 
     /// Returns the system limit that is closest to being reached: the limit on resident memory, or
     /// the limit on the data segment.
-    fn below_system(self) -> SystemLimit {
+    fn nearest_system_limit(self) -> SystemLimit {
         let (used, mapped) = platform::process_memory().map_or((0, 0), |memory| (memory.anonymous, memory.data));
         let used_max = self.system_limit();
         let mapped_max = Resource::DATA.get().map_or(u64::MAX, |(soft, _)| soft);
@@ -208,8 +208,8 @@ impl Gauge {
     /// Records the arrival of a request or a message of `bytes` bytes. Others that are already in
     /// flight can no longer be refused, so memory is kept free for more of this size.
     pub(crate) fn note_arrival(self, bytes: usize) {
-        if bytes as u64 > self.0.largest.load(Relaxed) {
-            self.0.largest.fetch_max(bytes as u64, Relaxed);
+        if bytes as u64 > self.0.largest_recent_bytes.load(Relaxed) {
+            self.0.largest_recent_bytes.fetch_max(bytes as u64, Relaxed);
         }
     }
 
@@ -217,26 +217,26 @@ impl Gauge {
     /// Returns roughly how many bytes the process can allocate before the result may change.
     pub fn measure(self, purge: impl FnOnce()) -> u64 {
         let limit = self.limit();
-        let largest = self.0.largest.load(Relaxed);
+        let largest_recent_bytes = self.0.largest_recent_bytes.load(Relaxed);
         // The last 16th of the limit is always kept free, so it already covers some of the copies.
-        let expected =
-            (REQUEST_COPIES * largest).saturating_sub(limit / 16).min(limit / 3) + self.0.reserved.load(Relaxed);
-        self.0.largest.fetch_sub(largest / 128, Relaxed);
+        let expected = (REQUEST_COPIES * largest_recent_bytes).saturating_sub(limit / 16).min(limit / 3)
+            + self.0.reserved.load(Relaxed);
+        self.0.largest_recent_bytes.fetch_sub(largest_recent_bytes / 128, Relaxed);
         if pressure_of(used().unwrap_or(0) + expected, limit) > Pressure::Low || self.headroom() != Headroom::Enough {
             purge();
         }
         let used = used().unwrap_or(0);
-        let SystemLimit { free, limit: system_limit } = self.below_system();
+        let SystemLimit { free, limit: system_limit } = self.nearest_system_limit();
         // An explicit quota may exceed the system's limit, so low headroom also raises the
         // pressure.
-        let (pressure_min, headroom) = match free / margin(system_limit) {
-            0 => (Pressure::Exhausted, Headroom::Spent),
+        let (pressure_min, headroom) = match free / safety_margin(system_limit) {
+            0 => (Pressure::Exhausted, Headroom::Exhausted),
             1 => (Pressure::Tight, Headroom::Low),
             _ => (Pressure::Low, Headroom::Enough),
         };
         let reading = Some(Reading { pressure: pressure_of(used + expected, limit).max(pressure_min), headroom });
         self.0.reading.send_if_modified(|before| std::mem::replace(before, reading) != reading);
-        (limit / 2).saturating_sub(used).min(free.saturating_sub(2 * margin(system_limit)))
+        (limit / 2).saturating_sub(used).min(free.saturating_sub(2 * safety_margin(system_limit)))
     }
 
     /// Returns the pressure at the last measurement.
@@ -268,15 +268,15 @@ impl Gauge {
     /// Returns whether the process can allocate `bytes`, and still keep `half_margins` halves of
     /// the safety margin free.
     pub(crate) fn can_allocate(self, bytes: u64, half_margins: u64) -> bool {
-        let SystemLimit { free, limit } = self.below_system();
-        self.0.reading.borrow().is_none() || free >= bytes + margin(limit) / 2 * half_margins
+        let SystemLimit { free, limit } = self.nearest_system_limit();
+        self.0.reading.borrow().is_none() || free >= bytes + safety_margin(limit) / 2 * half_margins
     }
 
     /// Returns the maximum size of the journal, in bytes. The journal must fit into the safety
     /// margin, because all of it is held in memory when it grows.
     pub(crate) fn journal_bytes_max(self) -> usize {
         self.0.reading.borrow().map_or(usize::MAX, |_| {
-            let limit_mib = (self.below_system().limit >> 20) as usize;
+            let limit_mib = (self.nearest_system_limit().limit >> 20) as usize;
             (limit_mib / 32).max(1) << 20
         })
     }
@@ -288,12 +288,16 @@ impl Gauge {
     }
 
     /// Returns a callback to call with the size of each loaded record. It runs
-    /// [`Gauge::check_load`] after every `LOAD_STEP_BYTES`.
+    /// [`Gauge::check_load`] after every `LOAD_CHECK_INTERVAL_BYTES`.
     pub(crate) fn check_records(self) -> impl FnMut(usize) -> Result<(), String> {
         let mut unmeasured = 0;
         move |bytes| {
-            unmeasured = unmeasured % LOAD_STEP_BYTES + bytes;
-            if unmeasured >= LOAD_STEP_BYTES { self.check_load(RUNNING_BYTES + bytes as u64) } else { Ok(()) }
+            unmeasured = unmeasured % LOAD_CHECK_INTERVAL_BYTES + bytes;
+            if unmeasured >= LOAD_CHECK_INTERVAL_BYTES {
+                self.check_load(BASE_OVERHEAD_BYTES + bytes as u64)
+            } else {
+                Ok(())
+            }
         }
     }
 

@@ -42,7 +42,7 @@ impl MemoryGuard {
     /// Whether memory is exhausted. A chunk of a snapshot must also fit within the configured
     /// quota, together with the old state.
     fn lacks_memory(&self, is_for_chunk: bool) -> bool {
-        self.memory.headroom() == Headroom::Spent || is_for_chunk && self.memory.is_at_hard_limit()
+        self.memory.headroom() == Headroom::Exhausted || is_for_chunk && self.memory.is_at_hard_limit()
     }
 
     /// Whether to pass `message`, which takes `bytes` bytes, to the replica.

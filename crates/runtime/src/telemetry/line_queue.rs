@@ -15,19 +15,19 @@ use std::thread;
 use std::time::Duration;
 
 /// At most this many bytes wait for the writer thread.
-const QUEUED_BYTES: usize = 1 << 20;
+const QUEUED_BYTES_MAX: usize = 1 << 20;
 
 thread_local! {
     /// Whether the current thread is the writer thread.
-    static WRITES: Cell<bool> = const { Cell::new(false) };
+    static IS_WRITER_THREAD: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Lines that wait to be written. Clones share one queue.
 #[derive(Clone)]
-pub struct LineQueue(Arc<Shared>);
+pub struct LineQueue(Arc<SharedQueue>);
 
-struct Shared {
-    state: Mutex<State>,
+struct SharedQueue {
+    state: Mutex<QueueState>,
     /// Notified when a line is queued, and when the writer thread has finished a batch of lines.
     changed: Condvar,
     /// Whether the log formatter uses colour. If so, the queue lets the escape sequences in log
@@ -37,7 +37,7 @@ struct Shared {
 }
 
 #[derive(Default)]
-struct State {
+struct QueueState {
     /// Whole lines, each with its line feed.
     lines: Vec<u8>,
     /// The number of lines that were dropped since the writer thread took its last batch.
@@ -55,7 +55,7 @@ impl LineQueue {
         coloured: bool,
         report_dropped: impl Fn(u64) + Send + 'static,
     ) -> io::Result<LineQueue> {
-        let shared = Arc::new(Shared { state: Mutex::default(), changed: Condvar::new(), coloured });
+        let shared = Arc::new(SharedQueue { state: Mutex::default(), changed: Condvar::new(), coloured });
         let queue = LineQueue(shared.clone());
         thread::Builder::new().name("output".into()).spawn(move || shared.write_to(output, &report_dropped))?;
         Ok(queue)
@@ -64,7 +64,7 @@ impl LineQueue {
     /// Queues a line, or drops it if the queue is full. Control characters and line breaks are
     /// escaped, so that user input cannot control the terminal or forge a line.
     pub fn push(&self, line: &str) {
-        self.0.push(line, None, QUEUED_BYTES);
+        self.0.push(line, None, QUEUED_BYTES_MAX);
     }
 
     /// Queues a line even if the queue is full. This is meant for the message that says why the
@@ -75,7 +75,7 @@ impl LineQueue {
 
     /// Waits until every line is written, but no longer than `time_max`.
     pub fn finish(&self, time_max: Duration) {
-        let unfinished = |state: &mut State| state.writing || !state.lines.is_empty();
+        let unfinished = |state: &mut QueueState| state.writing || !state.lines.is_empty();
         drop(self.0.changed.wait_timeout_while(self.0.lock(), time_max, unfinished));
     }
 }
@@ -85,7 +85,7 @@ impl Write for LineQueue {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(line);
         let text = text.strip_suffix('\n').unwrap_or(&text);
-        self.0.push(text, self.0.coloured.then_some('\u{1b}'), QUEUED_BYTES);
+        self.0.push(text, self.0.coloured.then_some('\u{1b}'), QUEUED_BYTES_MAX);
         Ok(line.len())
     }
 
@@ -94,14 +94,14 @@ impl Write for LineQueue {
     }
 }
 
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
+impl SharedQueue {
+    fn lock(&self) -> MutexGuard<'_, QueueState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn push(&self, line: &str, unescaped: Option<char>, bytes_max: usize) {
         // The writer thread only queues the report of dropped lines, which must never be dropped.
-        let bytes_max = if WRITES.get() { usize::MAX } else { bytes_max };
+        let bytes_max = if IS_WRITER_THREAD.get() { usize::MAX } else { bytes_max };
         let mut state = self.lock();
         // After one drop, keep dropping until the thread drains the queue, so that the lost lines
         // form a single gap.
@@ -134,7 +134,7 @@ impl Shared {
 
     /// Runs the writer thread: writes queued lines to `output` until the process exits.
     fn write_to(&self, mut output: impl Write, report_dropped: &dyn Fn(u64)) {
-        WRITES.set(true);
+        IS_WRITER_THREAD.set(true);
         // Lines lost since the last successful write. A closed output may get a new reader later.
         let mut failed_writes = 0;
         loop {
@@ -164,7 +164,7 @@ fn count_dropped() {
 
 /// Returns whether `character` can start a new line, control a terminal, or change the text
 /// direction.
-fn steers(character: char) -> bool {
+fn needs_escaping(character: char) -> bool {
     character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
@@ -172,7 +172,7 @@ fn steers(character: char) -> bool {
 /// escapes, so that a line of JSON stays valid.
 fn escape(line: &str, unescaped: Option<char>, into: &mut Vec<u8>) {
     let mut rest = line;
-    while let Some(at) = rest.find(|character: char| steers(character) && Some(character) != unescaped) {
+    while let Some(at) = rest.find(|character: char| needs_escaping(character) && Some(character) != unescaped) {
         let (before, after) = rest.split_at(at);
         into.extend_from_slice(before.as_bytes());
         let mut characters = after.chars();
@@ -194,7 +194,7 @@ mod tests {
     use std::sync::OnceLock;
     use std::sync::mpsc::{Sender, channel};
 
-    const SOON: Duration = Duration::from_secs(20);
+    const TIMEOUT: Duration = Duration::from_secs(20);
 
     /// Returns a queue that writes to a pipe. Like the real log, it reports dropped lines through
     /// the queue itself.
@@ -212,7 +212,7 @@ mod tests {
     fn an_unread_pipe_does_not_block_and_dropped_lines_are_reported() {
         let (queue, reader) = piped();
         let line = "x".repeat(1023);
-        let pushed = 4 * QUEUED_BYTES / 1024;
+        let pushed = 4 * QUEUED_BYTES_MAX / 1024;
         (0..pushed).for_each(|_| queue.push(&line));
         queue.finish(Duration::from_millis(1));
         let mut lines = BufReader::new(reader).lines().map(|line| line.expect("text"));
@@ -224,16 +224,16 @@ mod tests {
                 None => read += 1,
             }
         }
-        assert!(missing > QUEUED_BYTES / 1024, "{missing} lines were dropped");
+        assert!(missing > QUEUED_BYTES_MAX / 1024, "{missing} lines were dropped");
         queue.push("later");
         assert_eq!(lines.next().as_deref(), Some("later"));
-        queue.finish(SOON);
+        queue.finish(TIMEOUT);
     }
 
     #[test]
     fn the_last_line_is_queued_even_if_the_queue_is_full() {
         let (queue, reader) = piped();
-        let line = "x".repeat(QUEUED_BYTES / 2 - 1);
+        let line = "x".repeat(QUEUED_BYTES_MAX / 2 - 1);
         (0..6).for_each(|_| queue.push(&line));
         queue.push_last("why");
         let mut lines = BufReader::new(reader).lines().map(|line| line.expect("text"));
@@ -241,12 +241,12 @@ mod tests {
     }
 
     /// An output that fails every write while `is_closed` is set.
-    struct Closed {
+    struct ClosableOutput {
         is_closed: Arc<Mutex<bool>>,
         written: Sender<String>,
     }
 
-    impl Write for Closed {
+    impl Write for ClosableOutput {
         fn write(&mut self, line: &[u8]) -> io::Result<usize> {
             if *self.is_closed.lock().expect("no panic") {
                 return Err(io::ErrorKind::BrokenPipe.into());
@@ -266,13 +266,14 @@ mod tests {
         let (written, lines) = channel();
         let (report, reports) = channel();
         let report = move |missing: u64| report.send(missing).expect("the test listens");
-        let queue = LineQueue::start(Closed { is_closed: closed.clone(), written }, false, report).expect("a thread");
+        let queue =
+            LineQueue::start(ClosableOutput { is_closed: closed.clone(), written }, false, report).expect("a thread");
         (0..3).for_each(|_| queue.push("lost"));
-        queue.finish(SOON);
+        queue.finish(TIMEOUT);
         *closed.lock().expect("no panic") = false;
         queue.push("kept");
-        assert_eq!(lines.recv_timeout(SOON).as_deref(), Ok("kept\n"));
-        assert_eq!(reports.recv_timeout(SOON), Ok(3));
+        assert_eq!(lines.recv_timeout(TIMEOUT).as_deref(), Ok("kept\n"));
+        assert_eq!(reports.recv_timeout(TIMEOUT), Ok(3));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 /// The minimum time between two log lines with the same reason.
-const QUIET: Duration = Duration::from_secs(10);
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The throttling state of each reason.
 #[derive(Debug, Default)]
@@ -32,9 +32,9 @@ impl Throttle {
 
     /// Records a warning for `reason`. Returns `None` if the warning must be suppressed. Otherwise
     /// returns how many warnings for `reason` were suppressed since the last one that was logged.
-    fn note(&mut self, reason: &'static str, now: Instant) -> Option<u64> {
+    fn record(&mut self, reason: &'static str, now: Instant) -> Option<u64> {
         match self.0.get_mut(reason) {
-            Some(last) if now < last.logged_at + QUIET => {
+            Some(last) if now < last.logged_at + WARNING_INTERVAL => {
                 last.suppressed += 1;
                 None
             }
@@ -119,31 +119,31 @@ impl DisconnectReasons {
 /// The values of the label `reason` of the metric `paxos_dropped_total`, each with its meaning. A
 /// reason that is missing from this table is still counted, but is not documented.
 pub const DROP_REASONS: &[(&str, &str)] = &[
-    ("not_connected", "the peer could not be reached, and what waited for it was old"),
+    ("not_connected", "the peer was unreachable, and the messages queued for it had expired"),
     ("unreachable", "the system could not send a datagram to the peer"),
-    ("queue_full", "too much waits for a peer that is slow"),
-    ("too_large", "a message has more bytes than a peer takes"),
-    ("unknown_peer", "a message was for a node that is no member, or no longer"),
+    ("queue_full", "the send queue of a slow peer is full"),
+    ("too_large", "a message exceeds the size that a peer accepts"),
+    ("unknown_peer", "a message was for a node that is not, or no longer, a member"),
     ("inputs_full", "the node gets more messages than it can handle"),
     ("store_full", "the store has no space for what the message would save"),
-    ("receive", "the system could not take a connection or a datagram"),
+    ("receive", "the system could not accept a connection or receive a datagram"),
     ("introduction", "a connection to the port for peers did not begin with a node's handshake"),
     ("strangers", "too many connections without a handshake were open"),
-    ("frame", "bytes were altered on the way, or a stranger sent them"),
-    ("undecodable", "bytes are no message of this version"),
+    ("frame", "a frame was corrupted in transit, or did not come from a node"),
+    ("undecodable", "a message cannot be decoded by this version"),
     ("replaced", "a peer connected again while it was connected"),
     ("protocol", "a node speaks another version of the protocol"),
     ("certificate", "a connection did not use TLS as it must, or a certificate was refused"),
     ("cluster", "a node belongs to another cluster"),
-    ("members", "a node's configuration has another number of nodes"),
+    ("members", "a node's configuration lists a different number of nodes"),
     (
         "recipient",
-        "a node took this one for another: the addresses in its configuration are wrong. Or one of the two is fenced",
+        "a node mistook this node for another: the addresses in its configuration are wrong. Or one of the two is fenced",
     ),
     ("sender", "a node has a number that the configuration does not have"),
     ("level", "a peer runs a version that does not support the feature level of the cluster"),
     ("removed", "a node that was removed from the cluster still sent messages, or connected again"),
-    ("store", "a peer has another store than before, or a copy of its store: see docs/operate/lost-disk.md"),
+    ("store", "a peer has a different data directory than before, or a copy of it: see docs/operate/lost-disk.md"),
 ];
 
 /// Counts a dropped message or connection in the metrics. `reason` becomes a metrics label, so keep
@@ -163,7 +163,7 @@ pub(crate) fn dropped(reason: &'static str, why: impl Display) {
 #[allow(clippy::disallowed_methods, reason = "only log output depends on the time")]
 pub fn warn(what: &'static str, reason: &'static str, why: impl Display) {
     static THROTTLE: Mutex<Throttle> = Mutex::new(Throttle::new());
-    let suppressed = THROTTLE.lock().note(reason, Instant::now());
+    let suppressed = THROTTLE.lock().record(reason, Instant::now());
     if let Some(left_out) = suppressed {
         tracing::warn!(reason, %why, left_out, "{what}");
     }
@@ -178,11 +178,11 @@ mod tests {
     fn each_reason_is_logged_once_in_an_interval() {
         let now = Instant::now();
         let mut throttle = Throttle::default();
-        assert_eq!(throttle.note("a", now), Some(0));
-        assert_eq!(throttle.note("b", now), Some(0));
-        assert_eq!((throttle.note("a", now), throttle.note("a", now + QUIET / 2)), (None, None));
-        assert_eq!(throttle.note("a", now + QUIET), Some(2));
-        assert_eq!(throttle.note("a", now + QUIET), None);
+        assert_eq!(throttle.record("a", now), Some(0));
+        assert_eq!(throttle.record("b", now), Some(0));
+        assert_eq!((throttle.record("a", now), throttle.record("a", now + WARNING_INTERVAL / 2)), (None, None));
+        assert_eq!(throttle.record("a", now + WARNING_INTERVAL), Some(2));
+        assert_eq!(throttle.record("a", now + WARNING_INTERVAL), None);
     }
 
     #[test]

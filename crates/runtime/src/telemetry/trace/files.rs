@@ -10,7 +10,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 /// The approximate number of files into which the trace's size limit is divided.
-const FILES: u64 = 16;
+const TARGET_FILE_COUNT: u64 = 16;
 /// The minimum length at which a file is rotated, in bytes. A restart of the replica begins a new
 /// file regardless.
 const FILE_BYTES_MIN: u64 = 1 << 20;
@@ -24,11 +24,11 @@ struct ClosedFile {
 
 /// The trace files of one node.
 #[derive(Debug)]
-pub(super) struct Files {
+pub(super) struct TraceFiles {
     directory: PathBuf,
     node: u64,
     bytes_max: u64,
-    next_life: u64,
+    next_incarnation: u64,
     /// The file that is being written. `None` before the first file, and after an error.
     file: Option<File>,
     path: PathBuf,
@@ -39,13 +39,13 @@ pub(super) struct Files {
     /// The length at which the current file is full.
     full_at: u64,
     /// The files before the current one, oldest first.
-    earlier: Vec<ClosedFile>,
+    closed_files: Vec<ClosedFile>,
 }
 
-impl Files {
+impl TraceFiles {
     /// Finds the files of `node` in `directory`. All of them together may take up to `bytes_max`
     /// bytes.
-    pub(super) fn open(directory: &Path, node: u64, bytes_max: u64) -> io::Result<Files> {
+    pub(super) fn open(directory: &Path, node: u64, bytes_max: u64) -> io::Result<TraceFiles> {
         private_files::create_directory(directory)?;
         private_files::adopt(directory, |name| FileName::parse(name).is_some())?;
         let mut found = Vec::new();
@@ -56,17 +56,17 @@ impl Files {
             }
         }
         found.sort();
-        Ok(Files {
+        Ok(TraceFiles {
             directory: directory.into(),
             node,
             bytes_max,
-            next_life: found.last().map_or(0, |((incarnation, _), ..)| incarnation + 1),
+            next_incarnation: found.last().map_or(0, |((incarnation, _), ..)| incarnation + 1),
             file: None,
             path: PathBuf::new(),
             latest: found.last().map(|(numbers, ..)| *numbers),
             length: 0,
             full_at: 0,
-            earlier: found.into_iter().map(|(_, path, length)| ClosedFile { path, length }).collect(),
+            closed_files: found.into_iter().map(|(_, path, length)| ClosedFile { path, length }).collect(),
         })
     }
 
@@ -80,20 +80,20 @@ impl Files {
     }
 
     /// Allocates the number of a new incarnation of the replica.
-    pub(super) fn next_life(&mut self) -> u64 {
-        self.next_life += 1;
-        self.next_life - 1
+    pub(super) fn next_incarnation(&mut self) -> u64 {
+        self.next_incarnation += 1;
+        self.next_incarnation - 1
     }
 
     /// Starts a new file. First deletes the oldest files if the total size would exceed the limit.
     pub(super) fn start_file(&mut self, incarnation: u64, file: u64) -> io::Result<()> {
         if self.file.take().is_some() {
-            self.earlier.push(ClosedFile { path: std::mem::take(&mut self.path), length: self.length });
+            self.closed_files.push(ClosedFile { path: std::mem::take(&mut self.path), length: self.length });
         }
-        let mut total: u64 = self.earlier.iter().map(|closed| closed.length).sum();
+        let mut total: u64 = self.closed_files.iter().map(|closed| closed.length).sum();
         // The file before the new one always stays, because the new one refers to it.
-        while total + self.bytes_max / FILES > self.bytes_max && self.earlier.len() > 1 {
-            let ClosedFile { path, length } = self.earlier.remove(0);
+        while total + self.bytes_max / TARGET_FILE_COUNT > self.bytes_max && self.closed_files.len() > 1 {
+            let ClosedFile { path, length } = self.closed_files.remove(0);
             // Tracing continues even if the file is already gone or cannot be deleted.
             let _ = fs::remove_file(path);
             total -= length;
@@ -109,24 +109,24 @@ impl Files {
                 Ok(())
             }
             Err(error) => {
-                self.cut_off_earlier();
+                self.mark_last_closed_incomplete();
                 Err(error)
             }
         }
     }
 
     /// Marks the newest closed file as incomplete, because the events after it are not recorded.
-    fn cut_off_earlier(&mut self) {
-        if let Some(ClosedFile { path, length }) = self.earlier.pop() {
-            self.earlier.push(ClosedFile { path: cut_off(&path), length });
+    fn mark_last_closed_incomplete(&mut self) {
+        if let Some(ClosedFile { path, length }) = self.closed_files.pop() {
+            self.closed_files.push(ClosedFile { path: mark_incomplete(&path), length });
         }
     }
 
     /// Sets the current file's size limit from the length of its first line. The lines after it may
     /// take the largest of three sizes: `first_line_bytes`, one file's share of the whole trace
-    /// (`bytes_max / FILES`), and `FILE_BYTES_MIN`.
-    pub(super) fn set_first_line(&mut self, first_line_bytes: u64) {
-        self.full_at = first_line_bytes + first_line_bytes.max(self.bytes_max / FILES).max(FILE_BYTES_MIN);
+    /// (`bytes_max / TARGET_FILE_COUNT`), and `FILE_BYTES_MIN`.
+    pub(super) fn set_size_limit(&mut self, first_line_bytes: u64) {
+        self.full_at = first_line_bytes + first_line_bytes.max(self.bytes_max / TARGET_FILE_COUNT).max(FILE_BYTES_MIN);
     }
 
     /// Returns whether the current file has reached its size limit.
@@ -135,16 +135,16 @@ impl Files {
     }
 
     /// Closes the current file after a write error, and marks it as incomplete.
-    pub(super) fn cut_off(&mut self) {
+    pub(super) fn mark_incomplete(&mut self) {
         if self.file.take().is_none() {
             return;
         }
         if self.length == 0 {
             // An empty file records nothing, so delete it and mark the previous file instead.
             let _ = fs::remove_file(&self.path);
-            self.cut_off_earlier();
+            self.mark_last_closed_incomplete();
         } else {
-            self.earlier.push(ClosedFile { path: cut_off(&self.path), length: self.length });
+            self.closed_files.push(ClosedFile { path: mark_incomplete(&self.path), length: self.length });
         }
     }
 
@@ -157,7 +157,7 @@ impl Files {
 }
 
 /// Renames the file `path` to mark it as incomplete. Returns its new path.
-fn cut_off(path: &Path) -> PathBuf {
+fn mark_incomplete(path: &Path) -> PathBuf {
     let name = path.file_name().and_then(|name| name.to_str()).and_then(FileName::parse);
     let Some(name) = name.filter(|name| !name.cut) else { return path.into() };
     let to = path.with_file_name(FileName { cut: true, ..name }.to_string());
@@ -179,7 +179,7 @@ mod tests {
     #[test]
     fn a_file_is_marked_once_if_the_next_one_cannot_be_created() {
         let directory = tempfile::tempdir().unwrap();
-        let mut files = Files::open(directory.path(), 0, 16 << 20).unwrap();
+        let mut files = TraceFiles::open(directory.path(), 0, 16 << 20).unwrap();
         files.start_file(0, 0).unwrap();
         files.append(b"{}\n").unwrap();
         for life in [1, 2] {
@@ -192,18 +192,18 @@ mod tests {
         files.start_file(3, 0).unwrap();
         files.append(b"{}\n").unwrap();
         files.start_file(4, 0).unwrap();
-        files.cut_off();
+        files.mark_incomplete();
         assert_eq!(files.latest(), Some((4, 0)), "even though the file was empty and has been deleted");
         files.start_file(5, 0).unwrap();
         files.append(b"{}\n").unwrap();
-        files.cut_off();
+        files.mark_incomplete();
         files.start_file(6, 0).unwrap();
-        files.cut_off();
+        files.mark_incomplete();
         let names = names(directory.path());
         assert!(names.iter().all(|name| !name.contains("-cut-cut") && !name.contains("life000004")), "{names:?}");
         for life in [3, 5] {
             assert!(names.contains(&format!("node0-life00000{life}-file0000-cut.ndjson")), "{names:?}");
         }
-        assert_eq!(Files::open(directory.path(), 0, 16 << 20).unwrap().next_life(), 6);
+        assert_eq!(TraceFiles::open(directory.path(), 0, 16 << 20).unwrap().next_incarnation(), 6);
     }
 }

@@ -15,7 +15,7 @@ mod files;
 use crate::machine::Hosted;
 use crate::util::mutex::Mutex;
 use crate::{MessageOf, StoredOf};
-use files::Files;
+use files::TraceFiles;
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::{Options, Replica, State, Timer};
@@ -34,18 +34,18 @@ const BUFFER_BYTES: usize = 256 << 10;
 
 /// The trace of one node, shared by its threads.
 #[derive(Debug)]
-pub struct Trace<M: Hosted = Kv>(Mutex<Writer<M>>);
+pub struct Trace<M: Hosted = Kv>(Mutex<TraceWriter<M>>);
 
 #[derive(Debug)]
-struct Writer<M: Hosted> {
-    files: Files,
+struct TraceWriter<M: Hosted> {
+    files: TraceFiles,
     cluster: String,
     /// The header line of the current trace file. In the file the header also holds the replica's
     /// state, which this copy leaves out. Each incarnation of the replica begins a new file. `None`
     /// before the first start, and after an error.
     begin: Option<Begin<M>>,
     /// When the trace was opened.
-    since: Instant,
+    opened_at: Instant,
     /// When the trace was opened, by the wall clock, in microseconds since 1970.
     opened_at_us: u64,
     buffer: Vec<u8>,
@@ -58,7 +58,7 @@ struct Writer<M: Hosted> {
     /// The value that the replica saved last.
     saved: Option<StoredOf<M>>,
     /// The last step whose save was submitted to the disk.
-    handed_over: u64,
+    last_submitted_step: u64,
 }
 
 impl Trace {
@@ -73,20 +73,20 @@ impl Trace {
 impl<M: Hosted> Trace<M> {
     /// Opens a trace like [`Trace::create`], but for any state machine.
     pub fn of_machine(directory: &Path, cluster: &str, node: u64, mib: u64) -> Result<Self, String> {
-        let files = Files::open(directory, node, mib << 20)
+        let files = TraceFiles::open(directory, node, mib << 20)
             .map_err(|error| format!("--trace: cannot use {}: {error}", directory.display()))?;
-        Ok(Trace(Mutex::new(Writer {
+        Ok(Trace(Mutex::new(TraceWriter {
             files,
             cluster: cluster.into(),
             begin: None,
-            since: now(),
-            opened_at_us: clock(),
+            opened_at: now(),
+            opened_at_us: unix_time_us(),
             buffer: Vec::new(),
             step: 0,
             sent: 0,
             released: 0,
             saved: None,
-            handed_over: 0,
+            last_submitted_step: 0,
         })))
     }
 
@@ -95,7 +95,7 @@ impl<M: Hosted> Trace<M> {
     pub(crate) fn begin(&self, id: Id, replica: &Replica<M>, stored: &Option<StoredOf<M>>) {
         let mut writer = self.0.lock();
         writer.flush();
-        let life = writer.files.next_life();
+        let life = writer.files.next_incarnation();
         let begin = Begin {
             format: format_of::<M>(),
             protocol: env!("PAXOS_PROTOCOL_DIGEST").into(),
@@ -111,7 +111,7 @@ impl<M: Hosted> Trace<M> {
         writer.step = 0;
         writer.sent = 0;
         writer.released = 0;
-        writer.handed_over = 0;
+        writer.last_submitted_step = 0;
         writer.saved = stored.clone();
         writer.open(begin);
     }
@@ -138,14 +138,14 @@ impl<M: Hosted> Trace<M> {
     /// Records that all saves so far are being submitted to the disk.
     pub(crate) fn mark_saves_submitted(&self) {
         let mut writer = self.0.lock();
-        writer.handed_over = writer.step.saturating_sub(1);
+        writer.last_submitted_step = writer.step.saturating_sub(1);
         writer.flush();
     }
 
     /// Records that the submitted saves are durable.
     pub(crate) fn committed(&self) {
         let mut writer = self.0.lock();
-        let line = Line::Committed { step: writer.handed_over, us: writer.elapsed_us() };
+        let line = Line::Committed { step: writer.last_submitted_step, us: writer.elapsed_us() };
         writer.line(&line);
     }
 
@@ -177,7 +177,7 @@ fn now() -> Instant {
 
 /// Returns the wall-clock time, in microseconds since 1970.
 #[allow(clippy::disallowed_methods, reason = "the time is shown; nothing depends on it")]
-fn clock() -> u64 {
+fn unix_time_us() -> u64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since_epoch.as_micros()).unwrap_or(u64::MAX)
 }
@@ -185,22 +185,22 @@ fn clock() -> u64 {
 /// The header line of a file, plus the time at which the node opened its trace.
 #[derive(Serialize)]
 #[serde(bound = "")]
-struct Dated<'a, M: Hosted> {
+struct DatedHeader<'a, M: Hosted> {
     #[serde(flatten)]
     begin: &'a Begin<M>,
     began: u64,
 }
 
-impl<M: Hosted> Writer<M> {
+impl<M: Hosted> TraceWriter<M> {
     /// Returns the time since the trace was opened, in microseconds.
     fn elapsed_us(&self) -> u64 {
-        u64::try_from(self.since.elapsed().as_micros()).unwrap_or(u64::MAX)
+        u64::try_from(self.opened_at.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
 
     /// Starts a new file with the header `begin`.
     fn open(&mut self, begin: Begin<M>) {
         let opened = self.files.start_file(begin.life, begin.file);
-        self.write(&BTreeMap::from([("begin", Dated { begin: &begin, began: self.opened_at_us })]));
+        self.write(&BTreeMap::from([("begin", DatedHeader { begin: &begin, began: self.opened_at_us })]));
         // Keep the header as a template for the next file, but without the state, which is already
         // written.
         self.begin = Some(Begin { at: At::Start(None), ..begin });
@@ -208,7 +208,7 @@ impl<M: Hosted> Writer<M> {
         let length = self.buffer.len() as u64;
         self.flush();
         self.buffer.shrink_to(BUFFER_BYTES);
-        self.files.set_first_line(length);
+        self.files.set_size_limit(length);
     }
 
     fn step(
@@ -276,7 +276,7 @@ impl<M: Hosted> Writer<M> {
             && self.begin.take().is_some()
         {
             self.buffer.clear();
-            self.files.cut_off();
+            self.files.mark_incomplete();
             let directory = self.files.directory().display();
             tracing::error!(%directory, %error, "the trace cannot be written: the node continues \
                                                  without one until its replica restarts");
