@@ -12,6 +12,6 @@ fn main() -> io::Result<()> {
     println!("cargo::rustc-env=PAXOS_COMPILER={version}");
 
     let entry = |(path, content): (&String, &Vec<u8>)| format!("({path:?}, b\"{}\"),\n", content.escape_ascii());
-    let entries: String = source_snapshot::of_dependencies()?.iter().map(entry).collect();
+    let entries: String = source_snapshot::dependency_sources()?.iter().map(entry).collect();
     fs::write(Path::new(&out).join("sources.rs"), format!("&[{entries}]"))
 }

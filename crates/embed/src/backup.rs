@@ -61,11 +61,11 @@ impl<M: Hosted> Backup<M> {
                 &Executor { machine: Shared(self.state.clone()), ..Executor::default() },
                 &Executor::default(),
             )
-            .map_err(invalid)?;
+            .map_err(invalid_data)?;
             let mut file = BufWriter::new(NewFile::at_user_path(path.as_ref())?);
             let mut checksum = crc32fast::Hasher::new();
             let mut write = |bytes: postcard::Result<Vec<u8>>| {
-                let bytes = bytes.map_err(invalid)?;
+                let bytes = bytes.map_err(invalid_data)?;
                 checksum.update(&bytes);
                 file.write_all(&bytes)
             };
@@ -78,13 +78,19 @@ impl<M: Hosted> Backup<M> {
             file.into_inner()?.finish(true)
         };
         let is_special = path.as_ref().metadata().is_ok_and(|metadata| !metadata.is_file());
-        in_file(path.as_ref(), if is_special { Err(invalid("it is not a regular file")) } else { save() })
+        with_path_in_error(
+            path.as_ref(),
+            if is_special { Err(invalid_data("it is not a regular file")) } else { save() },
+        )
     }
 
     /// Reads the backup file `path`. Fails if the file is incomplete or damaged. This function
     /// blocks.
     pub fn load(path: impl AsRef<Path>) -> io::Result<Self> {
-        in_file(path.as_ref(), fs::read(&path).and_then(|bytes| Backup::decode(&bytes).map_err(invalid)))
+        with_path_in_error(
+            path.as_ref(),
+            fs::read(&path).and_then(|bytes| Backup::decode(&bytes).map_err(invalid_data)),
+        )
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, String> {
@@ -114,10 +120,10 @@ impl<M: Hosted> Backup<M> {
     }
 }
 
-fn invalid(why: impl ToString) -> io::Error {
+fn invalid_data(why: impl ToString) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, why.to_string())
 }
 
-fn in_file<T>(path: &Path, result: io::Result<T>) -> io::Result<T> {
+fn with_path_in_error<T>(path: &Path, result: io::Result<T>) -> io::Result<T> {
     result.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
 }

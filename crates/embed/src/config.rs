@@ -78,7 +78,7 @@ impl Config {
     pub(crate) fn joining_options<M: Hosted>(&self, ticket: &Ticket, directory: &Path) -> Result<Options, String> {
         let group = self.group::<M>();
         let options = Options::from(&self.options);
-        ensure_short(&group)?;
+        check_name_length(&group)?;
         // A recovery truncates a long name, so compare with the truncated form too.
         let is_related = [&group, &recovered(&group, 0)].iter().any(|name| are_related(&ticket.cluster, name));
         if ticket.machine != M::NAME || !is_related {
@@ -100,7 +100,7 @@ impl Config {
 
     /// Returns the options of the initial member `number`, an index into [`Config::addresses`].
     pub(crate) fn initial_member_options<M: Hosted>(&self, number: usize, directory: &Path) -> Result<Options, String> {
-        ensure_short(&self.group::<M>())?;
+        check_name_length(&self.group::<M>())?;
         let node = |(index, address): (usize, &String)| {
             // The other nodes' directories are never used here, but validation requires them to be
             // distinct.
@@ -116,7 +116,7 @@ impl Config {
 }
 
 /// Fails if the combined name of the cluster and the state machine is too long.
-fn ensure_short(name: &str) -> Result<(), String> {
+fn check_name_length(name: &str) -> Result<(), String> {
     let length = name.len();
     let error = || {
         format!(

@@ -1,7 +1,7 @@
 //! Writes, reads and subscriptions. `members.rs` and `backup.rs` have the handle's other methods.
 
 use crate::session::reply;
-use crate::shared::{Answer, Local, Measured, Query, Shared};
+use crate::shared::{Answer, ProcessLocal, Query, Shared, SizedCommand};
 use crate::{Error, Health, NodeState, Session};
 use paxos_model::replica::message::{Act, Outcome, Request};
 use paxos_runtime::RequestOf;
@@ -29,7 +29,7 @@ pub struct Handle<M: Hosted> {
     pub(crate) pins: Arc<Pins>,
     pub(crate) timeout: DefaultTimeout,
     /// A session that has been idle for this long is replaced by a new one before its next write.
-    pub(crate) session_lasts: Duration,
+    pub(crate) session_idle_max: Duration,
     health: watch::Receiver<Health>,
 }
 
@@ -41,7 +41,7 @@ impl<M: Hosted> Handle<M> {
             book: running.book.clone(),
             pins: running.pins.clone(),
             timeout: DefaultTimeout::of(options),
-            session_lasts: options.limits().session_timeout.map_or(Duration::MAX, |time| time / 2),
+            session_idle_max: options.limits().session_timeout.map_or(Duration::MAX, |time| time / 2),
             health,
         }
     }
@@ -51,7 +51,10 @@ impl<M: Hosted> Handle<M> {
     /// refused.
     pub async fn write(&self, command: M::Command) -> Result<M::Reply, Error> {
         // A second attempt would be a second write, so only a refusal is retried.
-        reply::<M>(self.ask(Request::Write { session: None, act: self.admit(command).await? }, |_| false).await?)
+        reply::<M>(
+            self.submit_with_retries(Request::Write { session: None, act: self.admit(command).await? }, |_| false)
+                .await?,
+        )
     }
 
     /// Opens a session, whose writes keep their order even after an unknown outcome. A cluster has
@@ -63,23 +66,23 @@ impl<M: Hosted> Handle<M> {
     /// Performs a linearizable read, which sees every write that any node acknowledged before this
     /// call. The query blocks the node while it runs, so use [`Handle::state`] for a slow query.
     pub async fn read(&self, query: M::Query) -> Result<M::Answer, Error> {
-        self.answer(Request::Read(Query::Of(query))).await.map(of_query)
+        self.answer(Request::Read(Query::Of(query))).await.map(into_query_answer)
     }
 
     /// Answers `query` from this node's applied state, which may be stale.
     pub async fn read_local(&self, query: M::Query) -> Result<M::Answer, Error> {
-        self.answer(Request::LocalRead(Query::Of(query))).await.map(of_query)
+        self.answer(Request::LocalRead(Query::Of(query))).await.map(into_query_answer)
     }
 
     /// Returns the whole state, by a linearizable read. The state is shared with the node: if a
     /// write arrives while you still hold it, the node clones the state once.
     pub async fn state(&self) -> Result<Arc<M>, Error> {
-        self.answer(Request::Read(Query::State)).await.map(of_state)
+        self.answer(Request::Read(Query::State)).await.map(into_state)
     }
 
     /// Subscribes to the state of this node.
     pub fn states(&self) -> States<M> {
-        States { handle: self.clone(), status: self.node.status(), seen: 0 }
+        States { handle: self.clone(), status: self.node.status(), last_applied: 0 }
     }
 
     /// Returns a receiver that is notified whenever the node's role or its warnings change.
@@ -106,7 +109,7 @@ impl<M: Hosted> Handle<M> {
 
     /// Validates `command`, and wraps it for submission. Refuses a command that would harm the
     /// cluster, or that no leader would propose.
-    pub(crate) async fn admit(&self, command: M::Command) -> Result<Act<Measured<M::Command>>, Error> {
+    pub(crate) async fn admit(&self, command: M::Command) -> Result<Act<SizedCommand<M::Command>>, Error> {
         check_command::<M>(&command).map_err(Error::NotDone)?;
         let no_snapshot = self.node.vitals().no_snapshot.borrow().clone();
         if let Some(failure) = no_snapshot.filter(|failure| failure.is_log_full && M::brings_values(&command)) {
@@ -134,26 +137,26 @@ impl<M: Hosted> Handle<M> {
 
     async fn answer(&self, request: RequestOf<Shared<M>>) -> Result<Answer<M::Answer>, Error> {
         // A read has no effect, so it can always be retried, and its outcome is never unknown.
-        match self.ask(request, |_| true).await {
+        match self.submit_with_retries(request, |_| true).await {
             Ok(Outcome::Answer { answer, .. }) => Ok(answer),
             Ok(other) => Err(Error::NotDone(format!("unexpected: {other:?}"))),
             Err(Error::Unknown(why) | Error::NotDone(why)) => Err(Error::NotDone(why)),
         }
     }
 
-    pub(crate) fn why_ended(&self) -> String {
+    pub(crate) fn ended_message(&self) -> String {
         let state = &self.health.borrow().state;
         if state.has_ended() { format!("this node has ended: {state}") } else { "this node has ended".into() }
     }
 }
 
-fn of_query<A>(answer: Answer<A>) -> A {
+fn into_query_answer<A>(answer: Answer<A>) -> A {
     let Answer::Of(answer) = answer else { unreachable!("a query gets a query's answer") };
     answer
 }
 
-fn of_state<M: Hosted>(answer: Answer<M::Answer>) -> Arc<M> {
-    let Answer::State(Local(state)) = answer else { unreachable!("a request for the state gets the state") };
+fn into_state<M: Hosted>(answer: Answer<M::Answer>) -> Arc<M> {
+    let Answer::State(ProcessLocal(state)) = answer else { unreachable!("a request for the state gets the state") };
     state.downcast().expect("the state has the type of this node's machine")
 }
 
@@ -165,7 +168,7 @@ fn of_state<M: Hosted>(answer: Answer<M::Answer>) -> Arc<M> {
 pub struct States<M: Hosted> {
     handle: Handle<M>,
     status: watch::Receiver<Status>,
-    seen: u64,
+    last_applied: u64,
 }
 
 impl<M: Hosted> States<M> {
@@ -173,9 +176,10 @@ impl<M: Hosted> States<M> {
     /// position in the log. The machine's state may be unchanged. Fails once the node has ended.
     /// This method is cancel safe.
     pub async fn changed(&mut self) -> Result<u64, Error> {
-        let applied = self.status.wait_for(|status| status.applied > self.seen).await.map(|status| status.applied);
-        self.seen = applied.map_err(|_| Error::NotDone(self.handle.why_ended()))?;
-        Ok(self.seen)
+        let applied =
+            self.status.wait_for(|status| status.applied > self.last_applied).await.map(|status| status.applied);
+        self.last_applied = applied.map_err(|_| Error::NotDone(self.handle.ended_message()))?;
+        Ok(self.last_applied)
     }
 
     /// Answers `query` from a state that is at least as new as the last reported change.
@@ -186,6 +190,6 @@ impl<M: Hosted> States<M> {
     /// Returns a state that is at least as new as the last reported change. Has the same cost as
     /// [`Handle::state`].
     pub async fn latest(&self) -> Result<Arc<M>, Error> {
-        self.handle.answer(Request::LocalRead(Query::State)).await.map(of_state)
+        self.handle.answer(Request::LocalRead(Query::State)).await.map(into_state)
     }
 }

@@ -18,7 +18,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
 
 /// How often health and metrics are refreshed. A change of leader is published immediately.
-const INTERVAL: Duration = Duration::from_millis(100);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The pause between two attempts to release stored replies. One attempt may not suffice, because
 /// writes may still be in flight.
@@ -103,7 +103,7 @@ pub enum Warning {
 
 /// Formats `failure`, with a remedy that refers to this library rather than to the server's
 /// commands.
-pub(crate) fn in_words(mut failure: Failure) -> String {
+pub(crate) fn describe_failure(mut failure: Failure) -> String {
     let cause = failure.cause().clone();
     match failure {
         Failure::Damaged(_) | Failure::DamagedDiskIds(_) | Failure::Lost(_) => {
@@ -132,7 +132,7 @@ impl<M: Hosted> Monitor<M> {
     }
 
     pub(crate) async fn run(self: Arc<Self>) {
-        tokio::select! { last = self.follow() => self.finish(last).await, never = self.release_replies() => match never {}, }
+        tokio::select! { last = self.publish_until_ended() => self.finish(last).await, never = self.release_replies() => match never {}, }
     }
 
     /// Releases stored replies while the log is full.
@@ -152,7 +152,7 @@ impl<M: Hosted> Monitor<M> {
     }
 
     /// Publishes the node's health for as long as it can serve, and returns its final state.
-    async fn follow(&self) -> NodeState {
+    async fn publish_until_ended(&self) -> NodeState {
         let Handle { node, pins, .. } = &self.handle;
         loop {
             let status = node.status().borrow().clone();
@@ -165,7 +165,7 @@ impl<M: Hosted> Monitor<M> {
                 (None, leader) => leader.map_or(NodeState::NoLeader, |id| NodeState::Following(usize::from(id) as u64)),
             };
             self.publish(Health { state, warnings: self.warnings(status.full) });
-            let _ = timeout(INTERVAL, node.vitals().leader_changed.notified()).await;
+            let _ = timeout(REFRESH_INTERVAL, node.vitals().leader_changed.notified()).await;
         }
     }
 
@@ -209,7 +209,7 @@ impl<M: Hosted> Monitor<M> {
         if let Some(running) = slot.take() {
             running.close().await;
         }
-        let state = ended.map_or_else(|failure| NodeState::Failed(in_words(failure)), |()| state);
+        let state = ended.map_or_else(|failure| NodeState::Failed(describe_failure(failure)), |()| state);
         if let NodeState::Failed(why) = &state {
             tracing::error!(why, "the node has failed");
         }

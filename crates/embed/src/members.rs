@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 /// The timeout of a membership change, as a multiple of the request timeout. A change takes several
 /// writes, and may need an election.
-const STEPS: u32 = 4;
+const CHANGE_TIMEOUT_FACTOR: u32 = 4;
 
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,14 +102,14 @@ impl<M: Hosted> Handle<M> {
         // Catch up with a linearizable read first. Stale settings could wrongly appear to match
         // `desired`.
         self.read(M::probe()).await?;
-        let time_max = STEPS * self.timeout.for_admin(self.node.timeouts());
+        let time_max = CHANGE_TIMEOUT_FACTOR * self.timeout.for_admin(self.node.timeouts());
         let mut has_begun = false;
-        let result = timeout(time_max, self.take_steps(desired, &mut has_begun)).await;
+        let result = timeout(time_max, self.run_change_steps(desired, &mut has_begun)).await;
         let result = result.unwrap_or_else(|_| Err("a change of the members is not complete; repeat the call".into()));
         result.map_err(if has_begun { Error::Unknown } else { Error::NotDone })
     }
 
-    async fn take_steps(&self, desired: &Desired, has_begun: &mut bool) -> Result<(Id, Arc<Settings>), String> {
+    async fn run_change_steps(&self, desired: &Desired, has_begun: &mut bool) -> Result<(Id, Arc<Settings>), String> {
         let mut changes = self.node.common();
         loop {
             let Common { settings, is_complete } = changes.borrow_and_update().clone();
@@ -118,7 +118,7 @@ impl<M: Hosted> Handle<M> {
             match desired.step(&settings, is_complete, |node| format!("Handle::remove({node})")) {
                 Step::Done(node) => return Ok((node, settings)),
                 Step::Refused(why) => return Err(why),
-                Step::Wait => changes.changed().await.map_err(|_| self.why_ended())?,
+                Step::Wait => changes.changed().await.map_err(|_| self.ended_message())?,
                 Step::Act(act) => {
                     if let Some(voters) = new_voters(&settings, &act)
                         && !has_quorum(&voters, &self.book, &self.pins).await
@@ -132,7 +132,9 @@ impl<M: Hosted> Handle<M> {
                     // The write is conditional on these settings, so repeating it has no effect.
                     let request =
                         Request::Write { session: None, act: for_other_machine(act).expect("no step has a command") };
-                    self.ask(request, |_| true).await.map_err(|(Error::NotDone(why) | Error::Unknown(why))| why)?;
+                    self.submit_with_retries(request, |_| true)
+                        .await
+                        .map_err(|(Error::NotDone(why) | Error::Unknown(why))| why)?;
                     if !changes.has_changed().unwrap_or(true) {
                         return Err(
                             "the cluster has refused the change: it may already have the maximum number of members"

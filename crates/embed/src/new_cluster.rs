@@ -5,7 +5,7 @@
 //! start. If the survivor's disk is read-only, its directory cannot be retired, and a warning is
 //! logged.
 
-use crate::node::{listen, of_peek, of_store, refuse_retired};
+use crate::node::{listen, open_error, peek_error, refuse_retired};
 use crate::shared::Shared;
 use crate::ticket::write_line;
 use crate::{Backup, Config, Node, StartError, Ticket};
@@ -78,11 +78,11 @@ impl<M: Hosted> Node<M> {
         refuse_retired(survivor)?;
         let initial_members = if has_joined_in(survivor) == Ok(true) { 0 } else { config.addresses.len() };
         let read = || OldStore::<Shared<M>>::read(survivor, initial_members, &Options::from(&config.options));
-        let old = (!is_in_use).then(read).transpose().map_err(of_peek)?;
+        let old = (!is_in_use).then(read).transpose().map_err(peek_error)?;
         let facts = Facts { is_in_use, survivor: old.as_ref().map(|old| old.facts.clone()), ..Facts::default() };
         let old = match (plan(Request::Recover { accepts_loss: true }, &facts), old) {
             (Ok(_), Some(old)) => old,
-            (Err(Refusal::InUse), _) => return Err(of_store(OpenError::InUse(survivor.into()))),
+            (Err(Refusal::InUse), _) => return Err(open_error(OpenError::InUse(survivor.into()))),
             _ => {
                 return Err(StartError::Storage(format!(
                     "{} has no data: use a member that has served",

@@ -1,6 +1,6 @@
 //! Starts and stops a node.
 
-use crate::health::{Monitor, in_words};
+use crate::health::{Monitor, describe_failure};
 use crate::shared::Shared;
 use crate::{Config, Error, Handle, Session, Ticket};
 use paxos_runtime::addresses::NodeSockets;
@@ -84,9 +84,9 @@ impl<M: Hosted> Node<M> {
         }
         match Ticket::read(&directory).map_err(StartError::Storage)? {
             Some(ticket) => Node::join(config, ticket, directory).await,
-            None if is_in_use(&directory) => Err(of_store(OpenError::InUse(directory))),
+            None if is_in_use(&directory) => Err(open_error(OpenError::InUse(directory))),
             None => {
-                let owner = identity_in(&directory).map_err(of_store)?;
+                let owner = identity_in(&directory).map_err(open_error)?;
                 let is_initial_member =
                     owner.cluster == config.group::<M>() && owner.node < config.addresses.len() as u64;
                 if is_initial_member {
@@ -125,7 +125,7 @@ impl<M: Hosted> Node<M> {
         let _span = tracing::error_span!(parent: None, "paxos", group = &*name, node = number).entered();
         let running = group::within(Some(name.clone()), || {
             let (store, pins) = open_directory::<Shared<M>>(&options, index, (number, ticket.is_some()), false)
-                .map_err(|failure| StartError::Storage(in_words(failure)))?;
+                .map_err(|failure| StartError::Storage(describe_failure(failure)))?;
             ticket.map_or(Ok(()), |ticket| ticket.save(directory)).map_err(StartError::Storage)?;
             let mut setup = Setup::unknown(number);
             setup.is_embedded = true;
@@ -137,7 +137,7 @@ impl<M: Hosted> Node<M> {
                 (sockets.peers, sockets.datagrams),
                 None,
             )
-            .map_err(|failure| StartError::Launch(in_words(failure)))
+            .map_err(|failure| StartError::Launch(describe_failure(failure)))
         })?;
         let health = watch::Sender::default();
         let handle = Handle::new(&running, &options, health.subscribe());
@@ -205,14 +205,14 @@ pub(crate) async fn listen(config: &Config, options: &Options, index: usize) -> 
     Ok(sockets)
 }
 
-pub(crate) fn of_store(error: OpenError) -> StartError {
-    StartError::Storage(in_words(error.into()))
+pub(crate) fn open_error(error: OpenError) -> StartError {
+    StartError::Storage(describe_failure(error.into()))
 }
 
 /// Converts an error from a read-only inspection of a data directory. Such a read expects no
 /// particular node, so `Foreign` can only mean that the data has another state machine's encoding.
-pub(crate) fn of_peek(error: OpenError) -> StartError {
-    let OpenError::Foreign { path, why } = error else { return of_store(error) };
+pub(crate) fn peek_error(error: OpenError) -> StartError {
+    let OpenError::Foreign { path, why } = error else { return open_error(error) };
     let remedy = "Nothing was changed. Run the version that wrote it, or one whose types have the same encoding";
     StartError::Storage(format!("{}: {why}. {remedy}", path.display()))
 }
@@ -223,7 +223,7 @@ pub(crate) fn of_peek(error: OpenError) -> StartError {
 fn refuse_undecodable<M: Hosted>(directory: &Path) -> Result<(), StartError> {
     let lock = lock_for_reading(directory).filter(|_| !M::IS_BUILT_IN);
     match lock.map(|lock| peek_locked::<Shared<M>>(directory, Some(&lock))) {
-        Some(Err(error @ OpenError::Foreign { .. })) => Err(of_peek(error)),
+        Some(Err(error @ OpenError::Foreign { .. })) => Err(peek_error(error)),
         _ => Ok(()),
     }
 }

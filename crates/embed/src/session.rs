@@ -13,14 +13,14 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// The pause before a request is sent again.
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// How long a request is retried while the store is full, since a compaction may free space. The
 /// allowance for slow disks and links is added to this time.
-const FULL_TIMEOUT: Duration = Duration::from_secs(1);
+const STORE_FULL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to keep waiting for a response after the request's deadline.
-const GRACE: Duration = Duration::from_millis(500);
+const RESPONSE_GRACE: Duration = Duration::from_millis(500);
 
-const FULL: &str = "the disk of this node is full, or a majority lacks disk space or memory. \
+const STORE_FULL_MESSAGE: &str = "the disk of this node is full, or a majority lacks disk space or memory. \
     If the disks have space, delete data or raise `store_max_mib`";
 
 /// Why a request failed.
@@ -46,7 +46,7 @@ impl std::error::Error for Error {}
 impl<M: Hosted> Handle<M> {
     /// Submits `request`, and retries until it succeeds, times out, or the node ends. If an
     /// attempt's outcome is unknown, `may_repeat` decides whether to retry.
-    pub(crate) async fn ask(
+    pub(crate) async fn submit_with_retries(
         &self,
         request: RequestOf<Shared<M>>,
         may_repeat: impl Fn(Option<Uncertainty>) -> bool,
@@ -65,10 +65,10 @@ impl<M: Hosted> Handle<M> {
             let left_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
             let answer = match node.queue_for((default_timeout.waiter(), true), request.clone(), left_ms.max(1)) {
                 Ok(answer) => {
-                    default_timeout.waiter().wait(answer, deadline + GRACE, || node.timeouts()).await.ok_or(())
+                    default_timeout.waiter().wait(answer, deadline + RESPONSE_GRACE, || node.timeouts()).await.ok_or(())
                 }
                 Err(_) if node.has_ended() => {
-                    let why = self.why_ended();
+                    let why = self.ended_message();
                     return Err(if may_have_executed { Error::Unknown(why) } else { Error::NotDone(why) });
                 }
                 Err(_) => Ok(Ok(ClientAnswer::Outcome(Outcome::Refused(Refusal::Busy)))),
@@ -76,28 +76,31 @@ impl<M: Hosted> Handle<M> {
             // `uncertainty` is `Some` if this attempt's outcome is unknown, and holds the reason if
             // there is one.
             let (why, uncertainty) = match answer {
-                Ok(Ok(ClientAnswer::Outcome(Outcome::Refused(reason)))) => (refused(reason), None),
+                Ok(Ok(ClientAnswer::Outcome(Outcome::Refused(reason)))) => (describe_refusal(reason), None),
                 Ok(Ok(ClientAnswer::Full))
-                    if !may_have_executed && began.elapsed() >= FULL_TIMEOUT + node.timeouts().request(0) =>
+                    if !may_have_executed && began.elapsed() >= STORE_FULL_TIMEOUT + node.timeouts().request(0) =>
                 {
-                    return Err(Error::NotDone(FULL.into()));
+                    return Err(Error::NotDone(STORE_FULL_MESSAGE.into()));
                 }
-                Ok(Ok(ClientAnswer::Full)) => (FULL, None),
-                Ok(Ok(ClientAnswer::Outcome(Outcome::Unknown(reason)))) => (uncertain(reason), Some(Some(reason))),
+                Ok(Ok(ClientAnswer::Full)) => (STORE_FULL_MESSAGE, None),
+                Ok(Ok(ClientAnswer::Outcome(Outcome::Unknown(reason)))) => {
+                    (describe_uncertainty(reason), Some(Some(reason)))
+                }
                 Ok(Ok(ClientAnswer::Outcome(outcome))) => return Ok(outcome),
                 Ok(Ok(ClientAnswer::Interrupted) | Err(_)) | Err(_) => ("the node was interrupted", Some(None)),
             };
             may_have_executed |= uncertainty.is_some();
-            let gives_up = uncertainty.is_some_and(|reason| !may_repeat(reason)) || Instant::now() + PAUSE >= deadline;
+            let gives_up =
+                uncertainty.is_some_and(|reason| !may_repeat(reason)) || Instant::now() + RETRY_PAUSE >= deadline;
             if gives_up {
                 return Err(if may_have_executed { Error::Unknown(why.into()) } else { Error::NotDone(why.into()) });
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_PAUSE).await;
         }
     }
 }
 
-fn refused(reason: Refusal) -> &'static str {
+fn describe_refusal(reason: Refusal) -> &'static str {
     match reason {
         Refusal::Busy => "too many requests are waiting at this node",
         Refusal::Deadline => "no leader accepted the request in time",
@@ -105,7 +108,7 @@ fn refused(reason: Refusal) -> &'static str {
     }
 }
 
-fn uncertain(reason: Uncertainty) -> &'static str {
+fn describe_uncertainty(reason: Uncertainty) -> &'static str {
     match reason {
         Uncertainty::Deadline => "the cluster did not answer in time",
         Uncertainty::SessionExpired => "the session has ended",
@@ -125,39 +128,45 @@ pub struct Session<M: Hosted> {
     handle: Handle<M>,
     id: SessionId,
     /// The sequence number of the next write.
-    next: u64,
-    used: Instant,
+    next_sequence: u64,
+    last_used: Instant,
     /// Whether the next write needs a new session, because this one may have ended or the outcome
     /// of its last write is unknown.
-    is_lost: bool,
+    needs_reopening: bool,
 }
 
 impl<M: Hosted> Session<M> {
     pub(crate) async fn open(handle: Handle<M>) -> Result<Self, Error> {
-        Ok(Session { id: open(&handle).await?, handle, next: 1, used: Instant::now(), is_lost: false })
+        Ok(Session {
+            id: open(&handle).await?,
+            handle,
+            next_sequence: 1,
+            last_used: Instant::now(),
+            needs_reopening: false,
+        })
     }
 
     /// Applies `command`, and returns its reply once the write is on the disks of a majority.
     pub async fn write(&mut self, command: M::Command) -> Result<M::Reply, Error> {
         let act = self.handle.admit(command).await?;
-        if self.is_lost || self.used.elapsed() >= self.handle.session_lasts {
+        if self.needs_reopening || self.last_used.elapsed() >= self.handle.session_idle_max {
             // End the old session first, so that its last write cannot be applied after this one.
             if submit(&self.handle.node, Act::ExpireSession(self.id)).await.is_none() {
                 return Err(Error::NotDone("the previous session could not be closed yet: try again".into()));
             }
             let id = open(&self.handle).await.map_err(|error| Error::NotDone(error.to_string()))?;
-            (self.id, self.next, self.is_lost) = (id, 1, false);
+            (self.id, self.next_sequence, self.needs_reopening) = (id, 1, false);
         }
-        let operation = OperationId { session: self.id, sequence: self.next };
-        let request = Request::Write { session: Some((operation, self.next)), act };
+        let operation = OperationId { session: self.id, sequence: self.next_sequence };
+        let request = Request::Write { session: Some((operation, self.next_sequence)), act };
         // Retries are deduplicated by sequence number, except after these two answers.
         let may_repeat = |reason| !matches!(reason, Some(Uncertainty::SessionExpired | Uncertainty::Acknowledged));
         // If the caller drops this future, the outcome stays unknown.
-        self.is_lost = true;
-        let outcome = self.handle.ask(request, may_repeat).await;
-        self.used = Instant::now();
-        self.is_lost = !matches!(outcome, Ok(_) | Err(Error::NotDone(_)));
-        reply::<M>(outcome?).inspect(|_| self.next += 1)
+        self.needs_reopening = true;
+        let outcome = self.handle.submit_with_retries(request, may_repeat).await;
+        self.last_used = Instant::now();
+        self.needs_reopening = !matches!(outcome, Ok(_) | Err(Error::NotDone(_)));
+        reply::<M>(outcome?).inspect(|_| self.next_sequence += 1)
     }
 
     /// Asks the cluster to forget the session, which would otherwise expire after a while.
@@ -186,7 +195,7 @@ pub(crate) fn reply<M: Hosted>(outcome: OutcomeOf<Shared<M>>) -> Result<M::Reply
 /// Opens a session.
 async fn open<M: Hosted>(handle: &Handle<M>) -> Result<SessionId, Error> {
     // Retrying is safe: a session whose reply was lost simply expires.
-    match handle.ask(Request::Write { session: None, act: Act::OpenSession }, |_| true).await? {
+    match handle.submit_with_retries(Request::Write { session: None, act: Act::OpenSession }, |_| true).await? {
         Outcome::Done(Done::Opened(id)) => Ok(id),
         other => Err(Error::NotDone(format!("unexpected: {other:?}"))),
     }

@@ -24,7 +24,7 @@ use std::sync::{Arc, OnceLock};
 
 /// Visiting an item in a snapshot costs about as much as copying this many bytes. So each slot
 /// between two snapshots adds up to 32 small items to the snapshot's budget.
-const ITEM_BYTES: u64 = 512;
+const ITEM_COST_BYTES: u64 = 512;
 
 /// A user's state machine, shared by copy-on-write.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -32,39 +32,39 @@ pub(crate) struct Shared<M>(pub(crate) Arc<M>);
 
 /// Wraps a value that never leaves this process, and is ignored by comparisons and hashes.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Local<T>(pub(crate) T);
+pub(crate) struct ProcessLocal<T>(pub(crate) T);
 
-impl<T> PartialEq for Local<T> {
+impl<T> PartialEq for ProcessLocal<T> {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl<T> Eq for Local<T> {}
+impl<T> Eq for ProcessLocal<T> {}
 
-impl<T> PartialOrd for Local<T> {
+impl<T> PartialOrd for ProcessLocal<T> {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl<T> Ord for Local<T> {
+impl<T> Ord for ProcessLocal<T> {
     fn cmp(&self, _: &Self) -> Ordering {
         Ordering::Equal
     }
 }
 
-impl<T> Hash for Local<T> {
+impl<T> Hash for ProcessLocal<T> {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
 /// A command with its cached sizes, which the replica asks for often.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(crate) struct Measured<C> {
+pub(crate) struct SizedCommand<C> {
     command: C,
     #[serde(skip)]
-    sizes: Local<OnceLock<CommandSizes>>,
+    sizes: ProcessLocal<OnceLock<CommandSizes>>,
 }
 
 /// The sizes of a command, in bytes.
@@ -74,9 +74,9 @@ struct CommandSizes {
     in_memory: usize,
 }
 
-impl<C> From<C> for Measured<C> {
+impl<C> From<C> for SizedCommand<C> {
     fn from(command: C) -> Self {
-        Measured { command, sizes: Local::default() }
+        SizedCommand { command, sizes: ProcessLocal::default() }
     }
 }
 
@@ -92,26 +92,26 @@ pub(crate) enum Query<Q> {
 pub(crate) enum Answer<A> {
     Of(A),
     #[serde(skip)]
-    State(Local<Arc<dyn Any + Send + Sync>>),
+    State(ProcessLocal<Arc<dyn Any + Send + Sync>>),
 }
 
 impl<M: Hosted> Shared<M> {
     /// Returns `estimate`, or the encoded size of `value` if that is larger. With an estimate that
     /// is too low, a batch could exceed the maximum frame size.
-    fn at_least(estimate: usize, value: &impl Serialize) -> usize {
+    fn size_at_least_encoded(estimate: usize, value: &impl Serialize) -> usize {
         if M::IS_BUILT_IN { estimate } else { estimate.max(encoded_bytes(value)) }
     }
 
-    fn sizes(Measured { command, sizes }: &Measured<M::Command>) -> CommandSizes {
+    fn sizes(SizedCommand { command, sizes }: &SizedCommand<M::Command>) -> CommandSizes {
         *sizes.0.get_or_init(|| {
-            let size = Self::at_least(M::size(command), command);
+            let size = Self::size_at_least_encoded(M::size(command), command);
             CommandSizes { on_wire: size, in_memory: size.max(M::memory(command)) }
         })
     }
 
     /// Returns the state without the adapter, for the hooks that only the built-in key-value store
     /// implements. Returns `None` for other machines.
-    fn built_in(state: &Executor<Self>) -> Option<Executor<M>> {
+    fn built_in_state(state: &Executor<Self>) -> Option<Executor<M>> {
         let machine = M::IS_BUILT_IN.then(|| M::clone(&state.machine.0))?;
         Some(Executor {
             applied: state.applied,
@@ -130,7 +130,7 @@ macro_rules! forward {
 }
 
 impl<M: Hosted> StateMachine for Shared<M> {
-    type Command = Measured<M::Command>;
+    type Command = SizedCommand<M::Command>;
     type Reply = M::Reply;
     type Query = Query<M::Query>;
     type Answer = Answer<M::Answer>;
@@ -142,7 +142,7 @@ impl<M: Hosted> StateMachine for Shared<M> {
     fn query(&self, query: &Self::Query) -> Self::Answer {
         match query {
             Query::Of(query) => Answer::Of(self.0.query(query)),
-            Query::State => Answer::State(Local(self.0.clone())),
+            Query::State => Answer::State(ProcessLocal(self.0.clone())),
         }
     }
 
@@ -156,7 +156,7 @@ impl<M: Hosted> StateMachine for Shared<M> {
     /// within that budget.
     fn affords_snapshot(&self, slots: u64) -> bool {
         let spend =
-            |budget: u64, (place, item)| budget.checked_sub(ITEM_BYTES.max(encoded_bytes(&(place, item)) as u64));
+            |budget: u64, (place, item)| budget.checked_sub(ITEM_COST_BYTES.max(encoded_bytes(&(place, item)) as u64));
         M::IS_BUILT_IN || self.0.items(None).try_fold(slots.saturating_mul(SLOT_BYTES), spend).is_some()
     }
 
@@ -205,8 +205,8 @@ impl<M: Hosted> StateMachine for Shared<M> {
         fn seed(&mut self, cluster_id: u64) = Arc::make_mut(&mut self.0).seed(cluster_id);
         fn items(&self, after: Option<&M::Place>) -> impl Iterator<Item = (M::Place, M::Item)> = self.0.items(after);
         fn size(measured: &Self::Command) -> usize = Self::sizes(measured).on_wire;
-        fn reply_size(reply: &M::Reply) -> usize = Self::at_least(M::reply_size(reply), reply);
-        fn item_size(at: &M::Place, item: &M::Item) -> usize = Self::at_least(M::item_size(at, item), &(at, item));
+        fn reply_size(reply: &M::Reply) -> usize = Self::size_at_least_encoded(M::reply_size(reply), reply);
+        fn item_size(at: &M::Place, item: &M::Item) -> usize = Self::size_at_least_encoded(M::item_size(at, item), &(at, item));
         fn highest_level() -> u32 = M::highest_level();
         fn draft() -> u32 = M::draft();
         fn command_level(measured: &Self::Command) -> u32 = M::command_level(&measured.command);
@@ -240,14 +240,14 @@ impl<M: Hosted> Hosted for Shared<M> {
         fn is_allowed(measured: &Self::Command) -> bool = M::is_allowed(&measured.command);
         fn is_allowed_at(place: &M::Place, item: Option<&M::Item>) -> bool = M::is_allowed_at(place, item);
         fn memory(measured: &Self::Command) -> usize = Self::sizes(measured).in_memory;
-        fn request_constraints(state: &Executor<Self>) -> RequestConstraints = Self::built_in(state).as_ref().map(M::request_constraints).unwrap_or_default();
+        fn request_constraints(state: &Executor<Self>) -> RequestConstraints = Self::built_in_state(state).as_ref().map(M::request_constraints).unwrap_or_default();
         fn is_fit_to_vote(state: &Executor<Self>, learner: Id) -> bool =
-            Self::built_in(state).is_none_or(|state| M::is_fit_to_vote(&state, learner));
+            Self::built_in_state(state).is_none_or(|state| M::is_fit_to_vote(&state, learner));
         fn share_memory(&self, item: &mut M::Item) = self.0.share_memory(item);
         fn history_bytes(&self) -> u64 = self.0.history_bytes();
         fn state_bytes(&self) -> Option<u64> = self.0.state_bytes();
         fn tombstones(&self) -> usize = self.0.tombstones();
-        fn collect(keep: u64) -> Option<Self::Command> = M::collect(keep).map(Measured::from);
+        fn collect(keep: u64) -> Option<Self::Command> = M::collect(keep).map(SizedCommand::from);
         fn floor(&self) -> u64 = self.0.floor();
         fn set_floor(&mut self, floor: u64) = Arc::make_mut(&mut self.0).set_floor(floor);
         fn key(place: &M::Place) -> Option<Cow<'_, [u8]>> = M::key(place);

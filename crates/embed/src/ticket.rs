@@ -12,7 +12,7 @@ use std::str::FromStr;
 use std::{fmt, fs};
 
 /// The name of the ticket's file in the node's data directory.
-const FILE: &str = "ticket";
+const TICKET_FILE: &str = "ticket";
 /// The prefix of a ticket's text, which identifies the format version.
 const PREFIX: &str = "ticket1-";
 
@@ -37,7 +37,7 @@ impl Ticket {
     }
 
     pub(crate) fn read(directory: &Path) -> Result<Option<Ticket>, String> {
-        let path = directory.join(FILE);
+        let path = directory.join(TICKET_FILE);
         let read = match fs::read_to_string(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             Err(error) => Err(error.to_string()),
@@ -51,7 +51,7 @@ impl Ticket {
         if Ticket::read(directory).is_ok_and(|saved| saved.as_ref() == Some(self)) {
             return Ok(());
         }
-        write_line(&directory.join(FILE), self).map_err(|error| error.to_string())
+        write_line(&directory.join(TICKET_FILE), self).map_err(|error| error.to_string())
     }
 }
 

@@ -39,7 +39,7 @@ fn version(name: &str, rule: &str) -> Option<String> {
 /// Returns a clause that says how `linked` differs from `recorded`, or an empty string. Only crates
 /// that appear in both are compared, because the set of crates varies with the platform and with
 /// features.
-pub(crate) fn note(linked: &Crates, recorded: &str) -> String {
+pub(crate) fn difference_note(linked: &Crates, recorded: &str) -> String {
     let recorded: Vec<_> = recorded.split(',').filter_map(|entry| entry.split_once(' ')).collect();
     let shared: Vec<_> = linked.iter().filter(|(name, _)| recorded.iter().any(|(other, _)| other == name)).collect();
     if shared.iter().all(|(_, version)| version.is_none()) {
@@ -59,7 +59,7 @@ pub(crate) fn note(linked: &Crates, recorded: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{note, version};
+    use super::{difference_note, version};
 
     #[test]
     fn other_and_unknown_versions_are_reported() {
@@ -70,7 +70,7 @@ mod tests {
         ] {
             let version = version("id_set", &format!("/deps/id_set-12ab.d: {directory}/src/lib.rs"));
             let linked = [("id_set".into(), version), ("paxos_store".into(), None)].into();
-            assert_eq!(note(&linked, "id_set 0.2.2,safe_arch 0.7.4"), expected);
+            assert_eq!(difference_note(&linked, "id_set 0.2.2,safe_arch 0.7.4"), expected);
         }
     }
 }

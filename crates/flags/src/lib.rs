@@ -14,7 +14,7 @@ use proc_macro::{Literal, TokenStream, TokenTree};
 /// value is `None` if the compiler's flags can't be read.
 #[proc_macro]
 pub fn overflow_checks(_: TokenStream) -> TokenStream {
-    expression(&flags()).parse().expect("it is an expression")
+    overflow_checks_expression(&flags()).parse().expect("it is an expression")
 }
 
 /// Expands to a string with the crates that the named direct dependency was compiled with, as in
@@ -34,7 +34,7 @@ pub fn dependencies(name: TokenStream) -> TokenStream {
 pub fn dependency_note(name: TokenStream) -> TokenStream {
     let linked = dependencies::linked(&flags(), &name.to_string()).unwrap_or_default();
     let recorded = std::env::var("RECORDED_DEPENDENCIES").unwrap_or_default();
-    TokenTree::from(Literal::string(&dependencies::note(&linked, &recorded))).into()
+    TokenTree::from(Literal::string(&dependencies::difference_note(&linked, &recorded))).into()
 }
 
 fn flags() -> Vec<String> {
@@ -43,7 +43,7 @@ fn flags() -> Vec<String> {
 }
 
 /// Returns the expansion of `overflow_checks!` for a compiler that was started with `flags`.
-fn expression(flags: &[String]) -> &'static str {
+fn overflow_checks_expression(flags: &[String]) -> &'static str {
     // An argument `@FILE` means that the compiler reads further flags from a file, which is not
     // parsed here.
     if flags.len() < 2 || flags.iter().any(|flag| flag.starts_with('@')) {
@@ -68,7 +68,7 @@ fn overflow_checks_value(flag: &str) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
-    use super::expression;
+    use super::overflow_checks_expression;
 
     #[test]
     fn the_last_flag_wins_and_debug_assertions_are_the_default() {
@@ -84,7 +84,7 @@ mod tests {
             ("", "None"),
         ] {
             let flags: Vec<String> = flags.split_whitespace().map(String::from).collect();
-            assert_eq!(expression(&flags), format!("::core::option::Option::{expected}"), "{flags:?}");
+            assert_eq!(overflow_checks_expression(&flags), format!("::core::option::Option::{expected}"), "{flags:?}");
         }
     }
 }

@@ -18,35 +18,37 @@ pub(super) struct FileDiff {
 pub(super) struct Hunk {
     /// The number of the first line in the changed file.
     pub(super) line: usize,
-    pub(super) lines: Vec<(Kind, String)>,
+    pub(super) lines: Vec<(LineKind, String)>,
 }
 
 /// The kind of a line in a hunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
-    Kept,
+pub(super) enum LineKind {
+    Context,
     Removed,
     Added,
 }
 
 impl Hunk {
     /// Returns the hunk with outdated identifiers replaced by their current names in `file`.
-    pub(super) fn with_present_names(&self, file: &Path) -> Hunk {
+    pub(super) fn with_current_names(&self, file: &Path) -> Hunk {
         let lines = self.lines.iter().map(|(kind, line)| (*kind, names::present_line(line, file)));
         Hunk { line: self.line, lines: lines.collect() }
     }
 
     /// Returns whether the hunk creates a new file.
     pub(super) fn is_whole_file(&self) -> bool {
-        self.lines.iter().all(|(kind, _)| *kind == Kind::Added)
+        self.lines.iter().all(|(kind, _)| *kind == LineKind::Added)
     }
 
     /// Returns a line that helps a reader to recognise the hunk: the first removed line, or else
     /// the first added line.
-    pub(super) fn shown(&self) -> String {
+    pub(super) fn summary(&self) -> String {
         let first = |wanted| self.lines.iter().find(|(kind, line)| *kind == wanted && !line.trim().is_empty());
-        let (sign, line) =
-            first(Kind::Removed).map(|found| ('-', found)).or(first(Kind::Added).map(|found| ('+', found))).unzip();
+        let (sign, line) = first(LineKind::Removed)
+            .map(|found| ('-', found))
+            .or(first(LineKind::Added).map(|found| ('+', found)))
+            .unzip();
         format!("`{}{}`", sign.unwrap_or(' '), line.map_or("", |(_, line)| line.trim()))
     }
 }
@@ -61,33 +63,33 @@ pub(super) fn parse(text: &str) -> Result<Vec<FileDiff>, String> {
         let failed = |why: &str| format!("line {} of the patch {why}", index + 1);
         if old_remaining > 0 || new_remaining > 0 {
             let (kind, rest) = match line.split_at_checked(1) {
-                Some(("-", rest)) => (Kind::Removed, rest),
-                Some(("+", rest)) => (Kind::Added, rest),
-                Some((" ", rest)) => (Kind::Kept, rest),
+                Some(("-", rest)) => (LineKind::Removed, rest),
+                Some(("+", rest)) => (LineKind::Added, rest),
+                Some((" ", rest)) => (LineKind::Context, rest),
                 Some(("\\", _)) => continue,
                 // Editors and mail programs strip the leading space from an empty context line.
-                None => (Kind::Kept, ""),
+                None => (LineKind::Context, ""),
                 Some(_) => return Err(failed("is inside a hunk, but does not begin with ` `, `-` or `+`")),
             };
             let too_long = || failed("exceeds the line count in its hunk's header");
-            old_remaining = old_remaining.checked_sub(usize::from(kind != Kind::Added)).ok_or_else(too_long)?;
-            new_remaining = new_remaining.checked_sub(usize::from(kind != Kind::Removed)).ok_or_else(too_long)?;
+            old_remaining = old_remaining.checked_sub(usize::from(kind != LineKind::Added)).ok_or_else(too_long)?;
+            new_remaining = new_remaining.checked_sub(usize::from(kind != LineKind::Removed)).ok_or_else(too_long)?;
             if let Some(hunk) = files.last_mut().and_then(|file| file.hunks.last_mut()) {
                 hunk.lines.push((kind, rest.to_string()));
             }
         } else if let Some(header) = line.strip_prefix("@@ ") {
             let file = files.last_mut().ok_or_else(|| failed("begins a hunk before any file header"))?;
-            let (old, new) = ranges(header).ok_or_else(|| failed("has no valid line ranges"))?;
+            let (old, new) = parse_ranges(header).ok_or_else(|| failed("has no valid line ranges"))?;
             old_remaining = old.count;
             new_remaining = new.count;
             file.hunks.push(Hunk { line: new.first, lines: vec![] });
         } else if let Some(name) = line.strip_prefix("rename from ") {
-            files.push(FileDiff { old: named(name, "").map_err(|why| failed(&why))?, ..FileDiff::default() });
+            files.push(FileDiff { old: parse_path(name, "").map_err(|why| failed(&why))?, ..FileDiff::default() });
         } else if let Some(name) = line.strip_prefix("rename to ") {
-            let new = named(name, "").map_err(|why| failed(&why))?;
+            let new = parse_path(name, "").map_err(|why| failed(&why))?;
             files.last_mut().ok_or_else(|| failed("has no `rename from` before it"))?.new = new;
         } else if let Some(name) = line.strip_prefix("--- ") {
-            let old = named(name, "a/").map_err(|why| failed(&why))?;
+            let old = parse_path(name, "a/").map_err(|why| failed(&why))?;
             // A file that is both renamed and changed has both kinds of header.
             let is_renamed =
                 files.last().is_some_and(|file| file.hunks.is_empty() && file.new.is_some() && file.old == old);
@@ -95,7 +97,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<FileDiff>, String> {
                 files.push(FileDiff { old, ..FileDiff::default() });
             }
         } else if let Some(name) = line.strip_prefix("+++ ") {
-            let new = named(name, "b/").map_err(|why| failed(&why))?;
+            let new = parse_path(name, "b/").map_err(|why| failed(&why))?;
             files.last_mut().ok_or_else(|| failed("has no `---` before it"))?.new = new;
         }
     }
@@ -107,7 +109,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<FileDiff>, String> {
 
 /// Parses the path in a file header. Returns `None` for `/dev/null`, which means that there is no
 /// file.
-fn named(name: &str, prefix: &str) -> Result<Option<PathBuf>, String> {
+fn parse_path(name: &str, prefix: &str) -> Result<Option<PathBuf>, String> {
     // A tab and a timestamp may follow the name.
     let name = name.split('\t').next().unwrap_or(name);
     if name == "/dev/null" {
@@ -125,7 +127,7 @@ struct LineRange {
 }
 
 /// Parses the old and the new range of a hunk header such as `-1,3 +1,4 @@ …`.
-fn ranges(header: &str) -> Option<(LineRange, LineRange)> {
+fn parse_ranges(header: &str) -> Option<(LineRange, LineRange)> {
     let range = |sign: char, word: Option<&str>| {
         let (first, count) = word?.strip_prefix(sign)?.split_once(',').unwrap_or((word?.strip_prefix(sign)?, "1"));
         Some(LineRange { first: first.parse().ok()?, count: count.parse().ok()? })

@@ -6,7 +6,7 @@
 //! between these partners. An old comment needs no partner, and has one only if its text is
 //! unchanged.
 
-use super::diff::{Hunk, Kind};
+use super::diff::{Hunk, LineKind};
 use std::{collections::BTreeMap, ops::Range};
 
 /// A position in a text at which a hunk matches.
@@ -27,7 +27,7 @@ impl Hunk {
     /// `is_rust` is true, a second search compares code only. Returns `None` if the hunk fits
     /// nowhere, and an error if the two nearest matches are equally near.
     pub(super) fn nearest_place(&self, text: &str, is_rust: bool, shift: isize) -> Result<Option<HunkMatch>, String> {
-        let mut places = self.places_of(text, 0, |_| true);
+        let mut places = self.places_requiring(text, 0, |_| true);
         if places.is_empty() && is_rust {
             places = self.places(text, 0);
         }
@@ -43,11 +43,11 @@ impl Hunk {
     /// Finds all places where the hunk fits in the Rust source `text`. Ignores comments, and up to
     /// `fuzz` context lines at each end of the hunk.
     pub(super) fn places(&self, text: &str, fuzz: usize) -> Vec<HunkMatch> {
-        self.places_of(text, fuzz, is_code)
+        self.places_requiring(text, fuzz, is_code)
     }
 
     /// Finds all places where every old line for which `is_required` returns true has a partner.
-    fn places_of(&self, text: &str, fuzz: usize, is_required: fn(&str) -> bool) -> Vec<HunkMatch> {
+    fn places_requiring(&self, text: &str, fuzz: usize, is_required: fn(&str) -> bool) -> Vec<HunkMatch> {
         let lines: Vec<&str> = text.lines().collect();
         let old: Vec<&str> = self.old_lines().map(|(_, line)| line).collect();
         let wanted = self.required_lines(fuzz, is_required);
@@ -61,7 +61,7 @@ impl Hunk {
             let mut next = begin;
             for wanted in &wanted {
                 next += lines[next..].iter().take_while(|line| !is_required(line)).count();
-                let partner = next..next + lines_of(old[*wanted], &lines[next..])?;
+                let partner = next..next + matching_line_count(old[*wanted], &lines[next..])?;
                 next = partner.end;
                 partners[*wanted] = Some(partner);
             }
@@ -79,10 +79,10 @@ impl Hunk {
     /// nearest context line on each side stays required: nothing else shows where the added lines
     /// belong.
     fn required_lines(&self, fuzz: usize, is_required: fn(&str) -> bool) -> Vec<usize> {
-        let old: Vec<(Kind, &str)> = self.old_lines().collect();
+        let old: Vec<(LineKind, &str)> = self.old_lines().collect();
         let wanted: Vec<usize> = (0..old.len()).filter(|line| is_required(old[*line].1)).collect();
-        let is_kept = |line: &&usize| old[**line].0 == Kind::Kept;
-        let above = self.lines.iter().take_while(|(kind, _)| *kind == Kind::Kept).count();
+        let is_kept = |line: &&usize| old[**line].0 == LineKind::Context;
+        let above = self.lines.iter().take_while(|(kind, _)| *kind == LineKind::Context).count();
         let above = wanted.iter().take_while(|line| **line < above).count();
         let below = wanted[above..].iter().rev().take_while(is_kept).count();
         let only_adds = above + below == wanted.len();
@@ -95,7 +95,7 @@ impl Hunk {
         let lines: Vec<&str> = text.lines().collect();
         let mut removed = vec![false; lines.len()];
         for (index, (kind, line)) in self.old_lines().enumerate() {
-            if let (Kind::Removed, Some(partner)) = (kind, &place.partners[index]) {
+            if let (LineKind::Removed, Some(partner)) = (kind, &place.partners[index]) {
                 removed[partner.clone()].fill(true);
                 // The hunk removes the comment above this line too, even if it was reworded since.
                 if is_code(line) && self.removes_comment_above(index) {
@@ -108,8 +108,8 @@ impl Hunk {
         let mut old_lines_before = 0;
         for (kind, line) in &self.lines {
             match kind {
-                Kind::Added => added.entry(place.of_added(old_lines_before)).or_default().push(line),
-                Kind::Kept | Kind::Removed => old_lines_before += 1,
+                LineKind::Added => added.entry(place.insertion_index(old_lines_before)).or_default().push(line),
+                LineKind::Context | LineKind::Removed => old_lines_before += 1,
             }
         }
         let mut after: Vec<&str> = Vec::new();
@@ -124,14 +124,14 @@ impl Hunk {
     }
 
     /// Returns the old lines: the context lines and the removed lines.
-    fn old_lines(&self) -> impl Iterator<Item = (Kind, &str)> {
-        self.lines.iter().filter(|(kind, _)| *kind != Kind::Added).map(|(kind, line)| (*kind, line.as_str()))
+    fn old_lines(&self) -> impl Iterator<Item = (LineKind, &str)> {
+        self.lines.iter().filter(|(kind, _)| *kind != LineKind::Added).map(|(kind, line)| (*kind, line.as_str()))
     }
 
     /// Returns whether the old line before `index` is a comment that the hunk removes.
     fn removes_comment_above(&self, index: usize) -> bool {
         let above = index.checked_sub(1).and_then(|above| self.old_lines().nth(above));
-        above.is_some_and(|(kind, line)| kind == Kind::Removed && is_comment(line))
+        above.is_some_and(|(kind, line)| kind == LineKind::Removed && is_comment(line))
     }
 }
 
@@ -147,7 +147,7 @@ impl HunkMatch {
     /// The added line goes directly after the preceding old line, if that old line was found in the
     /// text. Otherwise it goes before the next old line that was found or, if there is none, after
     /// the last old line that was found.
-    fn of_added(&self, old_lines_before: usize) -> usize {
+    fn insertion_index(&self, old_lines_before: usize) -> usize {
         let (above, below) = self.partners.split_at(old_lines_before);
         let after_preceding = above.last().cloned().flatten().map(|partner| partner.end);
         let before_next = || below.iter().flatten().next().map(|partner| partner.start);
@@ -168,7 +168,7 @@ fn is_comment(line: &str) -> bool {
 /// Matches the line `wanted` against the start of `lines`, and returns the number of lines that the
 /// match spans. That is 1 if the first line equals `wanted`. It is higher if `rustfmt` has split
 /// the line, perhaps adding braces around its last part. Returns `None` if there is no match.
-fn lines_of(wanted: &str, lines: &[&str]) -> Option<usize> {
+fn matching_line_count(wanted: &str, lines: &[&str]) -> Option<usize> {
     if lines.first()?.trim() == wanted.trim() {
         return Some(1);
     }

@@ -4,25 +4,26 @@
 //! often go stale. But the position of an import does not matter. A stale hunk can therefore be
 //! replaced by one that adds the missing imports above the file's first `use`.
 
-use super::diff::{Hunk, Kind};
+use super::diff::{Hunk, LineKind};
 
 impl Hunk {
     /// Returns a hunk that inserts this hunk's new imports above the first `use` line of `text`.
     /// The new hunk removes no imports, since a spare import does no harm. Returns `None` if this
     /// hunk changes lines other than imports, or if `text` has no `use` line.
     pub(super) fn as_new_imports(&self, text: &str) -> Option<Hunk> {
-        let imports_of_kind = |wanted: Kind| -> Option<Vec<String>> {
+        let imports_of_kind = |wanted: LineKind| -> Option<Vec<String>> {
             let lines = self.lines.iter().filter(|(kind, _)| *kind == wanted).map(|(_, line)| imports(line));
             Some(lines.collect::<Option<Vec<_>>>()?.concat())
         };
-        let removed = imports_of_kind(Kind::Removed)?;
-        let mut added = imports_of_kind(Kind::Added)?;
+        let removed = imports_of_kind(LineKind::Removed)?;
+        let mut added = imports_of_kind(LineKind::Added)?;
         let name = |path: &String| path.rsplit("::").next().unwrap_or(path).to_string();
         let known: Vec<String> = text.lines().filter_map(imports).flatten().map(|path| name(&path)).collect();
         added.retain(|path| !removed.contains(path) && !known.contains(&name(path)));
         let first = text.lines().position(|line| line.starts_with("use "))?;
-        let mut lines: Vec<(Kind, String)> = added.iter().map(|path| (Kind::Added, format!("use {path};"))).collect();
-        lines.push((Kind::Kept, text.lines().nth(first)?.to_string()));
+        let mut lines: Vec<(LineKind, String)> =
+            added.iter().map(|path| (LineKind::Added, format!("use {path};"))).collect();
+        lines.push((LineKind::Context, text.lines().nth(first)?.to_string()));
         Some(Hunk { line: first + 1, lines })
     }
 }

@@ -22,6 +22,7 @@
 
 #![forbid(unsafe_code)]
 
+mod build_directory;
 mod diff;
 mod hunk;
 mod imports;
@@ -32,11 +33,10 @@ mod refresh;
 #[doc(hidden)]
 pub mod table;
 mod tokens;
-mod workshop;
 
+pub use build_directory::Workshop;
 pub use process::{Ended, cargo, run};
 pub use refresh::{Stale, stale};
-pub use workshop::Workshop;
 
 use diff::{FileDiff, Hunk};
 use hunk::HunkMatch;
@@ -69,7 +69,7 @@ pub fn changes(patch: &str, root: &Path) -> Result<Vec<Change>, String> {
 }
 
 /// How many lines `git diff` shows above and below a change.
-const CONTEXT: usize = 3;
+const CONTEXT_LINES: usize = 3;
 
 /// Applies the diff in `patch` to the sources below `root`. If a hunk does not fit, changes no file
 /// and returns a one-line error that names the hunk.
@@ -130,13 +130,13 @@ impl Sources<'_> {
         }
         let mut shift = 0;
         for (index, hunk) in diff.hunks.iter().enumerate() {
-            let mut hunk = hunk.with_present_names(&path_in_patch);
+            let mut hunk = hunk.with_current_names(&path_in_patch);
             let mut found = self.find(&hunk, &file, shift);
             if let (Err(_), Some(imports)) = (&found, self.text(&file)?.and_then(|text| hunk.as_new_imports(&text))) {
                 found = self.find(&imports, &file, 0);
                 hunk = imports;
             }
-            let Found { file: matched_file, text, place } =
+            let FileMatch { file: matched_file, text, place } =
                 found.map_err(|why| format!("hunk {} of {} {why}", index + 1, file.display()))?;
             if matched_file == file {
                 shift = place.shift;
@@ -148,15 +148,15 @@ impl Sources<'_> {
 
     /// Finds where `hunk` applies: in `file` if possible, otherwise in another file of the same
     /// crate.
-    fn find(&self, hunk: &Hunk, file: &Path, shift: isize) -> Result<Found, String> {
+    fn find(&self, hunk: &Hunk, file: &Path, shift: isize) -> Result<FileMatch, String> {
         let text = self.text(file)?;
         if text.is_none() && hunk.is_whole_file() {
-            return Ok(Found { file: file.to_path_buf(), text: String::new(), place: HunkMatch::default() });
+            return Ok(FileMatch { file: file.to_path_buf(), text: String::new(), place: HunkMatch::default() });
         }
         if let Some(text) = &text
             && let Some(place) = hunk.nearest_place(text, is_rust(file), shift)?
         {
-            return Ok(Found { file: file.to_path_buf(), text: text.clone(), place });
+            return Ok(FileMatch { file: file.to_path_buf(), text: text.clone(), place });
         }
         if is_rust(file) {
             let own = BTreeMap::from_iter(text.map(|text| (file.to_path_buf(), text)));
@@ -167,16 +167,16 @@ impl Sources<'_> {
             // Ignore more and more context lines. A hunk that only adds lines is not tried in other
             // files in this way: only its context shows where it belongs, and two context lines
             // often match by chance.
-            let removes = hunk.lines.iter().any(|(kind, _)| *kind == diff::Kind::Removed);
+            let removes = hunk.lines.iter().any(|(kind, _)| *kind == diff::LineKind::Removed);
             for files in [&own].into_iter().chain(removes.then_some(&others)) {
-                for fuzz in 1..=CONTEXT {
+                for fuzz in 1..=CONTEXT_LINES {
                     if let Some(found) = only_place(hunk, files, fuzz)? {
                         return Ok(found);
                     }
                 }
             }
         }
-        Err(format!("fits nowhere: {}", hunk.shown()))
+        Err(format!("fits nowhere: {}", hunk.summary()))
     }
 
     /// Returns the other Rust files of the crate that contains `file`, with their texts.
@@ -193,7 +193,7 @@ impl Sources<'_> {
 }
 
 /// The place at which a hunk matches, with the file and the file's current text.
-struct Found {
+struct FileMatch {
     file: PathBuf,
     text: String,
     place: HunkMatch,
@@ -201,14 +201,14 @@ struct Found {
 
 /// Finds the only place in the Rust sources `files` where `hunk` fits, ignoring up to `fuzz`
 /// context lines at each end of the hunk. Returns an error if it fits in several places.
-fn only_place(hunk: &Hunk, files: &BTreeMap<PathBuf, String>, fuzz: usize) -> Result<Option<Found>, String> {
+fn only_place(hunk: &Hunk, files: &BTreeMap<PathBuf, String>, fuzz: usize) -> Result<Option<FileMatch>, String> {
     let places = |(file, text): (&PathBuf, &String)| {
         hunk.places(text, fuzz)
             .into_iter()
-            .map(|place| Found { file: file.clone(), text: text.clone(), place })
+            .map(|place| FileMatch { file: file.clone(), text: text.clone(), place })
             .collect::<Vec<_>>()
     };
-    let mut found: Vec<Found> = files.iter().flat_map(places).collect();
+    let mut found: Vec<FileMatch> = files.iter().flat_map(places).collect();
     match &found[..] {
         [first, second, ..] => Err(format!(
             "fits at line {} of {} and at line {} of {}",

@@ -5,8 +5,8 @@
 //! quote the changed lines.
 
 use super::{
-    CONTEXT, Change, Sources, changes,
-    diff::{self, Hunk, Kind},
+    CONTEXT_LINES, Change, Sources, changes,
+    diff::{self, Hunk, LineKind},
     files,
     table::is_table,
 };
@@ -77,7 +77,7 @@ fn unified_diff(Change { file, before, after }: &Change) -> String {
         _ => ("", old.as_str(), new.as_str()),
     };
     let diff = similar::TextDiff::from_lines(before.as_str(), after.as_str());
-    format!("diff --git {old} {new}\n{mode}{}", diff.unified_diff().context_radius(CONTEXT).header(from, to))
+    format!("diff --git {old} {new}\n{mode}{}", diff.unified_diff().context_radius(CONTEXT_LINES).header(from, to))
 }
 
 /// Returns the changes that `git apply` would make for `patch`. Returns `None` if git would refuse
@@ -98,16 +98,16 @@ fn exact_changes(patch: &str, root: &Path) -> Option<Vec<Change>> {
 
 fn apply_exactly<'a>(hunk: &'a Hunk, lines: &mut Vec<&'a str>) -> Option<()> {
     let without = |other| hunk.lines.iter().filter(move |(kind, _)| *kind != other).map(|(_, line)| line.as_str());
-    let old: Vec<&str> = without(Kind::Added).collect();
+    let old: Vec<&str> = without(LineKind::Added).collect();
     // Git anchors a hunk at line 1 to the start of the file, and a hunk without trailing context to
     // the end.
     let at_start = hunk.line <= 1;
-    let at_end = hunk.lines.last()?.0 != Kind::Kept;
+    let at_end = hunk.lines.last()?.0 != LineKind::Context;
     let fits = |start: &usize| {
         lines[*start..].starts_with(&old) && (!at_start || *start == 0) && (!at_end || start + old.len() == lines.len())
     };
     let starts: Vec<usize> = (0..=lines.len()).filter(fits).collect();
     let start = starts.iter().copied().find(|start| starts.len() == 1 || start + 1 == hunk.line)?;
-    lines.splice(start..start + old.len(), without(Kind::Removed));
+    lines.splice(start..start + old.len(), without(LineKind::Removed));
     Some(())
 }

@@ -27,10 +27,10 @@ pub(super) fn tokens(text: &str) -> Vec<Token<'_>> {
         let (length, is_token) = match rest.as_bytes() {
             [b' ' | b'\t' | b'\r' | b'\n', ..] => (1, false),
             [b'/', b'/', ..] => (rest.find('\n').unwrap_or(rest.len()), false),
-            [b'/', b'*', ..] => (block_comment(rest), false),
-            [b'"', ..] | [b'\'', b'\\', ..] => (quoted(rest), true),
-            [b'\'', ..] if rest.chars().nth(2) == Some('\'') => (quoted(rest), true),
-            _ => (raw_string(rest).unwrap_or_else(|| word(rest).max(1)), true),
+            [b'/', b'*', ..] => (block_comment_length(rest), false),
+            [b'"', ..] | [b'\'', b'\\', ..] => (quoted_length(rest), true),
+            [b'\'', ..] if rest.chars().nth(2) == Some('\'') => (quoted_length(rest), true),
+            _ => (raw_string_length(rest).unwrap_or_else(|| word_length(rest).max(1)), true),
         };
         if is_token {
             found.push(Token { text: &rest[..length], start });
@@ -64,13 +64,13 @@ pub(super) fn matches(source: &[Token<'_>], wanted: &[Token<'_>]) -> Vec<Range<u
 
 /// Returns the length of the word at the start of `text`. Every non-ASCII character counts as a
 /// letter.
-fn word(text: &str) -> usize {
+fn word_length(text: &str) -> usize {
     let is_letter = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_' || !byte.is_ascii();
     text.bytes().position(|byte| !is_letter(byte)).unwrap_or(text.len())
 }
 
 /// Returns the length of the quoted literal at the start of `text`, including its closing quote.
-fn quoted(text: &str) -> usize {
+fn quoted_length(text: &str) -> usize {
     let bytes = text.as_bytes();
     let mut end = 1;
     while end < bytes.len() && bytes[end] != bytes[0] {
@@ -80,7 +80,7 @@ fn quoted(text: &str) -> usize {
 }
 
 /// Returns the length of the raw string at the start of `text`, if there is one.
-fn raw_string(text: &str) -> Option<usize> {
+fn raw_string_length(text: &str) -> Option<usize> {
     let ([b'r', rest @ ..] | [b'b' | b'c', b'r', rest @ ..]) = text.as_bytes() else { return None };
     let hashes = rest.iter().take_while(|byte| **byte == b'#').count();
     let content = text[text.len() - rest.len() + hashes..].strip_prefix('"')?;
@@ -89,7 +89,7 @@ fn raw_string(text: &str) -> Option<usize> {
 }
 
 /// Returns the length of the block comment at the start of `text`. Block comments nest.
-fn block_comment(text: &str) -> usize {
+fn block_comment_length(text: &str) -> usize {
     let mut depth = 1;
     let mut end = 2;
     while depth > 0 && end < text.len() {

@@ -23,7 +23,7 @@ pub type Files = BTreeMap<String, Vec<u8>>;
 #[doc(hidden)]
 pub fn export(directory: &str) -> io::Result<()> {
     println!("cargo::rerun-if-changed=src");
-    let mut files = of_dependencies()?;
+    let mut files = dependency_sources()?;
     read(Path::new("src"), &format!("{directory}/src/"), &mut files)?;
     let snapshot = PathBuf::from(env::var_os("OUT_DIR").expect("cargo sets it")).join("snapshot");
     if snapshot.exists() {
@@ -40,7 +40,7 @@ pub fn export(directory: &str) -> io::Result<()> {
 
 /// Returns the files that the dependencies of the calling build script's package have exported.
 #[doc(hidden)]
-pub fn of_dependencies() -> io::Result<Files> {
+pub fn dependency_sources() -> io::Result<Files> {
     let mut files = Files::new();
     for (name, snapshot) in env::vars_os() {
         if name.to_str().is_some_and(|name| name.starts_with("DEP_") && name.ends_with("_SOURCE_SNAPSHOT")) {

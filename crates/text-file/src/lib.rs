@@ -62,7 +62,7 @@ impl<R: Read> Utf8Reader<R> {
     }
 
     /// Detects the encoding from the first bytes, and skips the byte order mark.
-    fn recognise(&mut self) -> io::Result<Encoding> {
+    fn detect_encoding(&mut self) -> io::Result<Encoding> {
         let mut first = Vec::new();
         self.input.by_ref().take(3).read_to_end(&mut first)?;
         let (encoding, mark_length) = match *first {
@@ -110,7 +110,7 @@ impl<R: Read> Read for Utf8Reader<R> {
         let encoding = match self.encoding {
             Some(encoding) => encoding,
             None => {
-                let encoding = self.recognise()?;
+                let encoding = self.detect_encoding()?;
                 *self.encoding.insert(encoding)
             }
         };
@@ -135,7 +135,7 @@ impl<R: Read> Read for Utf8Reader<R> {
 mod tests {
     use super::*;
 
-    fn saved(bytes: &[u8]) -> Result<String, String> {
+    fn write_and_read(bytes: &[u8]) -> Result<String, String> {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(file.path(), bytes).unwrap();
         read(file.path())
@@ -150,25 +150,25 @@ mod tests {
         // The two long texts have surrogate pairs at both alignments, so one is split at a buffer
         // boundary.
         for text in ["", "[", "{\"a\":\r\n \"Zürich\"}", &format!("x{}", "𝄞".repeat(9000)), &"𝄞".repeat(9000)] {
-            assert_eq!(saved(text.as_bytes()).unwrap(), text);
+            assert_eq!(write_and_read(text.as_bytes()).unwrap(), text);
             let marked = format!("\u{feff}{text}");
             for bytes in
                 [marked.clone().into_bytes(), utf16(&marked, u16::to_le_bytes), utf16(&marked, u16::to_be_bytes)]
             {
-                assert_eq!(saved(&bytes).unwrap(), text);
+                assert_eq!(write_and_read(&bytes).unwrap(), text);
             }
             if text.starts_with(|first: char| first.is_ascii()) {
-                assert_eq!(saved(&utf16(text, u16::to_le_bytes)).unwrap(), text);
-                assert_eq!(saved(&utf16(text, u16::to_be_bytes)).unwrap(), text);
+                assert_eq!(write_and_read(&utf16(text, u16::to_le_bytes)).unwrap(), text);
+                assert_eq!(write_and_read(&utf16(text, u16::to_be_bytes)).unwrap(), text);
             }
         }
     }
 
     #[test]
     fn an_invalid_byte_is_reported_with_its_position() {
-        let why = saved(b"{\n  \"name\": \"Z\xfcrich\"\n}").unwrap_err();
+        let why = write_and_read(b"{\n  \"name\": \"Z\xfcrich\"\n}").unwrap_err();
         assert!(why.contains("line 2, column 13: the byte 0xfc is not UTF-8"), "{why}");
         let half = [utf16("\u{feff}ab", u16::to_le_bytes), vec![0x61]].concat();
-        assert!(saved(&half).unwrap_err().contains("UTF-16"));
+        assert!(write_and_read(&half).unwrap_err().contains("UTF-16"));
     }
 }

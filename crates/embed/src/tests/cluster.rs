@@ -9,12 +9,12 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// Awaits `future`, and panics if that takes too long.
-pub(super) async fn soon<T>(future: impl Future<Output = T>) -> T {
+pub(super) async fn within_timeout<T>(future: impl Future<Output = T>) -> T {
     timeout(Duration::from_secs(90), future).await.expect("timed out")
 }
 
 pub(super) async fn until_health(node: &Handle<Shapes>, condition: impl FnMut(&Health) -> bool) -> Health {
-    soon(node.health().wait_for(condition)).await.unwrap().clone()
+    within_timeout(node.health().wait_for(condition)).await.unwrap().clone()
 }
 
 pub(super) async fn until_voters(node: &Handle<Shapes>, voters: &[u64]) {
@@ -25,7 +25,7 @@ pub(super) async fn until_voters(node: &Handle<Shapes>, voters: &[u64]) {
         .map(|member| (member.number, member.is_voter))
         .eq(voters.iter().map(|number| (*number, true)))
     {
-        soon(states.changed()).await.unwrap();
+        within_timeout(states.changed()).await.unwrap();
     }
 }
 
@@ -36,7 +36,7 @@ pub(super) async fn write(node: &Node<Shapes>, keys: Range<u64>) {
 }
 
 /// The configuration, addresses and directories of a test cluster.
-pub(super) struct Site {
+pub(super) struct TestCluster {
     pub(super) config: Config,
     /// The addresses in `config`, followed by spare ones for new members.
     pub(super) addresses: Vec<String>,
@@ -44,8 +44,8 @@ pub(super) struct Site {
     _ports: Launcher,
 }
 
-impl Site {
-    pub(super) fn new(nodes: usize) -> Site {
+impl TestCluster {
+    pub(super) fn new(nodes: usize) -> TestCluster {
         let data = tempfile::tempdir().unwrap();
         let mut _ports = Launcher::new(data.path());
         let addresses = Vec::from_iter((0..3).map(|_| _ports.address()));
@@ -54,7 +54,7 @@ impl Site {
         options.snapshot_every = 8;
         options.tail = 0;
         options.request_timeout_ms = 60_000;
-        Site { config, addresses, data, _ports }
+        TestCluster { config, addresses, data, _ports }
     }
 
     pub(super) fn path(&self, name: impl ToString) -> PathBuf {
@@ -72,7 +72,9 @@ impl Site {
             nodes.push(Node::start(&self.config, number, self.path(number)).await.unwrap());
         }
         for mut common in nodes.iter().map(|node| node.handle().node.common()) {
-            soon(common.wait_for(|it| it.settings.as_ref().is_some_and(|it| it.registered.len() == N))).await.unwrap();
+            within_timeout(common.wait_for(|it| it.settings.as_ref().is_some_and(|it| it.registered.len() == N)))
+                .await
+                .unwrap();
         }
         nodes.try_into().ok().unwrap()
     }

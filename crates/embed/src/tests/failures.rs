@@ -1,6 +1,6 @@
 //! Tests how nodes handle faults in a user's state machine.
 
-use super::cluster::{Site, soon, until_health, write};
+use super::cluster::{TestCluster, until_health, within_timeout, write};
 use super::machine::{Command, IS_NEXT_VERSION, Shape, Shapes, UNREADABLE, number, put};
 use crate::shared::Shared;
 use crate::{Error, Node, NodeState, StateMachine, Warning};
@@ -11,15 +11,15 @@ use std::fs;
 
 #[tokio::test]
 async fn an_unreadable_item_keeps_the_log_until_it_is_removed() {
-    let mut site = Site::new(1);
-    site.config.options.store_max_mib = 32;
-    let [node] = site.start().await;
+    let mut cluster = TestCluster::new(1);
+    cluster.config.options.store_max_mib = 32;
+    let [node] = cluster.start().await;
     assert!(matches!(node.write(Command::Put(number(0), UNREADABLE)).await, Err(Error::NotDone(_))));
     node.write(Command::PutUnreadable).await.unwrap();
     write(&node, 0..20).await;
     node.stop().await.unwrap();
 
-    let running = site.open(0).await;
+    let running = cluster.open(0).await;
     let node = running.handle();
     // This reply is never acknowledged, so the session keeps it.
     let mut idle = node.session().await.unwrap();
@@ -43,52 +43,54 @@ async fn an_unreadable_item_keeps_the_log_until_it_is_removed() {
 async fn an_undecodable_store_is_neither_reported_as_damaged_nor_modified() {
     // The first interval leaves the value in the journal, and the second puts it into the snapshot.
     for snapshot_every in [256, 1] {
-        let mut site = Site::new(1);
-        site.config.options.snapshot_every = snapshot_every;
-        let [node] = site.start().await;
+        let mut cluster = TestCluster::new(1);
+        cluster.config.options.snapshot_every = snapshot_every;
+        let [node] = cluster.start().await;
         node.write(Command::Put(Shape::Empty, Shape::Outdated(1))).await.unwrap();
         write(&node, 0..3).await;
         node.stop().await.unwrap();
-        let paths = || fs::read_dir(site.path(0)).unwrap().map(|it| it.unwrap().path());
+        let paths = || fs::read_dir(cluster.path(0)).unwrap().map(|it| it.unwrap().path());
         let files =
             || BTreeMap::from_iter(paths().map(|path| (path.clone(), crc32fast::hash(&fs::read(path).unwrap()))));
         let before = files();
 
         IS_NEXT_VERSION.set(true);
-        let open_error = Node::<Shapes>::open(&site.config, site.path(0)).await.err().unwrap().to_string();
+        let open_error = Node::<Shapes>::open(&cluster.config, cluster.path(0)).await.err().unwrap().to_string();
         IS_NEXT_VERSION.set(false);
         assert_eq!(files(), before);
-        for why in [open_error, peek_of::<Mvcc>(&site.path(0)).unwrap_err().to_string()] {
+        for why in [open_error, peek_of::<Mvcc>(&cluster.path(0)).unwrap_err().to_string()] {
             assert!(why.contains("cannot decode") && !why.contains("damaged"), "{why}");
         }
-        let node = site.open(0).await;
+        let node = cluster.open(0).await;
         assert_eq!(node.read(()).await, Ok(4));
         node.stop().await.unwrap();
 
-        fs::remove_file(site.path("0/journal")).unwrap();
-        let why = Node::<Shapes>::open(&site.config, site.path(0)).await.err().unwrap().to_string();
+        fs::remove_file(cluster.path("0/journal")).unwrap();
+        let why = Node::<Shapes>::open(&cluster.config, cluster.path(0)).await.err().unwrap().to_string();
         assert!(why.contains("is damaged") && why.contains("`Handle::replace`") && !why.contains("`node"), "{why}");
     }
 }
 
 #[tokio::test]
 async fn a_leader_that_panics_notifies_every_handle_and_stops_leading() {
-    let site = Site::new(1);
-    let [node] = site.start().await;
+    let cluster = TestCluster::new(1);
+    let [node] = cluster.start().await;
     until_health(&node.handle(), |it| it.state == NodeState::Leading).await;
     assert!(matches!(node.write(Command::Panic).await, Err(Error::Unknown(_))));
-    assert!(matches!(soon(node.handle().ended()).await, NodeState::Failed(why) if why.contains("as commanded")));
+    assert!(
+        matches!(within_timeout(node.handle().ended()).await, NodeState::Failed(why) if why.contains("as commanded"))
+    );
     assert_eq!(node.status().borrow().role, "follower");
     assert!(node.stop().await.is_err());
 }
 
 #[tokio::test]
 async fn states_that_all_differ_are_reported_and_stop_no_node() {
-    let site = Site::new(3);
-    let nodes = site.start::<3>().await;
+    let cluster = TestCluster::new(3);
+    let nodes = cluster.start::<3>().await;
     nodes[0].write(Command::PutRandom).await.unwrap();
     let has_warning = |node: &Node<Shapes>| node.handle().health().borrow().warnings.contains(&Warning::StatesDiffer);
-    soon(async {
+    within_timeout(async {
         while !nodes.iter().any(has_warning) {
             write(&nodes[0], 0..1).await;
         }
@@ -101,11 +103,11 @@ async fn states_that_all_differ_are_reported_and_stop_no_node() {
 
 #[tokio::test]
 async fn a_diverged_node_fails_and_refuses_to_restart() {
-    let site = Site::new(3);
-    let nodes = site.start::<3>().await;
+    let cluster = TestCluster::new(3);
+    let nodes = cluster.start::<3>().await;
     nodes[0].write(Command::PutAtOneNode).await.unwrap();
     let has_failed = |node: &Node<Shapes>| matches!(node.handle().health().borrow().state, NodeState::Failed(_));
-    soon(async {
+    within_timeout(async {
         while !nodes.iter().any(has_failed) {
             for node in &nodes {
                 let _ = node.write(put(0)).await;
@@ -113,18 +115,19 @@ async fn a_diverged_node_fails_and_refuses_to_restart() {
         }
     })
     .await;
-    let again = Node::<Shapes>::open(&site.config, site.path(nodes.iter().position(has_failed).unwrap())).await;
+    let again = Node::<Shapes>::open(&cluster.config, cluster.path(nodes.iter().position(has_failed).unwrap())).await;
     assert!(again.err().unwrap().to_string().contains("is not that of a majority"));
 }
 
 #[tokio::test]
 async fn a_full_store_refuses_a_write_long_before_its_deadline() {
-    let mut site = Site::new(1);
-    site.config.options.store_max_mib = 8;
-    site.config.options.request_timeout_ms = 600_000;
-    let [node] = site.start().await;
+    let mut cluster = TestCluster::new(1);
+    cluster.config.options.store_max_mib = 8;
+    cluster.config.options.request_timeout_ms = 600_000;
+    let [node] = cluster.start().await;
     for key in 0..1000 {
-        if let Err(error) = soon(node.write(Command::Put(number(key), Shape::Text("x".repeat(50_000))))).await {
+        if let Err(error) = within_timeout(node.write(Command::Put(number(key), Shape::Text("x".repeat(50_000))))).await
+        {
             assert!(matches!(&error, Error::NotDone(why) if why.contains("is full")), "{error}");
             node.write(Command::Remove(number(0))).await.unwrap();
             return;
@@ -135,10 +138,10 @@ async fn a_full_store_refuses_a_write_long_before_its_deadline() {
 
 #[tokio::test]
 async fn deletes_free_space_for_a_large_value_in_a_store_that_was_never_quite_full() {
-    let mut site = Site::new(1);
-    site.config.options.store_max_mib = 4;
-    site.config.options.snapshot_every = 256;
-    let [node] = site.start().await;
+    let mut cluster = TestCluster::new(1);
+    cluster.config.options.store_max_mib = 4;
+    cluster.config.options.snapshot_every = 256;
+    let [node] = cluster.start().await;
     let write = |key| node.write(Command::Put(number(key), Shape::Text("x".repeat(900 << 10))));
     let mut keys = 0;
     let refusal = loop {
@@ -154,7 +157,7 @@ async fn deletes_free_space_for_a_large_value_in_a_store_that_was_never_quite_fu
     }
     // An overwrite needs extra space only while it is in the log, so it succeeds eventually.
     for _ in 0..10 {
-        soon(async { while write(0).await.is_err() {} }).await;
+        within_timeout(async { while write(0).await.is_err() {} }).await;
     }
 }
 
@@ -164,14 +167,14 @@ async fn every_node_answers_deletes_after_more_values_than_the_stores_hold() {
     let needs_credit = |command: Command| Shared::<Shapes>::adds_data(&command.into());
     assert!(needs_credit(put(0)) && !needs_credit(Command::Remove(number(0))));
 
-    let mut site = Site::new(3);
-    let options = &mut site.config.options;
+    let mut cluster = TestCluster::new(3);
+    let options = &mut cluster.config.options;
     // Use a short timeout: a lagging node may admit the last put, which then waits for space credit
     // until its deadline.
     options.request_timeout_ms = 5000;
     options.store_max_mib = 4;
     options.snapshot_every = 256;
-    let nodes = site.start::<3>().await;
+    let nodes = cluster.start::<3>().await;
     let node_for = |key: u64| &nodes[key as usize % nodes.len()];
     let write = |key| node_for(key).write(Command::Put(number(key), Shape::Text("x".repeat(900 << 10))));
     let mut keys = 0;
@@ -182,7 +185,7 @@ async fn every_node_answers_deletes_after_more_values_than_the_stores_hold() {
     for key in 0..=keys {
         // Retry, because a node that has no space for what the other two have stored interrupts its
         // requests.
-        soon(async { while node_for(key).write(Command::Remove(number(key))).await.is_err() {} }).await;
+        within_timeout(async { while node_for(key).write(Command::Remove(number(key))).await.is_err() {} }).await;
     }
-    soon(async { while write(0).await.is_err() {} }).await;
+    within_timeout(async { while write(0).await.is_err() {} }).await;
 }

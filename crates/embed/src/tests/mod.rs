@@ -4,7 +4,7 @@
 mod cluster;
 mod dependencies;
 mod failures;
-mod life;
+mod lifecycle;
 mod machine;
 mod shapes;
 mod snapshots;

@@ -45,7 +45,7 @@ fn shape() -> impl Strategy<Value = Shape> {
     })
 }
 
-fn crosses_the_wire(message: &MessageOf<Machine>) -> bool {
+fn survives_wire_round_trip(message: &MessageOf<Machine>) -> bool {
     decode_for::<Machine>(&encode_for::<Machine>(message).unwrap()).as_ref() == Some(message)
 }
 
@@ -59,10 +59,10 @@ fn promise(command: &Command, votes: u64) -> MessageOf<Machine> {
     }
 }
 
-fn passes_everywhere(key: Shape, value: Shape, other: Shape) {
+fn assert_round_trips(key: Shape, value: Shape, other: Shape) {
     let command = Command::Put(key.clone(), value.clone());
     assert_eq!(check_command::<Shapes>(&command), Ok(()));
-    assert!(crosses_the_wire(&promise(&command, 1)));
+    assert!(survives_wire_round_trip(&promise(&command, 1)));
 
     // The first write goes to the journal. The second triggers a snapshot, which includes its
     // reply.
@@ -82,7 +82,7 @@ fn passes_everywhere(key: Shape, value: Shape, other: Shape) {
 
     let chunk = node.receive(Message::Fetch { from: 0, arriving: None }).remove(0);
     let mut behind = Follower::empty(3);
-    assert!(crosses_the_wire(&chunk));
+    assert!(survives_wire_round_trip(&chunk));
     behind.receive(chunk.clone());
     assert_eq!(behind.state.executor, node.state.executor);
 
@@ -121,7 +121,7 @@ proptest! {
 
     #[test]
     fn every_shape_survives_wire_journal_snapshot_digest_and_trace(key in shape(), value in shape(), other in shape()) {
-        passes_everywhere(key, value, other);
+        assert_round_trips(key, value, other);
     }
 }
 
@@ -146,13 +146,13 @@ fn a_promise_carries_exactly_the_commands_that_are_admitted() {
         for _ in 0..40 {
             value = Shape::List(vec![value]);
             let command = Command::Remove(value.clone());
-            assert_eq!(check_command::<Shapes>(&command).is_ok(), crosses_the_wire(&promise(&command, 1)));
+            assert_eq!(check_command::<Shapes>(&command).is_ok(), survives_wire_round_trip(&promise(&command, 1)));
         }
         assert!(check_command::<Shapes>(&Command::Remove(value)).unwrap_err().contains("NESTING_MAX"));
     }
     // Each byte is one element, so this message has more elements than the key-value store's
     // decoder would accept.
-    assert!(crosses_the_wire(&promise(&Command::Remove(Shape::Octets(vec![1; 1_000_000])), 5)));
+    assert!(survives_wire_round_trip(&promise(&Command::Remove(Shape::Octets(vec![1; 1_000_000])), 5)));
 }
 
 #[test]

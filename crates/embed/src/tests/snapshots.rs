@@ -2,7 +2,7 @@
 
 use super::machine::number;
 use super::machine::{Command, Shape, Shapes, put};
-use crate::shared::{Measured, Shared};
+use crate::shared::{Shared, SizedCommand};
 use crate::{Backup, Hosted, StateMachine};
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
@@ -17,7 +17,7 @@ use std::sync::Arc;
 pub(super) type Machine = Shared<Shapes>;
 
 /// Builds the entry for `slot`: one command in the session that slot 0 opens.
-pub(super) fn entry(slot: u64, command: Command) -> Entry<Measured<Command>> {
+pub(super) fn entry(slot: u64, command: Command) -> Entry<SizedCommand<Command>> {
     let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence: slot };
     Entry::Batch(
         [Operation::InSession { id, by_node: true, acknowledged_below: slot, act: Act::Apply(command.into()) }].into(),

@@ -17,7 +17,7 @@ use std::{
 
 const DIRECTORY: &str = "target/mutants";
 /// The timeout of a build, which is enough for a cold build on a busy machine.
-const BUILD_SECONDS: u64 = 1800;
+const BUILD_TIMEOUT_SECONDS: u64 = 1800;
 
 /// The build directory for mutants, with a copy of the workspace. Each workspace has one, which
 /// only one process can use at a time.
@@ -85,7 +85,7 @@ impl Workshop {
                 cargo.env("CARGO_BUILD_BUILD_DIR", self.root.join("target"));
             }
         }
-        let ended = run(&mut cargo, "cargo", BUILD_SECONDS)?;
+        let ended = run(&mut cargo, "cargo", BUILD_TIMEOUT_SECONDS)?;
         if ended.status.success() { Ok(target.join("debug")) } else { Err(ended.said("error")) }
     }
 }

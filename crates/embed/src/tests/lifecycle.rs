@@ -1,6 +1,6 @@
 //! Tests the lifecycle of a cluster: membership changes, lost disks, backups and recovery.
 
-use super::cluster::{Site, soon, until_health, until_voters, write};
+use super::cluster::{TestCluster, until_health, until_voters, within_timeout, write};
 use super::machine::{Command, Shapes};
 use crate::{Backup, Config, Error, Node, NodeState, StartError, Ticket, Warning};
 use paxos_runtime::cluster::recovery::{OldStore, RETIRED_FILE};
@@ -9,67 +9,68 @@ use std::sync::Arc;
 
 #[tokio::test]
 async fn a_lost_disk_is_refused_and_then_replaced_at_its_address() {
-    let site = Site::new(3);
-    let [a, b, c] = site.start().await;
+    let cluster = TestCluster::new(3);
+    let [a, b, c] = cluster.start().await;
     a.write(Command::Fill { items: 1, bytes: 2 << 20 }).await.unwrap();
     write(&a, 1..300).await;
     c.stop().await.unwrap();
-    assert!(matches!(Node::<Shapes>::open(&site.config, site.path("empty")).await, Err(StartError::Storage(_))));
-    let wiped = Node::<Shapes>::start(&site.config, 2, site.path("empty")).await.unwrap();
-    let NodeState::Refused(why) = soon(wiped.handle().ended()).await else { panic!("it is not refused") };
+    assert!(matches!(Node::<Shapes>::open(&cluster.config, cluster.path("empty")).await, Err(StartError::Storage(_))));
+    let wiped = Node::<Shapes>::start(&cluster.config, 2, cluster.path("empty")).await.unwrap();
+    let NodeState::Refused(why) = within_timeout(wiped.handle().ended()).await else { panic!("it is not refused") };
     assert!(why.contains("`Handle::replace`") && !why.contains("`kv") && !why.contains("`node"), "{why}");
     assert!(matches!(b.handle().remove(0).await, Err(Error::NotDone(why)) if why.contains("too few")));
 
-    assert!(b.handle().add(&site.addresses[2]).await.is_err_and(|it| it.to_string().contains("`Handle::replace`")));
-    let ticket = b.handle().replace(2, &site.addresses[2]).await.unwrap();
-    assert_eq!(a.handle().replace(2, &site.addresses[2]).await.as_ref(), Ok(&ticket));
+    assert!(b.handle().add(&cluster.addresses[2]).await.is_err_and(|it| it.to_string().contains("`Handle::replace`")));
+    let ticket = b.handle().replace(2, &cluster.addresses[2]).await.unwrap();
+    assert_eq!(a.handle().replace(2, &cluster.addresses[2]).await.as_ref(), Ok(&ticket));
     let text = ticket.to_string();
     assert!(text[..text.len() - 4].parse::<Ticket>().is_err());
-    let other = Node::<Shapes>::join(&Config::new("other", ["127.0.0.1:0"]), ticket, site.path(3)).await;
+    let other = Node::<Shapes>::join(&Config::new("other", ["127.0.0.1:0"]), ticket, cluster.path(3)).await;
     assert!(matches!(other, Err(StartError::Config(_))));
     let pasted = format!("\u{feff}{}\r\n {}\r\n", &text[..40], &text[40..]);
-    let new = Node::<Shapes>::join(&site.config, pasted.parse().unwrap(), site.path(3)).await.unwrap();
+    let new = Node::<Shapes>::join(&cluster.config, pasted.parse().unwrap(), cluster.path(3)).await.unwrap();
     until_voters(&new.handle(), &[0, 1, 3]).await;
     assert!(new.handle().state().await.unwrap() == a.handle().state().await.unwrap());
 
     a.handle().remove(0).await.unwrap();
-    assert_eq!(soon(a.handle().ended()).await, NodeState::Removed);
+    assert_eq!(within_timeout(a.handle().ended()).await, NodeState::Removed);
     new.stop().await.unwrap();
-    assert_eq!(site.open(3).await.read(()).await, Ok(300));
+    assert_eq!(cluster.open(3).await.read(()).await, Ok(300));
 }
 
 #[tokio::test]
 async fn a_backup_is_restored_as_a_cluster_that_can_add_members() {
-    let site = Site::new(1);
-    let [old] = site.start().await;
+    let cluster = TestCluster::new(1);
+    let [old] = cluster.start().await;
     write(&old, 0..20).await;
-    old.handle().backup().await.unwrap().save(site.path("backup")).unwrap();
+    old.handle().backup().await.unwrap().save(cluster.path("backup")).unwrap();
     old.stop().await.unwrap();
-    let bytes = fs::read(site.path("backup")).unwrap();
+    let bytes = fs::read(cluster.path("backup")).unwrap();
     for length in 0..bytes.len() {
-        fs::write(site.path("cut"), &bytes[..length]).unwrap();
-        assert!(Backup::<Shapes>::load(site.path("cut")).is_err());
+        fs::write(cluster.path("cut"), &bytes[..length]).unwrap();
+        assert!(Backup::<Shapes>::load(cluster.path("cut")).is_err());
     }
 
-    let backup = Backup::<Shapes>::load(site.path("backup")).unwrap();
-    assert!(Node::restore(&site.config, backup.clone(), &site.addresses[1], site.path(0)).await.is_err());
-    let first = Node::restore(&site.config, backup, &site.addresses[1], site.path("a")).await.unwrap();
-    let ticket = first.handle().add(&site.addresses[2]).await.unwrap();
-    let second = Node::<Shapes>::join(&site.config, ticket, site.path("b")).await.unwrap();
+    let backup = Backup::<Shapes>::load(cluster.path("backup")).unwrap();
+    assert!(Node::restore(&cluster.config, backup.clone(), &cluster.addresses[1], cluster.path(0)).await.is_err());
+    let first = Node::restore(&cluster.config, backup, &cluster.addresses[1], cluster.path("a")).await.unwrap();
+    let ticket = first.handle().add(&cluster.addresses[2]).await.unwrap();
+    let second = Node::<Shapes>::join(&cluster.config, ticket, cluster.path("b")).await.unwrap();
     until_voters(&second.handle(), &[0, 1]).await;
     first.stop().await.unwrap();
-    let first = site.open("a").await;
+    let first = cluster.open("a").await;
     write(&first, 20..21).await;
     assert_eq!(second.read(()).await, Ok(21));
 }
 
 #[tokio::test]
 async fn a_survivor_keeps_what_it_has_served_and_fences_the_old_cluster() {
-    let site = Site::new(3);
-    let [a, b, c] = site.start().await;
+    let cluster = TestCluster::new(3);
+    let [a, b, c] = cluster.start().await;
     write(&b, 0..21).await;
     b.write(Command::ReplyUnreadable).await.unwrap();
-    let recover = || Node::<Shapes>::recover(&site.config, site.path(1), &site.addresses[1], site.path("new"));
+    let recover =
+        || Node::<Shapes>::recover(&cluster.config, cluster.path(1), &cluster.addresses[1], cluster.path("new"));
     assert!(matches!(recover().await, Err(StartError::Storage(why)) if why.contains("in use")));
     for node in [a, c] {
         node.stop().await.unwrap();
@@ -79,48 +80,57 @@ async fn a_survivor_keeps_what_it_has_served_and_fences_the_old_cluster() {
 
     let new = recover().await.unwrap();
     write(&new, 21..22).await;
-    let old = site.open(0).await;
-    assert!(matches!(soon(old.handle().ended()).await, NodeState::Refused(why) if why.contains("a recovery")));
-    let ticket = new.handle().add(&site.addresses[0]).await.unwrap();
-    let added = Node::<Shapes>::join(&site.config, ticket, site.path(3)).await.unwrap();
+    let old = cluster.open(0).await;
+    assert!(
+        matches!(within_timeout(old.handle().ended()).await, NodeState::Refused(why) if why.contains("a recovery"))
+    );
+    let ticket = new.handle().add(&cluster.addresses[0]).await.unwrap();
+    let added = Node::<Shapes>::join(&cluster.config, ticket, cluster.path(3)).await.unwrap();
     assert_eq!(added.read(()).await, Ok(22));
     new.stop().await.unwrap();
-    let retired = Node::<Shapes>::open(&site.config, site.path(1)).await;
+    let retired = Node::<Shapes>::open(&cluster.config, cluster.path(1)).await;
     assert!(matches!(retired, Err(StartError::Storage(why)) if why.contains("has replaced")));
-    let again = Node::<Shapes>::recover(&site.config, site.path(1), &site.addresses[1], site.path("again")).await;
+    let again =
+        Node::<Shapes>::recover(&cluster.config, cluster.path(1), &cluster.addresses[1], cluster.path("again")).await;
     assert!(matches!(again, Err(StartError::Storage(why)) if why.contains("has replaced")));
-    fs::remove_file(site.path("new/ticket")).unwrap();
-    let unfinished = Node::<Shapes>::open(&site.config, site.path("new")).await;
+    fs::remove_file(cluster.path("new/ticket")).unwrap();
+    let unfinished = Node::<Shapes>::open(&cluster.config, cluster.path("new")).await;
     assert!(matches!(unfinished, Err(StartError::Storage(why)) if why.contains("move it aside")));
 }
 
 #[tokio::test]
 async fn a_recovery_that_cannot_retire_its_survivor_starts_no_second_cluster() {
-    let site = Site::new(1);
-    let [node] = site.start().await;
+    let cluster = TestCluster::new(1);
+    let [node] = cluster.start().await;
     write(&node, 0..3).await;
     node.stop().await.unwrap();
-    let old = OldStore::read(&site.path(0), 1, &(&site.config.options).into()).unwrap();
+    let old = OldStore::read(&cluster.path(0), 1, &(&cluster.config.options).into()).unwrap();
     // A directory in place of the file makes the write fail even for root, unlike missing
     // permissions.
-    let obstacle = site.path(0).join(RETIRED_FILE);
+    let obstacle = cluster.path(0).join(RETIRED_FILE);
     fs::create_dir(&obstacle).unwrap();
 
     let state = old.replica.recover(0.into(), (*old.stored).clone());
-    let failed =
-        Node::<Shapes>::start_new_cluster(&site.config, state, Some(old), &site.addresses[0], &site.path("new")).await;
+    let failed = Node::<Shapes>::start_new_cluster(
+        &cluster.config,
+        state,
+        Some(old),
+        &cluster.addresses[0],
+        &cluster.path("new"),
+    )
+    .await;
     assert!(matches!(failed, Err(StartError::Storage(why)) if why.contains("retired cannot be written")));
-    let unfinished = Node::<Shapes>::open(&site.config, site.path("new")).await;
+    let unfinished = Node::<Shapes>::open(&cluster.config, cluster.path("new")).await;
     assert!(matches!(unfinished, Err(StartError::Storage(why)) if why.contains("move it aside")));
     fs::remove_dir(obstacle).unwrap();
-    assert_eq!(site.open(0).await.read(()).await, Ok(3));
+    assert_eq!(cluster.open(0).await.read(()).await, Ok(3));
 }
 
 #[tokio::test]
 async fn a_subscriber_causes_no_copy_and_a_held_state_does_not_change() {
-    let mut site = Site::new(1);
-    site.config.options.snapshot_every = 256;
-    let [node] = site.start().await;
+    let mut cluster = TestCluster::new(1);
+    cluster.config.options.snapshot_every = 256;
+    let [node] = cluster.start().await;
     write(&node, 0..1).await;
     let mut states = node.handle().states();
     let held = states.latest().await.unwrap();
@@ -129,7 +139,7 @@ async fn a_subscriber_causes_no_copy_and_a_held_state_does_not_change() {
     let _background_task_state = node.handle().node.applied().await.unwrap();
     for key in 2..20 {
         write(&node, key..key + 1).await;
-        soon(states.changed()).await.unwrap();
+        within_timeout(states.changed()).await.unwrap();
         assert_eq!(states.query(()).await, Ok(key as usize + 1));
         assert_eq!(Arc::as_ptr(&states.latest().await.unwrap()), address);
     }
@@ -138,13 +148,13 @@ async fn a_subscriber_causes_no_copy_and_a_held_state_does_not_change() {
 
 #[tokio::test]
 async fn a_stopped_node_restarts_immediately_although_its_handles_still_exist() {
-    let site = Site::new(1);
-    let [mut node] = site.start().await;
+    let cluster = TestCluster::new(1);
+    let [mut node] = cluster.start().await;
     let mut handles = Vec::new();
     for _ in 0..20 {
         handles.push(node.handle());
         node.stop().await.unwrap();
-        node = site.open(0).await;
+        node = cluster.open(0).await;
     }
     assert_eq!(handles[0].ended().await, NodeState::Stopped);
     assert!(matches!(handles[0].read(()).await, Err(Error::NotDone(_))));
@@ -153,9 +163,9 @@ async fn a_stopped_node_restarts_immediately_although_its_handles_still_exist() 
 #[tokio::test]
 async fn every_metric_names_its_group() {
     let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().install_recorder().unwrap();
-    let mut site = Site::new(2);
-    site.config.options.cluster = "measured".into();
-    let _nodes = site.start::<2>().await;
+    let mut cluster = TestCluster::new(2);
+    cluster.config.options.cluster = "measured".into();
+    let _nodes = cluster.start::<2>().await;
     let text = recorder.render();
     assert_eq!(text.lines().find(|line| line.starts_with("paxos_") && !line.contains("group=")), None);
     for name in ["leader", "fenced", "commit_seconds", "peer_sent_bytes_total"] {
