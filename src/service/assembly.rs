@@ -94,7 +94,7 @@ impl Service {
         let lease_timers = Timers::default();
         running.spawn(link.machine.maintenance(lease_timers.clone(), config, about.node));
         let node = Node::new(link, about, Deployment::of(running, config, is_exposed), stop);
-        let service = Service::of_node(node, lease_timers, metrics, DefaultTimeout::of(config));
+        let service = Service::of_node(node, lease_timers, metrics, DefaultTimeout::from_options(config));
         running.spawn(first_token::run(service.users.clone()));
         if config.serving.root_password.is_some() {
             running.spawn(service.client_gate.clone().open_when_enabled(service.users.clone()));
@@ -209,8 +209,8 @@ impl Service {
     }
 
     /// Returns how many writes this node needs in flight to keep the cluster busy.
-    pub(crate) fn writes_under_way(&self) -> usize {
-        self.node.timeouts().writes_under_way()
+    pub(crate) fn writes_in_flight_max(&self) -> usize {
+        self.node.timeouts().writes_in_flight_max()
     }
 
     /// Returns this node's limits on the size of a request. `None` means the fixed limits of

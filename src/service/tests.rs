@@ -247,7 +247,7 @@ fn the_default_timeout_grows_in_a_slow_cluster_but_a_configured_one_does_not() {
     let ms = Duration::from_millis;
     let slow = node::Timeouts { election: ms(4600), round: ms(1300), ..fast };
     let [default, chosen] = [5000, 400].map(|request_timeout_ms| {
-        DefaultTimeout::of(&paxos_runtime::options::Options { request_timeout_ms, ..Default::default() })
+        DefaultTimeout::from_options(&paxos_runtime::options::Options { request_timeout_ms, ..Default::default() })
     });
     assert_eq!(default.for_request(fast, 0), ms(5000));
     assert_eq!(default.for_request(slow, 1 << 20), ms(9000) + slow.request(1 << 20));

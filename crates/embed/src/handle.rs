@@ -40,7 +40,7 @@ impl<M: Hosted> Handle<M> {
             members: running.members.clone(),
             book: running.book.clone(),
             pins: running.pins.clone(),
-            timeout: DefaultTimeout::of(options),
+            timeout: DefaultTimeout::from_options(options),
             session_idle_max: options.limits().session_timeout.map_or(Duration::MAX, |time| time / 2),
             health,
         }

@@ -330,12 +330,12 @@ impl Call {
                 inbox
                     .queue(
                         Inbox::announced_bytes,
-                        self.share.acquire_call_permit(true, self.service.writes_under_way()),
+                        self.share.acquire_call_permit(true, self.service.writes_in_flight_max()),
                     )
                     .await?
             }
             Admission::Read | Admission::ReadOrHealthCheck => {
-                self.share.acquire_call_permit(false, self.service.writes_under_way()).await
+                self.share.acquire_call_permit(false, self.service.writes_in_flight_max()).await
             }
         };
         if self.needs_leader && !self.service().leader.knows_leader() {

@@ -118,7 +118,7 @@ pub(super) async fn range_stream(call: &Call, inbox: &mut Inbox, outbox: &Outbox
         refuse_unsupported(&request)?;
     }
     // Queue with the connection's unary reads, since this call needs as much memory as they do.
-    let _permit = call.share.acquire_call_permit(false, call.service().writes_under_way()).await;
+    let _permit = call.share.acquire_call_permit(false, call.service().writes_in_flight_max()).await;
     let Done { header, response, mut stored } = kv::range(call, request).await?;
     inbox.release();
     let OperationResponse::Range(range) = response else {

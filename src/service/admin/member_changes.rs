@@ -258,7 +258,7 @@ impl Cluster {
         {
             return Err(Error::invalid("the learner has too little memory for the data: give it more first"));
         }
-        let common = Common::of(&state);
+        let common = Common::from_state(&state);
         Ok(PreparedChange {
             members: self.listed_members(&common),
             peer_urls: None,
@@ -334,7 +334,7 @@ impl Cluster {
                 return Ok(self.change_report(&desired, &before, Some((node, settings))));
             }
             let state = self.state_for_administrator(context, confirmed).await;
-            common = Common::of(&*state.map_err(|error| unfinished.fail_with(error))?);
+            common = Common::from_state(&*state.map_err(|error| unfinished.fail_with(error))?);
         }
     }
 

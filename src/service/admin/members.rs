@@ -62,15 +62,16 @@ impl Cluster {
     /// settled](Membership::is_settled) or the deadline passes.
     pub(crate) async fn members(&self, context: &Context<'_>, until_settled: bool) -> Result<Membership, Error> {
         self.gate.authorize(context, &Required::Health, Consistency::Local).await?;
-        let mut common =
-            Common::of(&*self.auth.authorized_state(context, &Required::Health, Consistency::Linearizable).await?);
+        let mut common = Common::from_state(
+            &*self.auth.authorized_state(context, &Required::Health, Consistency::Linearizable).await?,
+        );
         if until_settled && !self.is_settled(&common) {
             let mut changes = self.node.common().clone();
             let settled = changes.wait_for(|common| self.is_settled(common));
             if timeout_at(context.deadline, settled).await.is_ok_and(|found| found.is_ok()) {
                 let state = self.node.applied_state(context.deadline, 0).await?;
                 self.auth.authorize_against(context, &Required::Health, &state.machine.permissions())?;
-                common = Common::of(&state);
+                common = Common::from_state(&state);
             }
             self.gate.authorize(context, &Required::Health, Consistency::Local).await?;
         }
@@ -86,7 +87,7 @@ impl Cluster {
     ) -> Result<Vec<ListedMember>, Error> {
         self.gate.authorize(context, &Required::User, consistency).await?;
         let state = self.auth.authorized_state(context, &Required::User, consistency).await?;
-        let mut members = self.listed_members(&Common::of(&state));
+        let mut members = self.listed_members(&Common::from_state(&state));
         for ListedMember { node, labels, .. } in &mut members {
             // This node commits its own labels shortly after it starts. Until then, use those from
             // its options.

@@ -70,7 +70,7 @@ async fn acquire(semaphore: &Semaphore, count: usize, deadline: Instant) -> Resu
 
 /// Returns the number of permits that one request takes under the current limit.
 fn permits_per_request(timeouts: Timeouts) -> usize {
-    REQUEST_PERMITS / (timeouts.writes_under_way() + QUEUED_MAX)
+    REQUEST_PERMITS / (timeouts.writes_in_flight_max() + QUEUED_MAX)
 }
 
 impl AdmissionControl {

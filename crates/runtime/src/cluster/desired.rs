@@ -371,7 +371,7 @@ mod tests {
         /// Applies steps until `desired` is reached, and returns the node that it is about.
         fn carry_out(&mut self, desired: &Desired) -> Result<usize, String> {
             for _ in 0..1000 {
-                match desired.next_step(self.settings(), Common::of(&self.0).is_complete) {
+                match desired.next_step(self.settings(), Common::from_state(&self.0).is_complete) {
                     Step::Done(node) => return Ok(node.into()),
                     Step::Refused(why) => return Err(why),
                     Step::Act(act) => self.apply(Some(act)),
@@ -427,11 +427,11 @@ mod tests {
     #[test]
     fn a_membership_change_is_complete_once_all_slots_below_complete_at_are_applied() {
         let mut cluster = Cluster::new(1);
-        assert!(Common::of(&cluster.0).is_complete, "nothing was changed");
+        assert!(Common::from_state(&cluster.0).is_complete, "nothing was changed");
         let desired = add("a:1", Promotion::Votes);
         let Step::Act(act) = desired.next_step(cluster.settings(), true) else { panic!("a member is added") };
         cluster.apply(Some(act));
-        while !Common::of(&cluster.0).is_complete {
+        while !Common::from_state(&cluster.0).is_complete {
             cluster.apply(None);
         }
         assert_eq!(cluster.0.applied, cluster.settings().complete_at());

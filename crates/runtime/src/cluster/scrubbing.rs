@@ -3,7 +3,7 @@
 
 use crate::identity::identity_files;
 use crate::node::health::vitals::Vitals;
-use crate::node::no_thread;
+use crate::node::thread_spawn_error;
 use crate::storage::scrub::{Scrub, ScrubError};
 use crate::telemetry::group;
 use crate::telemetry::log_throttle;
@@ -38,7 +38,7 @@ impl ScrubThread {
         let passes = metrics::counter!("paxos_scrubs_total", group::labels(&[("node", &node)]));
         passes.increment(0);
         group::spawn("scrub", move || run(&scrub, &vitals, remedy, &passes, &stop))
-            .map_err(|error| no_thread(&error))?;
+            .map_err(|error| thread_spawn_error(&error))?;
         Ok(scrubbing)
     }
 

@@ -64,7 +64,7 @@ pub struct Common {
 impl Common {
     /// Extracts the settings from the applied state `executor`.
     #[doc(hidden)]
-    pub fn of<M: Hosted>(executor: &Executor<M>) -> Common {
+    pub fn from_state<M: Hosted>(executor: &Executor<M>) -> Common {
         let settings = executor.settings.clone();
         let is_complete = settings.as_ref().is_none_or(|settings| settings.complete_at() <= executor.applied);
         Common { settings, is_complete }
@@ -92,20 +92,20 @@ impl Admission {
 }
 
 /// A message from a peer: the sender, the message, and an estimate of its size in bytes.
-pub(super) type Delivered<M = Kv> = (Id, Envelope<M>, usize);
+pub(super) type PeerMessage<M = Kv> = (Id, Envelope<M>, usize);
 /// A client's request, and the number under which the client waits for the answer.
 pub type NumberedRequest<M = Kv> = (u64, RequestOf<M>);
 
 /// One input for the node loop.
 pub(super) enum Input<M: Hosted> {
-    Message(Delivered<M>),
+    Message(PeerMessage<M>),
     Request(NumberedRequest<M>),
     Committed(Completion<M>),
 }
 
 /// The node loop's receiving ends of the channels.
 pub(super) struct Inbox<M: Hosted> {
-    pub(super) peers: Receiver<Delivered<M>>,
+    pub(super) peers: Receiver<PeerMessage<M>>,
     pub(super) requests: Receiver<NumberedRequest<M>>,
     /// Reads, lease renewals and administrative requests. The loop takes them even while it admits
     /// no ordinary writes.

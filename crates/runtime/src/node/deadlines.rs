@@ -74,7 +74,7 @@ pub enum DefaultTimeout {
 }
 
 impl DefaultTimeout {
-    pub fn of(config: &Options) -> DefaultTimeout {
+    pub fn from_options(config: &Options) -> DefaultTimeout {
         let configured = Duration::from_millis(config.request_timeout_ms.into());
         // etcd has no flag for this timeout, so the operator of `paxos-etcd` cannot have set it.
         let is_set_by_operator = config.request_timeout_ms != REQUEST_TIMEOUT_MS && !config.serving.is_like_etcd;

@@ -1,7 +1,7 @@
 //! One iteration of the node loop: it takes the inputs, steps the replica, gives the disk its next
 //! job, and publishes the results. `run.rs` has the threads that run it.
 
-use super::channels::{Admission, Common, Delivered, Inbox, Input, Publishers, Signals, Status};
+use super::channels::{Admission, Common, Inbox, Input, PeerMessage, Publishers, Signals, Status};
 use super::driver::disk::{Completion, Job, Outcome};
 use super::driver::output_router::OutputRouter;
 use super::driver::timers::now;
@@ -12,7 +12,7 @@ use super::health::leadership::Leadership;
 use super::health::member_events;
 use super::health::peer_contact::PeerContact;
 use super::health::vitals::{EventKind, OfLoop};
-use super::kept_log::KeptLog;
+use super::kept_log::LogLimiter;
 use super::memory_guard::MemoryGuard;
 use super::stale_snapshot::StaleSnapshot;
 use crate::errors::Failure;
@@ -31,7 +31,7 @@ use std::time::{Duration, Instant};
 
 /// The most rounds of inputs between two checks of the timers. A round takes at most one input from
 /// each queue.
-const DRAIN_MAX: usize = 1024;
+const INPUT_ROUNDS_MAX: usize = 1024;
 /// The most rounds in which a thread other than the actor thread handles the node's messages to
 /// itself.
 const OWN_ROUNDS_MAX: usize = 4;
@@ -40,9 +40,9 @@ const OWN_ROUNDS_MAX: usize = 4;
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval between early snapshots while memory is tight but not exhausted, which may last
 /// indefinitely.
-const TIGHT_INTERVAL: Duration = Duration::from_millis(150);
+const TIGHT_MEMORY_INTERVAL: Duration = Duration::from_millis(150);
 /// The minimum time that a stopping node waits for its last commits.
-const STOP_TIME: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
 /// The state of the node loop: the driver, its channels, and the monitors that observe it.
 pub(super) struct EventLoop<M: Hosted> {
@@ -58,7 +58,7 @@ pub(super) struct EventLoop<M: Hosted> {
     wakes_at: Instant,
     /// Local copies of the latest values in the watch channels, which the loop reads without a
     /// lock.
-    admitted: Admission,
+    current_admission: Admission,
     status: Status,
     leadership: Leadership,
     contact: PeerContact,
@@ -67,7 +67,7 @@ pub(super) struct EventLoop<M: Hosted> {
     memory_due: Instant,
     memory_guard: MemoryGuard,
     stale_snapshot: StaleSnapshot,
-    kept_log: KeptLog,
+    kept_log: LogLimiter,
     disagreement: differing_state::Disagreement<M>,
     options: Options,
     /// The options as configured, before the memory quota limits them. `None` if no quota applies.
@@ -103,7 +103,7 @@ impl<M: Hosted> EventLoop<M> {
             completions,
             iterations: 0,
             wakes_at: begin,
-            admitted: Admission::default(),
+            current_admission: Admission::default(),
             status: Status::default(),
             leadership: Leadership::new(*id, begin),
             contact: PeerContact::new(*id, configuration.members.keys().copied(), options.election.end, begin),
@@ -111,25 +111,25 @@ impl<M: Hosted> EventLoop<M> {
             vitals_due: begin,
             memory_due: begin,
             stale_snapshot: StaleSnapshot::new(begin),
-            kept_log: KeptLog::default(),
+            kept_log: LogLimiter::default(),
             disagreement: Default::default(),
             options: options.clone(),
             configured,
         };
-        event_loop.follow_admission();
+        event_loop.update_admission();
         event_loop
     }
 
     /// Runs until nothing is left to do. Returns when to run again, or `None` if the node stopped.
     pub(super) fn run(&mut self) -> Result<Option<Instant>, Failure> {
-        // `is_quiet` requires a future `wakes_at`. So if this run ends the node, no other thread
+        // `is_idle_for_quick_input` requires a future `wakes_at`. So if this run ends the node, no other thread
         // can run the loop afterwards.
         self.wakes_at = now();
         loop {
             self.iterations += 1;
             self.router.keepalive.begin_iteration(self.iterations);
             if self.inbox.admission.has_changed().unwrap_or(false) {
-                self.follow_admission();
+                self.update_admission();
             }
             match self.completions.try_recv() {
                 Ok(completion) => self.complete(completion)?,
@@ -142,10 +142,10 @@ impl<M: Hosted> EventLoop<M> {
             while let Ok(to) = self.inbox.hand_overs.try_recv() {
                 self.driver.hand_over(to, now());
             }
-            self.follow_memory();
+            self.update_memory_pressure();
             self.drain();
             self.driver.run_timers(now());
-            self.order_disk();
+            self.submit_disk_job();
             if let Some(slot) = self.publish_status() {
                 return Err(Failure::Lost(differing_state::why(slot)));
             }
@@ -160,7 +160,7 @@ impl<M: Hosted> EventLoop<M> {
 
     /// Whether any thread may handle a quick input now: no other input is queued, and the input
     /// cannot trigger slow work.
-    pub(super) fn is_quiet(&self, now: Instant) -> bool {
+    pub(super) fn is_idle_for_quick_input(&self, now: Instant) -> bool {
         let Inbox { peers, requests, urgent, admission, .. } = &self.inbox;
         let is_idle = peers.is_empty() && requests.is_empty() && urgent.is_empty() && self.completions.is_empty();
         let is_undisturbed =
@@ -173,16 +173,16 @@ impl<M: Hosted> EventLoop<M> {
         self.iterations += 1;
         self.router.keepalive.begin_iteration(self.iterations);
         match input {
-            Input::Message(delivered) => self.take_delivered(delivered, now),
+            Input::Message(delivered) => self.take_peer_message(delivered, now),
             Input::Request(request) => self.driver.take_request(request, now),
             Input::Committed(completion) => self.driver.complete(completion, now).expect("the save is committed"),
         }
         for _ in 0..OWN_ROUNDS_MAX {
             while self.driver.take_own(now) {}
             self.driver.run_timers(now);
-            self.order_disk();
-            let has_more = self.driver.has_own() || self.driver.next_wake().is_some_and(|at| at <= now);
-            if !has_more || !self.driver.has_only_quick_work() {
+            self.submit_disk_job();
+            let has_waiting_input = self.driver.has_own() || self.driver.next_wake().is_some_and(|at| at <= now);
+            if !has_waiting_input || !self.driver.has_only_quick_work() {
                 break;
             }
         }
@@ -195,31 +195,31 @@ impl<M: Hosted> EventLoop<M> {
         self.driver.awaits_disk()
     }
 
-    fn follow_admission(&mut self) {
-        self.admitted = self.inbox.admission.borrow_and_update().clone();
-        self.driver.set_participation(self.admitted.participation);
+    fn update_admission(&mut self) {
+        self.current_admission = self.inbox.admission.borrow_and_update().clone();
+        self.driver.set_participation(self.current_admission.participation);
     }
 
     /// Passes the memory pressure to the driver, and requests an early snapshot if one is needed.
-    fn follow_memory(&mut self) {
+    fn update_memory_pressure(&mut self) {
         let now = now();
         let pressure = self.router.memory.pressure();
         self.driver.set_pressure(pressure);
         if now >= self.memory_due {
-            self.memory_due = now + if pressure == Pressure::Tight { TIGHT_INTERVAL } else { CHECK_INTERVAL };
-            self.follow_quota();
-            self.memory_guard.follow(&self.signals.stays_out, now);
+            self.memory_due = now + if pressure == Pressure::Tight { TIGHT_MEMORY_INTERVAL } else { CHECK_INTERVAL };
+            self.apply_memory_quota();
+            self.memory_guard.update(&self.signals.stays_out, now);
             let has_long_log =
                 M::IS_EMBEDDED && !M::IS_BUILT_IN && self.kept_log.is_due(self.driver.state(), &self.options, now);
             self.router.vitals.no_snapshot.send_replace(self.kept_log.fault.clone());
             if has_long_log || pressure >= Pressure::Tight || self.stale_snapshot.is_due(self.driver.state(), now) {
-                self.driver.free_log();
+                self.driver.request_snapshot();
             }
         }
     }
 
     /// Adapts the replica's byte limits to the current memory quota.
-    fn follow_quota(&mut self) {
+    fn apply_memory_quota(&mut self) {
         let Some(configured) = &self.configured else { return };
         let options = self.router.memory.within_shares(configured);
         if options != self.options {
@@ -230,7 +230,7 @@ impl<M: Hosted> EventLoop<M> {
 
     /// Whether an input is waiting that the driver can take. No further signal would wake the loop
     /// for it.
-    fn has_more(&self) -> bool {
+    fn has_waiting_input(&self) -> bool {
         let has_request = || !self.inbox.urgent.is_empty() || self.driver.admits() && !self.inbox.requests.is_empty();
         !self.driver.is_stalled() && (self.driver.has_own() || !self.inbox.peers.is_empty() || has_request())
     }
@@ -238,7 +238,7 @@ impl<M: Hosted> EventLoop<M> {
     /// Hands the waiting inputs to the driver.
     fn drain(&mut self) {
         while self.driver.take_own(now()) {}
-        for _ in 0..DRAIN_MAX {
+        for _ in 0..INPUT_ROUNDS_MAX {
             if self.driver.is_stalled() {
                 return;
             }
@@ -249,7 +249,7 @@ impl<M: Hosted> EventLoop<M> {
                 return;
             }
             if let Ok(delivered) = peer {
-                self.take_delivered(delivered, now());
+                self.take_peer_message(delivered, now());
             }
             for request in urgent.into_iter().chain(request) {
                 self.driver.take_request(request, now());
@@ -257,7 +257,7 @@ impl<M: Hosted> EventLoop<M> {
         }
     }
 
-    fn take_delivered(&mut self, (src, mut envelope, bytes): Delivered<M>, now: Instant) {
+    fn take_peer_message(&mut self, (src, mut envelope, bytes): PeerMessage<M>, now: Instant) {
         self.signals.inbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
         self.contact.heard(src, now);
         if !self.memory_guard.admits::<M>(&envelope.0, bytes, now) {
@@ -283,7 +283,7 @@ impl<M: Hosted> EventLoop<M> {
     }
 
     /// Gives the disk thread its next job, if it is idle and there is one.
-    fn order_disk(&mut self) {
+    fn submit_disk_job(&mut self) {
         // Publish the state first: whoever sees an answer or a status may ask for the state at
         // once.
         self.publish.state.update(self.driver.applied());
@@ -319,18 +319,18 @@ impl<M: Hosted> EventLoop<M> {
         // The disk thread sends its completion before it swaps the flag. So either this thread sees
         // the completion, or the disk thread sees the flag.
         self.signals.awaits_completion.swap(self.driver.has_outputs(), Ordering::SeqCst);
-        self.completions.is_empty() && !self.has_more()
+        self.completions.is_empty() && !self.has_waiting_input()
     }
 
     /// Commits all steps so far and releases their outputs, before the node stops.
     fn finish(&mut self) -> Result<(), Failure> {
-        let stop_timeout = STOP_TIME.max(self.driver.hang_time());
+        let stop_timeout = STOP_TIMEOUT_MIN.max(self.driver.hang_timeout());
         let end = now() + stop_timeout;
         self.router.keepalive.begin_iteration(0);
-        self.driver.save_learned(now());
+        self.driver.save_decisions_before_stop(now());
         loop {
-            self.order_disk();
-            self.driver.drop_own();
+            self.submit_disk_job();
+            self.driver.drop_own_messages();
             if !self.driver.awaits_disk() {
                 self.router.release(&mut Default::default(), end);
                 return Ok(());
@@ -362,7 +362,7 @@ impl<M: Hosted> EventLoop<M> {
         self.publish_vitals(now);
         // A fenced node ignores all peers, so their silence says nothing about them or about the
         // leader.
-        if self.admitted.participation == Participation::Excluded {
+        if self.current_admission.participation == Participation::Excluded {
             self.leadership.pause(now);
             self.contact.look(false, now);
             return;
@@ -393,7 +393,7 @@ impl<M: Hosted> EventLoop<M> {
 
     /// Publishes the cluster-wide settings, if they have changed.
     fn publish_common(&mut self) {
-        let common = Common::of(self.driver.applied());
+        let common = Common::from_state(self.driver.applied());
         if *self.publish.common.borrow() == common {
             return;
         }
@@ -417,7 +417,7 @@ impl<M: Hosted> EventLoop<M> {
     /// from that of a majority, returns the slot at which the states were compared.
     fn publish_status(&mut self) -> Option<Slot> {
         let mut status = self.driver.status();
-        status.removed |= self.admitted.is_removed;
+        status.removed |= self.current_admission.is_removed;
         let differs = status.differs;
         if status.removed && !self.status.removed {
             tracing::warn!("this node was removed from the cluster, and can be switched off");

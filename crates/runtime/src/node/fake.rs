@@ -1,6 +1,6 @@
 //! A stand-in for the node loop, for tests of the layers above it.
 
-use super::channels::Delivered;
+use super::channels::PeerMessage;
 use super::requests::applied_state::StatePublisher;
 use super::{ClientAnswer, NodeHandle, NumberedRequest};
 use super::{OutputRouter, Peers};
@@ -21,7 +21,7 @@ impl<M: crate::machine::Hosted> Peers<M> for NoPeers {
 /// A node handle without a node loop. The test reads the queues and answers in the loop's place.
 pub struct FakeLoop {
     pub handle: NodeHandle,
-    pub inbox: Receiver<Delivered>,
+    pub inbox: Receiver<PeerMessage>,
     pub asked: Receiver<NumberedRequest>,
     publisher: Mutex<StatePublisher<Kv>>,
 }

@@ -4,7 +4,7 @@
 //! Each kind of input has a bounded queue, and no call here blocks. If a queue is full, a message
 //! is dropped and a request is refused.
 
-use super::channels::{Admission, Common, Delivered, Inbox, Input, NumberedRequest, Publishers, Status};
+use super::channels::{Admission, Common, Inbox, Input, NumberedRequest, PeerMessage, Publishers, Status};
 use super::driver::output_router::OutputRouter;
 use super::driver::quick::{is_quick_message, is_quick_request};
 use super::driver::timers::now;
@@ -30,12 +30,12 @@ use std::sync::atomic::Ordering;
 use tokio::sync::{oneshot, watch};
 
 /// The byte limit for queued peer messages. A single message may exceed it.
-const INBOX_BYTES: usize = 256 << 20;
+const INBOX_BYTES_MAX: usize = 256 << 20;
 
 /// A handle to a running node. Its clones belong to the same node.
 #[derive(Clone)]
 pub struct NodeHandle<M: Hosted = Kv> {
-    peers: Sender<Delivered<M>>,
+    peers: Sender<PeerMessage<M>>,
     pub(super) requests: Sender<NumberedRequest<M>>,
     pub(super) urgent: Sender<NumberedRequest<M>>,
     /// Holds at most one handover request. A second one that arrives meanwhile is dropped.
@@ -110,12 +110,12 @@ impl<M: Hosted> NodeHandle<M> {
         let queued_bytes = self.shared.signals.inbox_bytes.fetch_add(bytes, Ordering::Relaxed);
         if may_step
             && is_quick_message::<M>(&envelope.0)
-            && let Some(quiet) = self.shared.if_quiet()
+            && let Some(idle_loop) = self.shared.try_lock_idle()
         {
-            quiet.run(Input::Message((src, envelope, bytes)));
+            idle_loop.run(Input::Message((src, envelope, bytes)));
             return true;
         }
-        let fits = queued_bytes == 0 || queued_bytes + bytes <= self.memory.share(shares::INBOX, INBOX_BYTES);
+        let fits = queued_bytes == 0 || queued_bytes + bytes <= self.memory.share(shares::INBOX, INBOX_BYTES_MAX);
         let is_queued = fits && self.peers.try_send((src, envelope, bytes)).is_ok();
         if !is_queued {
             self.shared.signals.inbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
@@ -159,9 +159,9 @@ impl<M: Hosted> NodeHandle<M> {
         let (number, answer) = self.clients.begin_for(waiter, &request, timeout_ms, now())?;
         if is_alone
             && is_quick_request::<M>(&request)
-            && let Some(quiet) = self.shared.if_quiet()
+            && let Some(idle_loop) = self.shared.try_lock_idle()
         {
-            quiet.run(Input::Request((number, request)));
+            idle_loop.run(Input::Request((number, request)));
             return Ok(answer);
         }
         let requests = if is_urgent::<M>(&request) { &self.urgent } else { &self.requests };

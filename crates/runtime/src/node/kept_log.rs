@@ -32,47 +32,47 @@ pub struct NoSnapshot {
 }
 
 #[derive(Default)]
-pub(super) struct KeptLog {
+pub(super) struct LogLimiter {
     /// The slot of the latest snapshot.
     snapshot: Slot,
     /// The slot up to which the log's size has been counted.
-    counted: Slot,
-    /// The size of the log from `snapshot` to `counted`.
+    counted_slot: Slot,
+    /// The size of the log from `snapshot` to `counted_slot`.
     bytes: u64,
     /// The longest interval, in slots, that was found too short to justify a snapshot of the state.
-    too_short: u64,
+    too_short_interval: u64,
     /// The slot and the time of the last snapshot attempt.
-    tried: Option<(Slot, Instant)>,
+    last_attempt: Option<(Slot, Instant)>,
     pub(super) fault: Option<NoSnapshot>,
 }
 
-impl KeptLog {
+impl LogLimiter {
     /// Whether the replica should take a snapshot now.
     pub(super) fn is_due<M: Hosted>(&mut self, state: &State<M>, options: &Options, now: Instant) -> bool {
         let snapshot = &state.durable.snapshot;
         let applied = &state.executor;
         // The applied state moves back when the replica restarts from a full store.
-        if self.snapshot != snapshot.applied || self.counted > applied.applied {
-            *self = KeptLog { snapshot: snapshot.applied, counted: snapshot.applied, ..KeptLog::default() };
+        if self.snapshot != snapshot.applied || self.counted_slot > applied.applied {
+            *self = LogLimiter { snapshot: snapshot.applied, counted_slot: snapshot.applied, ..LogLimiter::default() };
         }
-        let entries = state.durable.log.range(self.counted..applied.applied);
+        let entries = state.durable.log.range(self.counted_slot..applied.applied);
         self.bytes += entries.map(|(_, entry)| ENTRY_BYTES + entry_bytes::<M>(entry) as u64).sum::<u64>();
-        self.counted = applied.applied;
+        self.counted_slot = applied.applied;
 
         let is_log_full = self.bytes >= options.kept_bytes as u64;
         self.fault.iter_mut().for_each(|fault| fault.is_log_full = is_log_full);
         let interval = self.interval();
-        let is_long = interval >= applied.snapshot_every(options).max(2 * self.too_short);
+        let is_long = interval >= applied.snapshot_every(options).max(2 * self.too_short_interval);
         if !is_long && !is_log_full
-            || self.tried.is_some_and(|(slot, at)| slot == self.counted || now < at + RETRY_PAUSE)
+            || self.last_attempt.is_some_and(|(slot, at)| slot == self.counted_slot || now < at + RETRY_PAUSE)
         {
             return false;
         }
         if !is_log_full && self.fault.is_none() && !applied.machine.affords_snapshot(interval) {
-            self.too_short = interval;
+            self.too_short_interval = interval;
             return false;
         }
-        self.tried = Some((self.counted, now));
+        self.last_attempt = Some((self.counted_slot, now));
         let fault = M::check_snapshot(applied, snapshot).err().map(|why| NoSnapshot { why, is_log_full });
         if let (None, Some(NoSnapshot { why, .. })) = (&self.fault, &fault) {
             tracing::error!(why, "no snapshot can be taken, so the log grows until writes are refused");
@@ -85,7 +85,7 @@ impl KeptLog {
     /// several.
     fn interval(&self) -> u64 {
         let weight = if self.bytes >= LONG_LOG_BYTES { LONG_LOG_WEIGHT } else { 1 };
-        (self.counted - self.snapshot).max(weight * self.bytes / SLOT_BYTES)
+        (self.counted_slot - self.snapshot).max(weight * self.bytes / SLOT_BYTES)
     }
 }
 
@@ -95,8 +95,9 @@ mod tests {
 
     #[test]
     fn a_long_log_justifies_the_snapshot_of_a_state_eight_times_its_size() {
-        let interval =
-            |mib: u64| KeptLog { snapshot: 10, counted: 20, bytes: mib << 20, ..KeptLog::default() }.interval();
+        let interval = |mib: u64| {
+            LogLimiter { snapshot: 10, counted_slot: 20, bytes: mib << 20, ..LogLimiter::default() }.interval()
+        };
         assert_eq!(interval(0), 10);
         assert_eq!([23, 24].map(|mib| (interval(mib) * SLOT_BYTES) >> 20), [23, 192]);
     }

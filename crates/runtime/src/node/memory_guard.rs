@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 /// If a memory shortage lasts this long, the node fences itself, so that clients use other nodes.
-const PEAK_TIME: Duration = Duration::from_secs(2);
+const FENCE_AFTER: Duration = Duration::from_secs(2);
 
 pub(super) struct MemoryGuard {
     memory: Gauge,
@@ -30,7 +30,7 @@ struct Shortage {
     is_for_chunk: bool,
 }
 
-fn bring_values<M: Hosted>(operations: &[Operation<M::Command>]) -> bool {
+fn write_any_value<M: Hosted>(operations: &[Operation<M::Command>]) -> bool {
     operations.iter().any(|it| matches!(it, Operation::InSession { act: Act::Apply(it), .. } if M::brings_values(it)))
 }
 
@@ -51,12 +51,12 @@ impl MemoryGuard {
             _ if self.ignoring.is_some() => {}
             // Forwarded writes can be dropped: their origin sends them again, to this leader or the
             // next.
-            Payload::Operations(operations) if self.lacks_memory(false) => return !bring_values::<M>(operations),
+            Payload::Operations(operations) if self.lacks_memory(false) => return !write_any_value::<M>(operations),
             // A node that has just managed to load its data must not drop out at the first put.
             Payload::Entries(entries)
                 if self.lacks_memory(false) && !self.memory.can_allocate(REQUEST_COPIES * bytes as u64, 1) =>
             {
-                let has_values = entries.iter().any(|entry| bring_values::<M>(entry.operations()));
+                let has_values = entries.iter().any(|entry| write_any_value::<M>(entry.operations()));
                 self.ignoring = has_values.then_some(Shortage { since: now, is_for_chunk: false });
             }
             Payload::Chunk(..) if self.lacks_memory(true) => {
@@ -68,10 +68,10 @@ impl MemoryGuard {
     }
 
     /// Ends a shortage once memory is available again. Sets `published` while the peers have been
-    /// ignored for at least [`PEAK_TIME`]. Call this regularly.
-    pub(super) fn follow(&mut self, published: &AtomicBool, now: Instant) {
+    /// ignored for at least [`FENCE_AFTER`]. Call this regularly.
+    pub(super) fn update(&mut self, published: &AtomicBool, now: Instant) {
         self.ignoring = self.ignoring.filter(|shortage| self.lacks_memory(shortage.is_for_chunk));
-        let stays_out = self.ignoring.is_some_and(|shortage| now >= shortage.since + PEAK_TIME);
+        let stays_out = self.ignoring.is_some_and(|shortage| now >= shortage.since + FENCE_AFTER);
         if !published.swap(stays_out, Relaxed) && stays_out {
             log_throttle::warn("this node stays out of its cluster", "too_small", INSUFFICIENT_MEMORY);
         }

@@ -82,7 +82,7 @@ pub use requests::pending_requests::is_urgent;
 pub use requests::pending_requests::{ClientAnswer, Overloaded, PendingRequests};
 #[doc(hidden)]
 pub use requests::waiter::{QueuedWrite, SlidingDeadline, Waiter, WriteQueues};
-pub(crate) use run::{launch, no_thread};
+pub(crate) use run::{launch, thread_spawn_error};
 
 // Aliases for the names that these types had in the first release.
 pub use {

@@ -12,10 +12,10 @@ use std::time::Duration;
 
 /// A wake-up signal. Call `ring` after adding to a queue. Only one thread may wait on it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Notifier(Arc<Shared>);
+pub(crate) struct Notifier(Arc<NotifierState>);
 
 #[derive(Debug, Default)]
-struct Shared {
+struct NotifierState {
     is_rung: AtomicBool,
     sleeper: OnceLock<Thread>,
 }

@@ -28,9 +28,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// After this time without a job, the store is idle.
-const IDLE: Duration = Duration::from_millis(500);
+const IDLE_AFTER: Duration = Duration::from_millis(500);
 
-type Launched<M, E> = (NodeHandle<M>, JoinHandle<Result<(), E>>);
+type LaunchedNode<M, E> = (NodeHandle<M>, JoinHandle<Result<(), E>>);
 
 /// Starts a node on a `store` that holds `stored`. `admission` says whether the node may take part
 /// in the cluster.
@@ -43,13 +43,13 @@ pub(crate) fn launch<M: Hosted, E: From<Failure> + Send + 'static>(
     (peers, trace): (Arc<dyn Peers<M>>, Option<Trace<M>>),
     admission: watch::Receiver<Admission>,
     &Options { memory, pipeline, .. }: &Options,
-) -> Result<Launched<M, E>, String> {
+) -> Result<LaunchedNode<M, E>, String> {
     settings.options.validate()?;
     store.allow_compaction(Configurations::new(settings.configuration.clone()));
     let stored = stored.or_else(|| Some(store.identity().first_value_of()));
     let usage = store.usage();
     let router = Arc::new(OutputRouter::with_memory(settings.id, peers, trace, memory));
-    router.start_granting(&mut *store, stored.as_ref());
+    router.grant_initial_credit(&mut *store, stored.as_ref());
     let (handle, inbox, publish) = NodeHandle::new(&router, settings.inputs_max, admission);
     let [store_router, disk_router, keepalive_router] = [(); 3].map(|()| router.clone());
     store.on_long_commit(Box::new(move || store_router.keepalive.set_writes_snapshot(true)));
@@ -69,7 +69,7 @@ pub(crate) fn launch<M: Hosted, E: From<Failure> + Send + 'static>(
     let actor = spawn("actor", move || {
         let closing = (CloseOnDrop { shared: &shared, router: router.clone() }, keepalive_guard);
         let mut driver = ReplicaDriver::new(&settings, stored, usage, router.clone(), rand::random(), now());
-        pipeline.into_iter().for_each(|_| driver.fix_pipeline());
+        pipeline.into_iter().for_each(|_| driver.use_fixed_pipeline());
         let lock = || shared.event_loop.lock().expect("no step has panicked");
         let channels = LoopChannels { inbox, publish, signals: shared.signals.clone(), jobs, completions };
         *lock() = Some(EventLoop::new(driver, router, &settings, configured, channels));
@@ -99,7 +99,7 @@ fn run_disk<M: Hosted>(
     completions: &Sender<Completion<M>>,
 ) {
     let mut last_saved = Weak::new();
-    let mut idle_at = now() + IDLE;
+    let mut idle_at = now() + IDLE_AFTER;
     loop {
         let job = match jobs.try_recv() {
             Ok(job) => job,
@@ -107,7 +107,7 @@ fn run_disk<M: Hosted>(
             Err(TryRecvError::Empty) => {
                 if now() >= idle_at {
                     store.while_idle();
-                    idle_at = now() + IDLE;
+                    idle_at = now() + IDLE_AFTER;
                 }
                 shared.signals.disk.wait(idle_at.saturating_duration_since(now()));
                 continue;
@@ -121,15 +121,15 @@ fn run_disk<M: Hosted>(
         });
         let run = || job.run(store, router, &now);
         let mut completion = if syncs { router.vitals.time_commit(run) } else { run() };
-        idle_at = now() + IDLE;
+        idle_at = now() + IDLE_AFTER;
         if let Outcome::Full { stored, .. } = &mut completion.outcome {
             stored.get_or_insert_with(|| store.identity().first_value_of());
         }
         let has_work = !matches!(&completion.outcome, Outcome::Committed(to_self, _) if to_self.is_empty());
         if matches!(completion.outcome, Outcome::Committed(..))
-            && let Some(quiet) = shared.if_quiet()
+            && let Some(idle_loop) = shared.try_lock_idle()
         {
-            quiet.run(Input::Committed(completion));
+            idle_loop.run(Input::Committed(completion));
         } else if completions.send(completion).is_ok()
             && (has_work || shared.signals.awaits_completion.swap(false, SeqCst))
         {
@@ -139,11 +139,11 @@ fn run_disk<M: Hosted>(
 }
 
 fn spawn<T: Send + 'static>(name: &str, work: impl FnOnce() -> T + Send + 'static) -> Result<JoinHandle<T>, String> {
-    group::spawn(name, work).map_err(|error| no_thread(&error))
+    group::spawn(name, work).map_err(|error| thread_spawn_error(&error))
 }
 
 /// Returns the error message for a failure to start a thread.
-pub(crate) fn no_thread(error: &std::io::Error) -> String {
+pub(crate) fn thread_spawn_error(error: &std::io::Error) -> String {
     format!(
         "cannot start a thread: {error}. Raise the limit on processes (`ulimit -u`, or `TasksMax` in systemd) or on \
         address space (`ulimit -v`)"

@@ -20,7 +20,7 @@ pub(super) struct SharedLoop<M: Hosted> {
 }
 
 /// Exclusive access to the idle loop, for handling one quick input.
-pub(super) struct Quiet<'a, M: Hosted> {
+pub(super) struct IdleLoopGuard<'a, M: Hosted> {
     guard: MutexGuard<'a, Option<EventLoop<M>>>,
     signals: &'a Signals,
     now: Instant,
@@ -28,17 +28,17 @@ pub(super) struct Quiet<'a, M: Hosted> {
 
 impl<M: Hosted> SharedLoop<M> {
     /// Locks the loop if it is idle and no other thread holds it. Never blocks.
-    pub(super) fn if_quiet(&self) -> Option<Quiet<'_, M>> {
+    pub(super) fn try_lock_idle(&self) -> Option<IdleLoopGuard<'_, M>> {
         let guard = self.event_loop.try_lock().ok()?;
         let now = now();
-        guard.as_ref()?.is_quiet(now).then(|| Quiet { guard, signals: &self.signals, now })
+        guard.as_ref()?.is_idle_for_quick_input(now).then(|| IdleLoopGuard { guard, signals: &self.signals, now })
     }
 }
 
-impl<M: Hosted> Quiet<'_, M> {
+impl<M: Hosted> IdleLoopGuard<'_, M> {
     /// Handles `input`, and wakes the actor thread if work remains.
     pub(super) fn run(self, input: Input<M>) {
-        let Quiet { mut guard, signals, now } = self;
+        let IdleLoopGuard { mut guard, signals, now } = self;
         if guard.as_mut().is_some_and(|event_loop| event_loop.run_one(input, now)) {
             drop(guard);
             signals.actor.ring();

@@ -3,7 +3,7 @@
 //! It is separate from the threads that serve clients. Encoding a large answer can occupy one of
 //! those for longer than an election timeout, and heartbeats would stay unread.
 
-use crate::node::no_thread;
+use crate::node::thread_spawn_error;
 use crate::telemetry::group;
 use std::io;
 use std::os::fd::AsFd;
@@ -35,7 +35,7 @@ impl PeerThread {
             }
             Err(error) => drop(handle_sender.send(Err(format!("cannot start: {error}")))),
         };
-        group::spawn("peers", work).map_err(|error| no_thread(&error))?;
+        group::spawn("peers", work).map_err(|error| thread_spawn_error(&error))?;
         let runtime = handle_receiver.recv().map_err(|_| "the thread for peers has panicked")??;
         Ok(PeerThread { runtime, alive, closed })
     }

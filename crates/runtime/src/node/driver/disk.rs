@@ -68,7 +68,7 @@ impl<M: Hosted> Job<M> {
             Job::Probe(unsaved) => {
                 let has_room = if let Some(value) = &unsaved { store.has_room_for(value) } else { store.has_room() };
                 router.vitals.set_too_full_to_vote(unsaved.is_some() && !has_room);
-                router.granted().renew(store, None);
+                router.space_credit().refresh(store, None);
                 (Outcome::Probed { has_room }, clock())
             }
         };
@@ -95,12 +95,12 @@ fn commit<M: Hosted, S: Store<M> + ?Sized>(
     let outcome = match committed {
         Ok(()) => {
             router.trace().into_iter().for_each(|trace| trace.committed());
-            router.granted().renew(store, Some([batch.replaces.as_ref().unwrap_or(&value), &value]));
+            router.space_credit().refresh(store, Some([batch.replaces.as_ref().unwrap_or(&value), &value]));
             Outcome::Committed(router.release(&mut batch.after_save, end), value)
         }
         Err(SaveError::Full(why)) => match store.load() {
             Ok(stored) => {
-                router.granted().renew(store, stored.as_deref().map(|stored| [stored; 2]));
+                router.space_credit().refresh(store, stored.as_deref().map(|stored| [stored; 2]));
                 Outcome::Full { why, failed: value, stored }
             }
             Err(error) => Outcome::Failed(error.into()),

@@ -17,7 +17,7 @@
 //! While the store is tight or full, the disk thread probes for free space
 //! ([`Order::Probe`](crate::node::Order::Probe)), because other programs may free some at any time.
 
-use super::granted::Granted;
+use super::space_credit::SpaceCredit;
 use crate::StoredOf;
 use crate::machine::Hosted;
 use crate::storage::{SpaceClass, space_class};
@@ -31,9 +31,9 @@ const PROBE_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Tracks whether the store is tight or full, and when to probe it for free space.
 pub(crate) struct DiskSpace<M: Hosted> {
     /// The free space and the credit, as the disk thread last reported them.
-    pub(crate) granted: Granted,
+    pub(crate) space_credit: SpaceCredit,
     /// Set when a commit fails for lack of space, and cleared when a probe finds space.
-    full: Option<Full<M>>,
+    full: Option<FullStore<M>>,
     /// When to probe, if the store is tight or full.
     probe_at: Instant,
     /// The backoff between probes for free space. It doubles with each probe or commit that finds
@@ -42,18 +42,18 @@ pub(crate) struct DiskSpace<M: Hosted> {
     pause: Duration,
 }
 
-struct Full<M: Hosted> {
+struct FullStore<M: Hosted> {
     /// The state that the store holds.
     stored: StoredOf<M>,
     /// Saves are classed by how much space they need. This is the least demanding class of which a
     /// save did not fit. Saves of an even less demanding class may still fit, because the store
     /// reserves a little space for them.
-    lacks: SpaceClass,
+    failed_class: SpaceClass,
 }
 
 impl<M: Hosted> DiskSpace<M> {
-    pub(crate) fn new(granted: Granted, now: Instant) -> Self {
-        DiskSpace { granted, full: None, probe_at: now + PROBE_PAUSE_MIN, pause: PROBE_PAUSE_MIN }
+    pub(crate) fn new(space_credit: SpaceCredit, now: Instant) -> Self {
+        DiskSpace { space_credit, full: None, probe_at: now + PROBE_PAUSE_MIN, pause: PROBE_PAUSE_MIN }
     }
 
     /// Whether the store is full, so that an input must be dropped if its save does not fit.
@@ -63,16 +63,16 @@ impl<M: Hosted> DiskSpace<M> {
 
     /// Returns the size of the largest value that this node accepts from a client, in bytes.
     pub(crate) fn free(&self) -> u64 {
-        if self.is_full() { 0 } else { self.granted.grant.report.free }
+        if self.is_full() { 0 } else { self.space_credit.grant.report.free }
     }
 
     /// Whether the store is full, and `value` needs at least as much space as a save that failed.
-    pub(crate) fn lacks_room_for(&self, value: &StoredOf<M>) -> bool {
-        let Some(Full { stored, lacks }) = &self.full else { return false };
+    pub(crate) fn lacks_space_to_save(&self, value: &StoredOf<M>) -> bool {
+        let Some(FullStore { stored, failed_class }) = &self.full else { return false };
         // A snapshot that covers slots which the store never held may contain any number of values,
         // however little is left in the log. Only a probe can determine whether it fits.
         let covers_missed_slots = value.first() > stored.decided && !stored.accepted.contains_key(&(value.first() - 1));
-        covers_missed_slots || space_class(stored, value, self.granted.grant.owed) >= *lacks
+        covers_missed_slots || space_class(stored, value, self.space_credit.grant.owed) >= *failed_class
     }
 
     /// Returns `value` if it holds decisions or values that the full store could not save. A probe
@@ -80,16 +80,16 @@ impl<M: Hosted> DiskSpace<M> {
     /// lose them.
     pub(crate) fn unsaved(&self, value: &StoredOf<M>) -> Option<StoredOf<M>> {
         let stored = &self.full.as_ref()?.stored;
-        let owed = self.granted.grant.owed;
+        let owed = self.space_credit.grant.owed;
         (has_skipped(stored, value) || space_class(stored, value, owed) == SpaceClass::Values).then(|| value.clone())
     }
 
     /// Records that the state `failed` did not fit in the store, which holds `stored`.
-    pub(crate) fn found_full(&mut self, stored: Option<&StoredOf<M>>, failed: &StoredOf<M>, now: Instant) {
+    pub(crate) fn record_full(&mut self, stored: Option<&StoredOf<M>>, failed: &StoredOf<M>, now: Instant) {
         let stored = stored.cloned().unwrap_or_default();
-        let needs = space_class(&stored, failed, self.granted.grant.owed);
-        let lacks = self.full.as_ref().map_or(needs, |full| needs.min(full.lacks));
-        self.full = Some(Full { stored, lacks });
+        let needs = space_class(&stored, failed, self.space_credit.grant.owed);
+        let failed_class = self.full.as_ref().map_or(needs, |full| needs.min(full.failed_class));
+        self.full = Some(FullStore { stored, failed_class });
         self.back_off(now);
     }
 
@@ -102,11 +102,11 @@ impl<M: Hosted> DiskSpace<M> {
 
     /// Returns when to probe the store for free space, or `None` if it has enough.
     pub(crate) fn next_probe(&self) -> Option<Instant> {
-        (self.is_full() || self.granted.is_tight()).then_some(self.probe_at)
+        (self.is_full() || self.space_credit.is_tight()).then_some(self.probe_at)
     }
 
     /// Records what a probe found.
-    pub(crate) fn probed(&mut self, has_room: bool, now: Instant) {
+    pub(crate) fn record_probe(&mut self, has_room: bool, now: Instant) {
         self.full.take_if(|_| has_room);
         self.back_off(now);
     }
@@ -134,25 +134,25 @@ mod tests {
     #[test]
     fn a_full_store_does_not_try_to_save_a_snapshot_of_missed_slots() {
         let now = Instant::now();
-        let mut space = DiskSpace::<Kv>::new(Granted::default(), now);
-        space.full = Some(Full { stored: Arc::default(), lacks: SpaceClass::Values });
+        let mut space = DiskSpace::<Kv>::new(SpaceCredit::default(), now);
+        space.full = Some(FullStore { stored: Arc::default(), failed_class: SpaceClass::Values });
         let mut installed = Durable::<Kv> { decided: 16, ..Durable::default() };
         installed.snapshot.applied = 16;
         let installed = Arc::new(installed);
-        assert!(space.lacks_room_for(&installed) && space.unsaved(&installed).is_some());
+        assert!(space.lacks_space_to_save(&installed) && space.unsaved(&installed).is_some());
         let mut voted = Durable::<Kv>::default();
         voted.accepted.insert(15, voted.promised);
         space.committed(Arc::new(voted));
-        assert!(!space.lacks_room_for(&installed), "a store that has voted in the last slot has its values");
+        assert!(!space.lacks_space_to_save(&installed), "a store that has voted in the last slot has its values");
         space.committed(Arc::default());
-        space.probed(true, now);
-        assert!(!space.lacks_room_for(&installed));
+        space.record_probe(true, now);
+        assert!(!space.lacks_space_to_save(&installed));
     }
 
     #[test]
     fn a_full_store_still_tries_saves_that_need_less_space() {
         let now = Instant::now();
-        let mut space = DiskSpace::new(Granted::default(), now);
+        let mut space = DiskSpace::new(SpaceCredit::default(), now);
         let stored: Stored = Arc::default();
         let changed = |change: fn(&mut Durable<Kv>)| {
             let mut value = Durable::clone(&stored);
@@ -162,26 +162,30 @@ mod tests {
         let metadata = changed(|value| value.incarnation += 1);
         let entry = changed(|value| drop(value.log.insert(1, Entry::Noop)));
         let snapshot = changed(|value| value.snapshot.applied = 1);
-        assert!(space.free() > 0 && !space.lacks_room_for(&snapshot));
-        space.found_full(Some(&stored), &snapshot, now);
-        assert!(space.lacks_room_for(&snapshot) && space.free() == 0);
-        assert!(!space.lacks_room_for(&entry) && !space.lacks_room_for(&metadata));
-        space.found_full(Some(&stored), &entry, now);
-        assert!(space.lacks_room_for(&snapshot) && space.lacks_room_for(&entry) && !space.lacks_room_for(&metadata));
-        space.found_full(Some(&stored), &metadata, now);
-        assert!(space.lacks_room_for(&metadata), "even metadata does not fit");
+        assert!(space.free() > 0 && !space.lacks_space_to_save(&snapshot));
+        space.record_full(Some(&stored), &snapshot, now);
+        assert!(space.lacks_space_to_save(&snapshot) && space.free() == 0);
+        assert!(!space.lacks_space_to_save(&entry) && !space.lacks_space_to_save(&metadata));
+        space.record_full(Some(&stored), &entry, now);
+        assert!(
+            space.lacks_space_to_save(&snapshot)
+                && space.lacks_space_to_save(&entry)
+                && !space.lacks_space_to_save(&metadata)
+        );
+        space.record_full(Some(&stored), &metadata, now);
+        assert!(space.lacks_space_to_save(&metadata), "even metadata does not fit");
         let first = space.next_probe().unwrap();
-        space.probed(false, first);
+        space.record_probe(false, first);
         assert!(space.next_probe().unwrap() - first > first - now, "it probes less and less often");
-        space.granted.follow(Usage { used: 95, limit: 100 });
-        space.probed(true, first);
+        space.space_credit.update_from_usage(Usage { used: 95, limit: 100 });
+        space.record_probe(true, first);
         assert!(!space.is_full() && space.free() == 0, "nearly full");
         assert!(space.next_probe().is_some(), "another program may free space");
         let later = first + 3 * PROBE_PAUSE_MAX;
-        space.found_full(Some(&stored), &metadata, later);
+        space.record_full(Some(&stored), &metadata, later);
         assert_eq!(space.next_probe().unwrap() - later, PROBE_PAUSE_MIN, "the backoff is reset");
-        space.granted.follow(Usage { used: 89, limit: 100 });
-        space.probed(true, later);
+        space.space_credit.update_from_usage(Usage { used: 89, limit: 100 });
+        space.record_probe(true, later);
         assert!(space.free() > 0 && space.next_probe().is_none());
     }
 }

@@ -12,10 +12,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 /// The extra time for which a message is repeated while a snapshot is being written.
-const REPEATED_MAX: Duration = Duration::from_secs(5);
+const SNAPSHOT_REPEAT_TIME: Duration = Duration::from_secs(5);
 /// How long a message is repeated during a single step. A step never waits for the disk, but may
 /// delete millions of keys.
-const STEP_MAX: Duration = Duration::from_secs(30);
+const STEP_REPEAT_TIME: Duration = Duration::from_secs(30);
 
 /// Tracks whether the node is busy, for the keepalive thread.
 #[derive(Default)]
@@ -23,7 +23,7 @@ pub(crate) struct Keepalive {
     /// Changes with each iteration of the node loop, and is 0 while the loop sleeps.
     iteration: AtomicU64,
     /// The value of `iteration` when the keepalive thread last checked.
-    seen: AtomicU64,
+    checked_iteration: AtomicU64,
     /// How long to repeat messages during the running commit, in milliseconds. 0 if none is
     /// running.
     commit_ms: AtomicU64,
@@ -42,17 +42,17 @@ impl Keepalive {
     }
 
     /// Sets how long messages are repeated during the commit that begins. Pass zero when it ends.
-    pub(crate) fn allow_commit(&self, time: Duration) {
+    pub(crate) fn set_commit_repeat_time(&self, time: Duration) {
         self.commit_ms.store(time.as_millis() as u64, Relaxed);
     }
 
     /// Returns the age up to which a message is repeated. Call this once per heartbeat interval.
     pub(super) fn age_max(&self) -> Duration {
         let iteration = self.iteration.load(Relaxed);
-        let is_in_long_iteration = self.seen.swap(iteration, Relaxed) == iteration && iteration != 0;
-        let snapshot_allowance = if self.writes_snapshot.load(Relaxed) { REPEATED_MAX } else { Duration::ZERO };
+        let is_in_long_iteration = self.checked_iteration.swap(iteration, Relaxed) == iteration && iteration != 0;
+        let snapshot_allowance = if self.writes_snapshot.load(Relaxed) { SNAPSHOT_REPEAT_TIME } else { Duration::ZERO };
         let commit_allowance = snapshot_allowance + Duration::from_millis(self.commit_ms.load(Relaxed));
-        if is_in_long_iteration { STEP_MAX } else { commit_allowance }
+        if is_in_long_iteration { STEP_REPEAT_TIME } else { commit_allowance }
     }
 }
 
@@ -84,14 +84,14 @@ mod tests {
         keepalive.begin_iteration(1);
         assert_eq!(due(later), [], "the iteration has just begun");
         assert_eq!(due(later), [(smallvec![peer], heartbeat)]);
-        assert_eq!([due(before), due(later + STEP_MAX)], [[], []]);
+        assert_eq!([due(before), due(later + STEP_REPEAT_TIME)], [[], []]);
         keepalive.begin_iteration(0);
-        keepalive.allow_commit(2 * pause);
+        keepalive.set_commit_repeat_time(2 * pause);
         assert_eq!([due(later).len(), due(later + pause).len()], [1, 0]);
-        keepalive.allow_commit(Duration::ZERO);
+        keepalive.set_commit_repeat_time(Duration::ZERO);
         keepalive.set_writes_snapshot(true);
         outbound.lock().follow(Some(ballot));
-        assert_eq!([due(later).len(), due(later + REPEATED_MAX).len()], [1, 0]);
+        assert_eq!([due(later).len(), due(later + SNAPSHOT_REPEAT_TIME).len()], [1, 0]);
         outbound.lock().follow(None);
         assert_eq!(due(later), [], "the node has stepped down");
     }

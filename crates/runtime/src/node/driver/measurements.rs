@@ -1,6 +1,6 @@
 //! Gathers the measurements for a step of the replica.
 
-use super::{ReplicaDriver, Step, is_learner};
+use super::{ReplicaDriver, ReplicaInput, is_learner};
 use crate::machine::Hosted;
 use crate::memory::Pressure;
 use crate::node::Common;
@@ -15,13 +15,13 @@ const TAIL_BYTES_MIN: usize = 4 << 20;
 impl<M: Hosted> ReplicaDriver<M> {
     /// Returns the limits that the links, the memory and the disk space put on the replica in
     /// `step`.
-    pub(super) fn measure(&mut self, step: &Step<M>, state: &State<M>, now: Instant) -> Measurements {
+    pub(super) fn measure(&mut self, step: &ReplicaInput<M>, state: &State<M>, now: Instant) -> Measurements {
         // The tail saves a lagging peer from fetching a snapshot, so it need not exceed the state's
         // size.
         let tail_bytes = state.executor.machine.state_bytes().map(|bytes| TAIL_BYTES_MIN.max(bytes as usize));
         let mut measured = Measurements {
             is_full: self.space.is_full(),
-            saves_decisions: self.space.granted.compacts,
+            saves_decisions: self.space.space_credit.compacts,
             lacks_memory: self.pressure == Pressure::Exhausted,
             tail: self.flow.as_ref().and_then(|flow| flow.tail),
             tail_bytes: tail_bytes.filter(|bytes| *bytes < self.replica.options.tail_bytes),
@@ -30,11 +30,11 @@ impl<M: Hosted> ReplicaDriver<M> {
         // The other measurements depend on the input: a resend tick determines which messages to
         // repeat, and a fetch opens a catch-up window.
         match step {
-            Step::Timer(Timer::Flush) => {
+            ReplicaInput::Timer(Timer::Flush) => {
                 measured.flow = self.flow.as_ref().map(|flow| flow.flush(state, now));
                 // A flush of reads alone proposes nothing.
                 let has_entries = matches!(&state.role, Role::Leading(leader) if !leader.queue.is_empty());
-                if has_entries || !state.gateway.writes.is_empty() || !Common::of(&state.executor).is_complete {
+                if has_entries || !state.gateway.writes.is_empty() || !Common::from_state(&state.executor).is_complete {
                     measured.credit = self.reports.credit(&self.replica, state);
                 }
                 // A write that this node has already admitted can no longer be refused, and would
@@ -44,27 +44,27 @@ impl<M: Hosted> ReplicaDriver<M> {
                 measured.lacks_memory =
                     measured.lacks_memory && !state.gateway.writes.values().any(|write| is_value(&write.act));
             }
-            Step::Timer(Timer::Resend) => {
+            ReplicaInput::Timer(Timer::Resend) => {
                 let admitted = self.router.clients().admitted();
                 let vitals = &self.router.vitals;
                 measured.flow = self.flow.as_mut().map(|flow| flow.tick(&self.replica, state, admitted, vitals, now));
                 measured.saves_decisions |= self.unsaved.tick(self.replica.mode(), &self.stored, &state.durable);
-                measured.takes_snapshot = std::mem::take(&mut self.frees_log);
+                measured.takes_snapshot = std::mem::take(&mut self.is_snapshot_requested);
                 // A snapshot transfer keeps a whole old state in memory, so it gets no extra time
                 // while memory is exhausted.
                 measured.flow.iter_mut().for_each(|flow| flow.awaits_chunk &= !measured.lacks_memory);
-                self.router.granted().is_full_learner =
+                self.router.space_credit().is_full_learner =
                     (measured.is_full || measured.lacks_memory) && is_learner(state, self.id);
-                self.router.granted().grant.report.free_at_quorum = self.reports.free(&self.replica, state);
+                self.router.space_credit().grant.report.free_at_quorum = self.reports.free(&self.replica, state);
             }
-            Step::Timer(Timer::Election) => {
+            ReplicaInput::Timer(Timer::Election) => {
                 self.reports.age();
-                self.reports.note(self.id, self.space.granted.grant.report);
+                self.reports.note(self.id, self.space.space_credit.grant.report);
             }
-            Step::Message(src, message) => {
+            ReplicaInput::Message(src, message) => {
                 measured.window = self.flow.as_mut().and_then(|flow| flow.receive(*src, message, state, now))
             }
-            Step::Timer(Timer::Deadline(_)) => {}
+            ReplicaInput::Timer(Timer::Deadline(_)) => {}
         }
         measured
     }

@@ -8,13 +8,13 @@
 pub(crate) mod batch;
 pub(crate) mod disk;
 pub(crate) mod disk_space;
-pub(crate) mod granted;
 pub(crate) mod keepalive;
 mod measurements;
 pub(crate) mod output_router;
 mod own_messages;
 pub(super) mod quick;
 mod requests;
+pub(crate) mod space_credit;
 mod status;
 pub(crate) mod timers;
 
@@ -51,12 +51,12 @@ use timers::Timers;
 const CLIENT: usize = u32::MAX as usize;
 /// When this many messages wait for the disk, the driver takes no more inputs until a commit is
 /// done.
-const WAITING_MAX: usize = 16 * 1024;
+const WAITING_MESSAGES_MAX: usize = 16 * 1024;
 /// How long a timer is postponed if the save of its step did not fit in the store.
 const FULL_PAUSE: Duration = Duration::from_millis(500);
 /// How long a timer is postponed while the node is not allowed to act on it. The delay is random,
 /// so that nodes do not retry at the same time.
-const HELD_PAUSE: Range<Duration> = Duration::from_millis(20)..Duration::from_millis(200);
+const NOT_PARTICIPATING_PAUSE: Range<Duration> = Duration::from_millis(20)..Duration::from_millis(200);
 
 /// The parameters with which a node starts.
 #[derive(Clone, Debug)]
@@ -108,8 +108,8 @@ pub struct ReplicaDriver<M: Hosted = Kv> {
     has_progressed: bool,
     /// The request constraints of the applied state, as last published.
     request_constraints: RequestConstraints,
-    /// See [`ReplicaDriver::free_log`].
-    frees_log: bool,
+    /// See [`ReplicaDriver::request_snapshot`].
+    is_snapshot_requested: bool,
     pressure: Pressure,
     store_wants_applied: bool,
 }
@@ -119,17 +119,17 @@ fn is_learner<M: Hosted>(state: &State<M>, node: Id) -> bool {
 }
 
 /// The input of one replica step.
-enum Step<M: Hosted> {
+enum ReplicaInput<M: Hosted> {
     Message(Id, MessageOf<M>),
     Timer(Timer),
 }
 
-impl<M: Hosted> Step<M> {
+impl<M: Hosted> ReplicaInput<M> {
     /// The step's input, as the trace records it.
     fn input(&self) -> Input<MessageOf<M>, Timer> {
         match self {
-            Step::Message(src, msg) => Input::Deliver { src: *src, msg: msg.clone() },
-            Step::Timer(timer) => Input::Timeout(timer.clone()),
+            ReplicaInput::Message(src, msg) => Input::Deliver { src: *src, msg: msg.clone() },
+            ReplicaInput::Timer(timer) => Input::Timeout(timer.clone()),
         }
     }
 }
@@ -146,8 +146,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         now: Instant,
     ) -> ReplicaDriver<M> {
         router.vitals.set_timeouts(super::Timeouts::configured(&settings.options), Default::default());
-        router.granted().follow(usage);
-        let granted = *router.granted();
+        router.space_credit().update_from_usage(usage);
+        let space_credit = *router.space_credit();
         let shared = router.peers.links().map(|links| (links, router.outbound.clone(), router.memory));
         let flow = shared.map(|shared| FlowControl::new(settings.id, settings.options.clone(), shared, seed, now));
         let mode = if flow.is_some() { Mode::CURRENT } else { Mode::WITHOUT_LINKS };
@@ -160,7 +160,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             batch: Batch::default(),
             to_self: OwnMessages::default(),
             awaits_disk: false,
-            space: DiskSpace::new(granted, now),
+            space: DiskSpace::new(space_credit, now),
             reports: Reports::default(),
             free_at_quorum: None,
             retained: Retained::default(),
@@ -170,12 +170,12 @@ impl<M: Hosted> ReplicaDriver<M> {
             participation: Participation::default(),
             has_progressed: true,
             request_constraints: RequestConstraints::default(),
-            frees_log: false,
+            is_snapshot_requested: false,
             pressure: Pressure::Low,
             store_wants_applied: false,
         };
         driver.start_replica(&stored, now);
-        driver.follow_space(usage);
+        driver.update_space(usage);
         driver
     }
 
@@ -217,16 +217,16 @@ impl<M: Hosted> ReplicaDriver<M> {
         // could then serve no reads. The dummy read has request number 0, for which no client
         // waits.
         let request = Request::Read(M::probe());
-        self.step(Step::Message(Id::from(CLIENT), Message::Request { number: 0, timeout_ms: 1, request }), now);
+        self.step(ReplicaInput::Message(Id::from(CLIENT), Message::Request { number: 0, timeout_ms: 1, request }), now);
     }
 
     /// Hands one input to the replica, and returns whether the step took effect. If the step's save
     /// does not fit in the store, undoes the step, drops the input and returns false.
-    fn step(&mut self, step: Step<M>, now: Instant) -> bool {
+    fn step(&mut self, step: ReplicaInput<M>, now: Instant) -> bool {
         let state = self.state.take().expect("the state is back after every step");
         let measured = self.measure(&step, &state, now);
-        let is_from_peer = matches!(step, Step::Message(src, _) if src != Id::from(CLIENT));
-        self.free_at_quorum.take_if(|_| !matches!(step, Step::Message(_, Message::Request { .. })));
+        let is_from_peer = matches!(step, ReplicaInput::Message(src, _) if src != Id::from(CLIENT));
+        self.free_at_quorum.take_if(|_| !matches!(step, ReplicaInput::Message(_, Message::Request { .. })));
         self.replica.measure(measured);
         let previous_leader = state.following;
         let applied_before = state.executor.applied;
@@ -237,12 +237,12 @@ impl<M: Hosted> ReplicaDriver<M> {
         let mut out = Out::new();
         let traced = self.router.trace().map(|trace| (trace, step.input()));
         match step {
-            Step::Message(src, message) => self.replica.on_msg(self.id, &mut cow, src, message, &mut out),
-            Step::Timer(timer) => self.replica.on_timeout(self.id, &mut cow, &timer, &mut out),
+            ReplicaInput::Message(src, message) => self.replica.on_msg(self.id, &mut cow, src, message, &mut out),
+            ReplicaInput::Timer(timer) => self.replica.on_timeout(self.id, &mut cow, &timer, &mut out),
         }
-        let lacks_room = |output: &_| matches!(output, Output::Save(value) if self.space.lacks_room_for(value));
+        let lacks_space = |output: &_| matches!(output, Output::Save(value) if self.space.lacks_space_to_save(value));
         if let Some(state_before) = state_before
-            && out.iter().any(lacks_room)
+            && out.iter().any(lacks_space)
         {
             self.state = Some(state_before);
             dropped("store_full", "an input whose save does not fit into the store");
@@ -286,11 +286,11 @@ impl<M: Hosted> ReplicaDriver<M> {
     }
 
     /// Adopts the disk thread's latest information about the store's free space.
-    fn follow_space(&mut self, usage: Usage) {
-        self.space.granted = *self.router.granted();
-        self.reports.note(self.id, self.space.granted.grant.report);
+    fn update_space(&mut self, usage: Usage) {
+        self.space.space_credit = *self.router.space_credit();
+        self.reports.note(self.id, self.space.space_credit.grant.report);
         self.free_at_quorum = None;
-        self.router.vitals.set_space(usage, self.space.granted.room);
+        self.router.vitals.set_space(usage, self.space.space_credit.room);
     }
 
     /// Sets the replica's `mode`, to reproduce a counterexample that was found in that mode.
@@ -301,12 +301,12 @@ impl<M: Hosted> ReplicaDriver<M> {
 
     /// Makes the replica take a snapshot on its next resend tick.
     #[doc(hidden)]
-    pub fn free_log(&mut self) {
-        self.frees_log = true;
+    pub fn request_snapshot(&mut self) {
+        self.is_snapshot_requested = true;
     }
 
     /// Applies [`Options::pipeline`] on every link, even if it has the default value.
-    pub(super) fn fix_pipeline(&mut self) {
+    pub(super) fn use_fixed_pipeline(&mut self) {
         self.flow.iter_mut().for_each(|flow| flow.has_fixed_pipeline = true);
     }
 
@@ -327,11 +327,11 @@ impl<M: Hosted> ReplicaDriver<M> {
     }
 
     /// Publishes the request constraints of the applied state, if they have changed.
-    fn publish_intake(&mut self) {
+    fn publish_request_constraints(&mut self) {
         let request_constraints = M::request_constraints(self.applied());
         if std::mem::replace(&mut self.request_constraints, request_constraints) != request_constraints {
-            self.router.vitals.set_intake(request_constraints);
-            self.router.granted().entry_bytes = request_constraints.command_bytes;
+            self.router.vitals.set_request_constraints(request_constraints);
+            self.router.space_credit().entry_bytes = request_constraints.command_bytes;
         }
     }
 
@@ -375,7 +375,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// Whether the applied state or the [`view`](Self::view) may have changed since the last call.
     pub(super) fn take_progress(&mut self) -> bool {
         if self.has_progressed {
-            self.publish_intake();
+            self.publish_request_constraints();
         }
         std::mem::take(&mut self.has_progressed)
     }
@@ -383,14 +383,14 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// Hands a message to the replica, unless the node's current participation excludes it.
     fn deliver(&mut self, src: Id, message: MessageOf<M>, now: Instant) {
         if self.participation.takes_message(&message) {
-            self.step(Step::Message(src, message), now);
+            self.step(ReplicaInput::Message(src, message), now);
         }
     }
 
     /// Whether too many messages are waiting for the disk. The driver then takes no inputs except
     /// the disk's reports.
     pub fn is_stalled(&self) -> bool {
-        self.batch.len() >= WAITING_MAX
+        self.batch.len() >= WAITING_MESSAGES_MAX
     }
 
     /// Handles the next message that this node sent to itself, and returns true. Returns false if
@@ -416,16 +416,16 @@ impl<M: Hosted> ReplicaDriver<M> {
 
     /// Saves any unsaved decisions, which a recovery from this disk would otherwise lack. Call this
     /// when the node stops.
-    pub(super) fn save_learned(&mut self, now: Instant) {
+    pub(super) fn save_decisions_before_stop(&mut self, now: Instant) {
         self.router.outbound.lock().is_closed = true;
         let durable = self.state().durable.clone();
         if self.unsaved.stop(self.replica.mode(), &self.stored, &durable) && !self.space.is_full() {
-            self.step(Step::Timer(Timer::Resend), now);
+            self.step(ReplicaInput::Timer(Timer::Resend), now);
         }
     }
 
     /// Drops the node's messages to itself. Call this when the node stops.
-    pub(super) fn drop_own(&mut self) {
+    pub(super) fn drop_own_messages(&mut self) {
         self.to_self = OwnMessages::default();
     }
 
@@ -469,7 +469,7 @@ impl<M: Hosted> ReplicaDriver<M> {
                 break;
             }
             // An earlier step of this loop may have cancelled or reset the timer.
-            if self.timers.is_set(&timer, at) && !self.postpones(&timer, now) {
+            if self.timers.is_set(&timer, at) && !self.postpone_if_needed(&timer, now) {
                 self.run_out(&timer, now);
             }
         }
@@ -478,7 +478,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     }
 
     /// Postpones `timer` if the links or the disks need more time. Returns whether it did.
-    fn postpones(&mut self, timer: &Timer, now: Instant) -> bool {
+    fn postpone_if_needed(&mut self, timer: &Timer, now: Instant) -> bool {
         let (Some(flow), Some(state)) = (&mut self.flow, &self.state) else { return false };
         let time_left = match timer {
             Timer::Election => flow.postpone_election(&self.replica, state, now),
@@ -499,8 +499,8 @@ impl<M: Hosted> ReplicaDriver<M> {
             return false;
         }
         if !self.participation.takes_timer(timer, self.state().executor.applied) {
-            self.timers.set(timer.clone(), HELD_PAUSE, now);
-        } else if !self.step(Step::Timer(timer.clone()), now) {
+            self.timers.set(timer.clone(), NOT_PARTICIPATING_PAUSE, now);
+        } else if !self.step(ReplicaInput::Timer(timer.clone()), now) {
             self.timers.set(timer.clone(), FULL_PAUSE..FULL_PAUSE, now);
         } else if *timer == Timer::Resend {
             self.tick_requests(now);
@@ -545,7 +545,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.awaits_disk = true;
         if let Some(flow) = &mut self.flow {
             flow.begin_commit(now);
-            self.router.keepalive.allow_commit(flow.hang_time());
+            self.router.keepalive.set_commit_repeat_time(flow.hang_timeout());
         }
         Some(job)
     }
@@ -556,8 +556,8 @@ impl<M: Hosted> ReplicaDriver<M> {
     }
 
     /// Returns the time after which a commit counts as hung, based on the recent commits.
-    pub(super) fn hang_time(&self) -> Duration {
-        self.flow.as_ref().map_or(Duration::ZERO, FlowControl::hang_time)
+    pub(super) fn hang_timeout(&self) -> Duration {
+        self.flow.as_ref().map_or(Duration::ZERO, FlowControl::hang_timeout)
     }
 
     /// Whether a save or a message waits for the next job.
@@ -571,14 +571,14 @@ impl<M: Hosted> ReplicaDriver<M> {
         assert!(self.awaits_disk, "there is one completion for each job");
         self.awaits_disk = false;
         self.router.keepalive.set_writes_snapshot(false);
-        self.router.keepalive.allow_commit(Duration::ZERO);
+        self.router.keepalive.set_commit_repeat_time(Duration::ZERO);
         // For an embedded user-defined machine, `kept_log.rs` decides whether an early snapshot is
         // worth its cost.
         self.store_wants_applied = completion.wants_applied && (M::IS_BUILT_IN || !M::IS_EMBEDDED);
         self.flow.iter_mut().for_each(|flow| flow.end_commit(completion.at));
         let was_refusing = self.space.free() == 0;
         let was_full = self.space.is_full();
-        self.follow_space(completion.usage.unwrap_or_else(|| self.router.vitals.space().0));
+        self.update_space(completion.usage.unwrap_or_else(|| self.router.vitals.space().0));
         match completion.outcome {
             Outcome::Committed(to_self, stored) => {
                 self.to_self.ready.extend(to_self);
@@ -587,11 +587,11 @@ impl<M: Hosted> ReplicaDriver<M> {
                 self.space.committed(stored);
             }
             Outcome::Full { why, failed, stored } => {
-                self.space.found_full(stored.as_ref(), &failed, now);
+                self.space.record_full(stored.as_ref(), &failed, now);
                 self.restart_from_store(&stored, &why, now);
                 return Ok(());
             }
-            Outcome::Probed { has_room } => self.space.probed(has_room, now),
+            Outcome::Probed { has_room } => self.space.record_probe(has_room, now),
             Outcome::Failed(why) => return Err(why),
         }
         let Usage { used, limit } = self.router.vitals.space().0;

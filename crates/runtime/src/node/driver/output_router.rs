@@ -4,8 +4,8 @@
 //! check that: `batch.rs` and `disk.rs` hold each message back until then.
 
 use super::batch::Outputs;
-use super::granted::Granted;
 use super::keepalive::Keepalive;
+use super::space_credit::SpaceCredit;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
 use crate::node::flow::{Addressed, Links, SharedOutbound};
@@ -85,7 +85,7 @@ pub struct OutputRouter<M: Hosted = Kv> {
     pub(crate) round_trips: RoundTrips,
     pub(crate) keepalive: Keepalive,
     pub(crate) vitals: Arc<Vitals>,
-    granted: Mutex<Granted>,
+    space_credit: Mutex<SpaceCredit>,
     pub(super) commit_seconds: metrics::Histogram,
 }
 
@@ -94,7 +94,7 @@ impl<M: Hosted> OutputRouter<M> {
         let vitals = Arc::<Vitals>::default();
         let clients = Arc::new(PendingRequests::new(memory));
         let round_trips = RoundTrips::new(id, vitals.clone());
-        let (outbound, keepalive, granted) = Default::default();
+        let (outbound, keepalive, space_credit) = Default::default();
         let commit_seconds = metrics::histogram!("paxos_commit_seconds", group::labels(&[]));
         OutputRouter {
             commit_seconds,
@@ -107,27 +107,27 @@ impl<M: Hosted> OutputRouter<M> {
             round_trips,
             vitals,
             keepalive,
-            granted,
+            space_credit,
         }
     }
 
     fn send(&self, messages: Addressed<M>) {
         if !messages.is_empty() {
-            let report = self.granted().report(self.memory);
+            let report = self.space_credit().report(self.memory);
             self.peers.send_addressed(messages, report);
         }
     }
 
     /// Locks the store's free space and credit as of its last commit. Outgoing messages report them
     /// to the peers.
-    pub(crate) fn granted(&self) -> MutexGuard<'_, Granted> {
-        self.granted.lock()
+    pub(crate) fn space_credit(&self) -> MutexGuard<'_, SpaceCredit> {
+        self.space_credit.lock()
     }
 
     /// Grants the first credit of `store`, which holds `stored`. Call this before a driver starts.
     #[doc(hidden)]
-    pub fn start_granting<S: Store<M> + ?Sized>(&self, store: &mut S, stored: Option<&StoredOf<M>>) {
-        self.granted().start(store, &stored.cloned().unwrap_or_default());
+    pub fn grant_initial_credit<S: Store<M> + ?Sized>(&self, store: &mut S, stored: Option<&StoredOf<M>>) {
+        self.space_credit().start(store, &stored.cloned().unwrap_or_default());
     }
 
     /// Repeats heartbeats or their acknowledgements if the node is busy: see `keepalive.rs`. Call

@@ -9,11 +9,11 @@ use paxos_model::replica::message::{Act, Entry, Message, Operation, Payload, Req
 
 /// With more operations, entries or requests than this, it is faster to queue inputs for the actor
 /// thread.
-const FEW: usize = 2;
+const QUICK_COUNT_MAX: usize = 2;
 
 fn are_quick<M: Hosted>(operations: &[Operation<M::Command>]) -> bool {
     let is_quick = |it: &_| matches!(it, Operation::InSession { act: Act::Apply(it), .. } if M::is_quick(it));
-    (1..=FEW).contains(&operations.len()) && operations.iter().all(is_quick)
+    (1..=QUICK_COUNT_MAX).contains(&operations.len()) && operations.iter().all(is_quick)
 }
 
 pub(in crate::node) fn is_quick_request<M: Hosted>(request: &RequestOf<M>) -> bool {
@@ -36,22 +36,25 @@ impl<M: Hosted> ReplicaDriver<M> {
         let state = self.state();
         let is_quick = |entry: &Entry<_>| are_quick::<M>(entry.operations());
         let is_steady = match &state.role {
-            Role::Leading(it) => it.proposals.len() <= FEW && it.proposals.values().all(|it| is_quick(&it.entry)),
+            Role::Leading(it) => {
+                it.proposals.len() <= QUICK_COUNT_MAX && it.proposals.values().all(|it| is_quick(&it.entry))
+            }
             _ => state.following.is_some() && state.durable.arriving.is_none(),
         };
         let unapplied = state.executor.applied..state.durable.log.get_max().map_or(0, |(slot, _)| slot + 1);
         // Snapshots are slow: taking one frees the log before it, and committing it frees the old
         // snapshot.
         let snapshot_interval = state.executor.snapshot_every(&self.replica.options);
-        let is_between_snapshots = unapplied.start % snapshot_interval + 1 + (FEW as u64) < snapshot_interval
+        let is_between_snapshots = unapplied.start % snapshot_interval + 1 + (QUICK_COUNT_MAX as u64)
+            < snapshot_interval
             && self.stored.snapshot.applied == state.durable.snapshot.applied;
         M::HAS_QUICK_QUERIES
             && is_between_snapshots
             && is_steady
-            && state.gateway.writes.len() + state.gateway.reads.len() <= FEW
+            && state.gateway.writes.len() + state.gateway.reads.len() <= QUICK_COUNT_MAX
             && unapplied
                 .enumerate()
-                .all(|(count, slot)| count < FEW && state.durable.log.get(&slot).is_some_and(is_quick))
+                .all(|(count, slot)| count < QUICK_COUNT_MAX && state.durable.log.get(&slot).is_some_and(is_quick))
             && !(self.space.is_full() || self.is_stalled() || state.differs.is_some())
             && self.admits()
     }

@@ -1,6 +1,6 @@
 //! Decides which client requests the driver hands to the replica, and manages their deadlines.
 
-use super::{CLIENT, ReplicaDriver, Step};
+use super::{CLIENT, ReplicaDriver, ReplicaInput};
 use crate::RequestOf;
 use crate::machine::Hosted;
 use crate::memory::Pressure;
@@ -43,7 +43,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         let message = Message::Request { number, timeout_ms, request };
         if !self.participation.takes_message(&message) {
             self.router.clients().answer(number, ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline)));
-        } else if !self.step(Step::Message(Id::from(CLIENT), message), now) {
+        } else if !self.step(ReplicaInput::Message(Id::from(CLIENT), message), now) {
             self.router.clients().answer(number, ClientAnswer::Full);
         }
     }

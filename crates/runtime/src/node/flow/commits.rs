@@ -54,7 +54,7 @@ impl Commits {
         self.latest[0].min(self.latest[1])
     }
 
-    pub(super) fn hang_time(&self) -> Duration {
+    pub(super) fn hang_timeout(&self) -> Duration {
         COMMIT_TIME_MAX + HANG_COMMITS * self.usual()
     }
 

@@ -37,7 +37,7 @@ impl Conditions {
     }
 
     pub(super) fn disk_hangs(&self) -> bool {
-        self.running_commit() > self.commits.hang_time()
+        self.running_commit() > self.commits.hang_timeout()
     }
 
     /// Returns how long a commit takes at `node`. A peer that has not reported this is assumed to

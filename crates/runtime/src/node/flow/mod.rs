@@ -26,7 +26,7 @@ pub(super) use outbound::SharedOutbound;
 use super::Timeouts;
 use super::health::timeouts::{ASSUMED_BANDWIDTH, WRITES_MIN};
 use super::health::vitals::Vitals;
-use super::requests::pending_requests::Admitted;
+use super::requests::pending_requests::AdmittedWrites;
 use crate::MessageOf;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
@@ -75,7 +75,7 @@ pub(super) struct FlowControl<M: Hosted> {
     /// leader's capacity.
     is_origin: bool,
     /// This node's unanswered writes at the last tick.
-    admitted: Admitted,
+    admitted: AdmittedWrites,
     /// How many unanswered writes this node needs to keep the cluster busy.
     writes_wanted: usize,
     /// When this node last asked for a [change of settings](Self::wanted_change).
@@ -126,7 +126,7 @@ impl<M: Hosted> FlowControl<M> {
             election: ElectionTimer::new(now),
             capacity: Capacity { budget, ..Capacity::unmeasured(Duration::ZERO) },
             is_origin: false,
-            admitted: Admitted::default(),
+            admitted: AdmittedWrites::default(),
             writes_wanted: WRITES_MIN,
             asked_at: None,
             first_stamp: seed >> 16 | 1 << 48,
@@ -144,7 +144,7 @@ impl<M: Hosted> FlowControl<M> {
     }
 
     /// Whether the node admits another write.
-    pub(super) fn admits(&self, state: &State<M>, Admitted { writes, bytes, largest }: Admitted) -> bool {
+    pub(super) fn admits(&self, state: &State<M>, AdmittedWrites { writes, bytes, largest }: AdmittedWrites) -> bool {
         // Further writes would wait for free space in this node's session, and delay lease
         // renewals.
         let writes_max = self.capacity.writes_max.min(replies_max(state)).min(self.writes_wanted).max(WRITES_MIN);
@@ -177,8 +177,8 @@ impl<M: Hosted> FlowControl<M> {
     }
 
     /// Returns the time after which a commit counts as hung.
-    pub(super) fn hang_time(&self) -> Duration {
-        self.conditions.commits.hang_time()
+    pub(super) fn hang_timeout(&self) -> Duration {
+        self.conditions.commits.hang_timeout()
     }
 
     pub(super) fn begin_commit(&mut self, now: Instant) {
@@ -233,7 +233,7 @@ impl<M: Hosted> FlowControl<M> {
         &mut self,
         replica: &Replica<M>,
         state: &State<M>,
-        admitted: Admitted,
+        admitted: AdmittedWrites,
         vitals: &Vitals,
         now: Instant,
     ) -> Flow {
@@ -243,7 +243,7 @@ impl<M: Hosted> FlowControl<M> {
         self.route.choose(state, &self.conditions);
         let timeouts = self.estimate(replica, state, admitted);
         let conditions = &self.conditions;
-        self.writes_wanted = timeouts.writes_under_way().min(conditions.options.requests_max / 4 * 3);
+        self.writes_wanted = timeouts.writes_in_flight_max().min(conditions.options.requests_max / 4 * 3);
         let readings = conditions.links.iter().filter(|(peer, _)| conditions.reaches(**peer));
         vitals.set_timeouts(timeouts, readings.filter_map(|(peer, link)| Some((*peer, link.reading()?))).collect());
 
@@ -263,7 +263,7 @@ impl<M: Hosted> FlowControl<M> {
     }
 
     /// Updates the capacity and the pacing, and returns the current timeouts.
-    fn estimate(&mut self, replica: &Replica<M>, state: &State<M>, admitted: Admitted) -> Timeouts {
+    fn estimate(&mut self, replica: &Replica<M>, state: &State<M>, admitted: AdmittedWrites) -> Timeouts {
         let conditions = &self.conditions;
         let members = state.executor.configurations(&replica.configurations).at(state.durable.decided);
         self.admitted = admitted;

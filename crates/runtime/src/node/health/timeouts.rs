@@ -65,7 +65,7 @@ impl Timeouts {
 
     /// Returns how many writes one node needs in flight to keep the cluster busy. More would only
     /// delay urgent requests.
-    pub fn writes_under_way(&self) -> usize {
+    pub fn writes_in_flight_max(&self) -> usize {
         ((self.round.as_secs_f64() * WRITES_PER_ROUND_SECOND) as usize).clamp(WRITES_MIN, WRITES_MAX)
     }
 }

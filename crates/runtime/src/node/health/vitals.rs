@@ -239,7 +239,7 @@ impl Vitals {
         measured.failed_probe = probed.err().map(|error| (now(), error.to_string()));
     }
 
-    pub(crate) fn set_intake(&self, request_constraints: RequestConstraints) {
+    pub(crate) fn set_request_constraints(&self, request_constraints: RequestConstraints) {
         self.request_constraints.store(request_constraints);
     }
 

@@ -26,13 +26,13 @@ const TIMEOUT_MS: u32 = 3000;
 /// acknowledged all replies.
 type InSession = Option<(OperationId, u64)>;
 
-type Waiting<R> = Delegations<oneshot::Sender<Option<R>>>;
+type PendingDelegations<R> = Delegations<oneshot::Sender<Option<R>>>;
 
 /// Sends delegations, and tracks those that await an outcome.
 pub(crate) struct Delegator<M: Hosted> {
     /// A weak reference, because a handle may outlive its node, whose connections must then close.
     peers: Weak<dyn Peers<M>>,
-    waiting: Mutex<Waiting<M::Reply>>,
+    waiting: Mutex<PendingDelegations<M::Reply>>,
     /// How far the leader had applied the log, according to the latest outcome.
     leader_applied: AtomicU64,
 }
@@ -89,7 +89,7 @@ impl<M: Hosted> NodeHandle<M> {
     pub(crate) fn take_delegation(&self, src: Id, delegation: Delegation<M::Command, M::Reply>) {
         match delegation {
             Delegation::Request { ticket, session, command } => {
-                self.perform_for(src, ticket, Request::Write { session, act: Act::Apply(command) });
+                self.submit_for_origin(src, ticket, Request::Write { session, act: Act::Apply(command) });
             }
             Delegation::Outcome { ticket, reply, applied } => {
                 if let Some(waiter) = self.delegator.waiting.lock().end(ticket) {
@@ -101,7 +101,7 @@ impl<M: Hosted> NodeHandle<M> {
     }
 
     /// Submits a delegated `request` at this node, and sends the outcome to `origin`.
-    fn perform_for(&self, origin: Id, ticket: Ticket, request: crate::RequestOf<M>) {
+    fn submit_for_origin(&self, origin: Id, ticket: Ticket, request: crate::RequestOf<M>) {
         // The loop's queues bound the number of tasks.
         let Ok(answer) = self.request(request, self.timeouts().extend_ms(TIMEOUT_MS)) else {
             return count_dropped("inputs_full");

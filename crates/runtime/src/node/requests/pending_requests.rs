@@ -28,12 +28,12 @@ use tokio::sync::oneshot;
 
 /// How long past a request's deadline this table waits for the replica before it answers the client
 /// itself.
-const GRACE: Duration = Duration::from_millis(100);
+const REPLICA_GRACE_TIME: Duration = Duration::from_millis(100);
 /// Queued requests take at most this many bytes, unless a single one takes more.
-const QUEUED_BYTES: usize = 64 << 20;
+const QUEUED_BYTES_MAX: usize = 64 << 20;
 /// Admission pauses while admitted, unanswered writes take at least this many bytes, however fast
 /// the links are. Further writes stay queued.
-const ADMITTED_BYTES: usize = 32 << 20;
+const ADMITTED_BYTES_MAX: usize = 32 << 20;
 /// The node counts as overloaded while its recent refusals exceed its admissions by at least this
 /// number.
 const OVERLOAD_REFUSALS: usize = 16;
@@ -42,24 +42,24 @@ const OVERLOAD_TIME: Duration = Duration::from_secs(2);
 /// The node also counts as overloaded if writes wait this long in a growing queue. Large writes
 /// have long deadlines, so by the time they were refused, the queue would last far longer than the
 /// overload.
-const STANDING_TIME: Duration = Duration::from_secs(8);
+const LONG_WAIT_TIME: Duration = Duration::from_secs(8);
 /// A write whose client has given up is admitted only if it has been queued for less than this
 /// time.
 const ABANDONED_TIME: Duration = Duration::from_millis(500);
 /// The maximum size of an urgent request.
-const URGENT_BYTES: usize = 64 << 10;
+const URGENT_BYTES_MAX: usize = 64 << 10;
 
 /// Returns how many refusals or admissions a write of `bytes` bytes counts as. Large writes are
 /// few, so counting each only once would detect the start and the end of an overload too late.
 fn weight(bytes: usize) -> usize {
-    (bytes / URGENT_BYTES).clamp(1, OVERLOAD_REFUSALS / 2)
+    (bytes / URGENT_BYTES_MAX).clamp(1, OVERLOAD_REFUSALS / 2)
 }
 
 /// Whether `request` is admitted even under overload: a read, a lease renewal, or an administrative
 /// operation.
 pub fn is_urgent<M: Hosted>(request: &RequestOf<M>) -> bool {
     let is_ordinary = matches!(request, Request::Write { act: Act::Apply(command), .. } if !M::is_urgent(command));
-    !is_ordinary && sizes::of_request::<M>(request) <= URGENT_BYTES
+    !is_ordinary && sizes::of_request::<M>(request) <= URGENT_BYTES_MAX
 }
 
 /// The answer that a waiting client gets.
@@ -80,7 +80,7 @@ pub struct Overloaded;
 
 /// The admitted, unanswered writes that are not urgent.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Admitted {
+pub(crate) struct AdmittedWrites {
     pub(crate) writes: usize,
     pub(crate) bytes: usize,
     /// The size of the largest write admitted since the previous largest one ended.
@@ -89,7 +89,7 @@ pub(crate) struct Admitted {
 
 /// A request that has not been answered yet.
 #[derive(Debug)]
-struct Pending<M: Hosted> {
+struct PendingRequest<M: Hosted> {
     client: oneshot::Sender<ClientAnswer<M>>,
     deadline: Instant,
     /// When the request began to wait. `None` for an urgent request.
@@ -97,7 +97,7 @@ struct Pending<M: Hosted> {
     bytes: usize,
     waiter: Waiter,
     /// Whether the request waited at least [`ABANDONED_TIME`] for its admission.
-    was_held: bool,
+    has_waited_long: bool,
     /// When the request was passed to the replica. If `None`, it was certainly not executed.
     admitted_at: Option<Instant>,
 }
@@ -105,7 +105,7 @@ struct Pending<M: Hosted> {
 /// The requests that are not answered yet, by their numbers.
 #[derive(Debug)]
 pub struct PendingRequests<M: Hosted = Kv> {
-    table: Mutex<Table<M>>,
+    table: Mutex<RequestTable<M>>,
     memory: Gauge,
 }
 
@@ -123,10 +123,10 @@ struct LargestWrite {
 }
 
 #[derive(Debug, Default)]
-struct Table<M: Hosted> {
+struct RequestTable<M: Hosted> {
     /// The number of the latest request.
     latest: u64,
-    waiting: BTreeMap<u64, Pending<M>>,
+    waiting: BTreeMap<u64, PendingRequest<M>>,
     /// When this table must answer each request itself, if the replica has not.
     due: BTreeSet<(Instant, u64)>,
     /// The sizes of requests that were answered while they waited in the loop's queue. They take
@@ -142,9 +142,9 @@ struct Table<M: Hosted> {
     /// Recent writes that timed out in the queue, minus those admitted.
     refusals: usize,
     /// The size of the queue when writes began to wait for longer than [`OVERLOAD_TIME`].
-    standing_bytes: Option<usize>,
+    bytes_at_first_long_wait: Option<usize>,
     /// The peak size of the queue since then, and when it was reached.
-    longest: Option<(usize, Instant)>,
+    queue_peak: Option<(usize, Instant)>,
     /// The expected duration of a request when the cluster has no backlog.
     request_time: Duration,
     /// Whether a non-urgent write has completed since the last tick.
@@ -153,14 +153,14 @@ struct Table<M: Hosted> {
     /// [`SlidingDeadline`](super::waiter::SlidingDeadline).
     advanced_at: Option<Instant>,
     /// The bytes in the [`WriteQueues`] at the last tick.
-    outside_bytes: usize,
+    api_queue_bytes: usize,
     closed: bool,
 }
 
-impl<M: Hosted> Pending<M> {
+impl<M: Hosted> PendingRequest<M> {
     /// Returns when the table must answer the request itself.
     fn due(&self) -> Instant {
-        if self.admitted_at.is_some() { self.deadline + GRACE } else { self.deadline }
+        if self.admitted_at.is_some() { self.deadline + REPLICA_GRACE_TIME } else { self.deadline }
     }
 
     fn is_abandoned(&self) -> bool {
@@ -173,7 +173,7 @@ impl<M: Hosted> Pending<M> {
     }
 }
 
-impl<M: Hosted> Table<M> {
+impl<M: Hosted> RequestTable<M> {
     fn count_refusals(&mut self, count: usize) {
         // Writes are admitted in bursts, and one burst must not end the overload.
         self.refusals = (self.refusals + count).min(2 * (OVERLOAD_REFUSALS + self.admitted_writes));
@@ -183,13 +183,14 @@ impl<M: Hosted> Table<M> {
     /// the queue shrinks. With clients that wait for each answer, it keeps its size. Only under
     /// overload does it double and keep growing.
     fn note_wait(&mut self, waited: Duration, queued_bytes: usize, now: Instant) {
-        self.longest.take_if(|(bytes, _)| queued_bytes >= *bytes || waited <= OVERLOAD_TIME);
-        let (_, peak_at) = *self.longest.get_or_insert((queued_bytes, now));
+        self.queue_peak.take_if(|(bytes, _)| queued_bytes >= *bytes || waited <= OVERLOAD_TIME);
+        let (_, peak_at) = *self.queue_peak.get_or_insert((queued_bytes, now));
         let is_growing = now < peak_at + OVERLOAD_TIME;
-        self.standing_bytes = self.standing_bytes.or(Some(queued_bytes)).filter(|_| waited > OVERLOAD_TIME);
+        self.bytes_at_first_long_wait =
+            self.bytes_at_first_long_wait.or(Some(queued_bytes)).filter(|_| waited > OVERLOAD_TIME);
         if is_growing
-            && waited > STANDING_TIME.max(self.request_time)
-            && self.standing_bytes.is_some_and(|before| queued_bytes > 2 * before)
+            && waited > LONG_WAIT_TIME.max(self.request_time)
+            && self.bytes_at_first_long_wait.is_some_and(|before| queued_bytes > 2 * before)
         {
             self.count_refusals(OVERLOAD_REFUSALS);
         }
@@ -216,7 +217,7 @@ impl<M: Hosted> Table<M> {
 
     /// Whether `write`, which was queued at `since`, would use up capacity and still miss its
     /// deadline.
-    fn is_too_late(&self, write: &Pending<M>, since: Instant, now: Instant) -> bool {
+    fn is_too_late(&self, write: &PendingRequest<M>, since: Instant, now: Instant) -> bool {
         let is_half_over = |end: Instant| since + (end - since) / 2 <= now;
         let Waiter::Sliding(sliding) = write.waiter else { return is_half_over(write.deadline) };
         // The age of the oldest admitted write shows how long this one would take.
@@ -224,7 +225,7 @@ impl<M: Hosted> Table<M> {
         is_half_over(sliding.limit) && oldest().is_some_and(|at| now + (now - at) * 3 / 2 >= sliding.limit)
     }
 
-    fn remove(&mut self, number: u64) -> Option<Pending<M>> {
+    fn remove(&mut self, number: u64) -> Option<PendingRequest<M>> {
         let waiting = self.waiting.remove(&number)?;
         self.due.remove(&(waiting.due(), number));
         if waiting.admitted_at.is_some() {
@@ -233,7 +234,7 @@ impl<M: Hosted> Table<M> {
                 self.largest = LargestWrite::default();
             }
             self.admitted_writes -= usize::from(waiting.queued_at.is_some());
-            if waiting.was_held && waiting.is_abandoned() {
+            if waiting.has_waited_long && waiting.is_abandoned() {
                 // Its client has given up, so it should have been refused instead of admitted.
                 self.count_refusals(2);
             }
@@ -244,11 +245,11 @@ impl<M: Hosted> Table<M> {
     }
 
     /// Records that the loop took the answered request `number` out of its queue.
-    fn left_queue(&mut self, number: u64) {
+    fn record_dequeued(&mut self, number: u64) {
         self.queued_bytes -= self.answered_in_queue.remove(&number).unwrap_or(0);
     }
 
-    fn interrupt(&mut self, is_selected: impl Fn(&Pending<M>) -> bool) {
+    fn interrupt(&mut self, is_selected: impl Fn(&PendingRequest<M>) -> bool) {
         let numbers: Vec<u64> =
             self.waiting.iter().filter(|(_, waiting)| is_selected(waiting)).map(|(n, _)| *n).collect();
         for number in numbers {
@@ -301,7 +302,7 @@ impl<M: Hosted> PendingRequests<M> {
     ) -> Result<(u64, oneshot::Receiver<ClientAnswer<M>>), Overloaded> {
         self.memory.note_arrival(bytes);
         let mut table = self.table.lock();
-        let queued_bytes_max = QUEUED_BYTES + if queued_at.is_none() { ADMITTED_BYTES } else { 0 };
+        let queued_bytes_max = QUEUED_BYTES_MAX + if queued_at.is_none() { ADMITTED_BYTES_MAX } else { 0 };
         if table.closed || (table.queued_bytes > 0 && table.queued_bytes + bytes > queued_bytes_max) {
             return Err(Overloaded);
         }
@@ -313,9 +314,10 @@ impl<M: Hosted> PendingRequests<M> {
         let number = table.latest;
         table.queued_bytes += bytes;
         table.due.insert((deadline, number));
-        table
-            .waiting
-            .insert(number, Pending { client, deadline, queued_at, bytes, waiter, was_held: false, admitted_at: None });
+        table.waiting.insert(
+            number,
+            PendingRequest { client, deadline, queued_at, bytes, waiter, has_waited_long: false, admitted_at: None },
+        );
         Ok((number, answer))
     }
 
@@ -323,7 +325,7 @@ impl<M: Hosted> PendingRequests<M> {
     pub(crate) fn forget(&self, number: u64) {
         let mut table = self.table.lock();
         table.remove(number);
-        table.left_queue(number);
+        table.record_dequeued(number);
     }
 
     /// Updates the state for overload detection and sliding deadlines. Call this on each resend
@@ -337,7 +339,7 @@ impl<M: Hosted> PendingRequests<M> {
             table.advanced_at = Some(now);
             queues.advanced_at.store(Some(now));
         }
-        table.outside_bytes = queues.bytes.load(Relaxed);
+        table.api_queue_bytes = queues.bytes.load(Relaxed);
         if let refusals @ 1.. = queues.refusals.swap(0, Relaxed) {
             table.count_refusals(refusals);
         }
@@ -348,15 +350,15 @@ impl<M: Hosted> PendingRequests<M> {
         self.table.lock().waiting.len()
     }
 
-    pub(crate) fn admitted(&self) -> Admitted {
+    pub(crate) fn admitted(&self) -> AdmittedWrites {
         let table = self.table.lock();
-        Admitted { writes: table.admitted_writes, bytes: table.admitted_bytes, largest: table.largest.bytes }
+        AdmittedWrites { writes: table.admitted_writes, bytes: table.admitted_bytes, largest: table.largest.bytes }
     }
 
     /// Whether another write may be admitted, given whether the links and disks allow it.
-    pub(crate) fn admits(&self, flow_admits: impl FnOnce(Admitted) -> bool) -> bool {
+    pub(crate) fn admits(&self, flow_admits: impl FnOnce(AdmittedWrites) -> bool) -> bool {
         let admitted = self.admitted();
-        admitted.bytes < self.memory.share(shares::ADMITTED_WRITES, ADMITTED_BYTES) && flow_admits(admitted)
+        admitted.bytes < self.memory.share(shares::ADMITTED_WRITES, ADMITTED_BYTES_MAX) && flow_admits(admitted)
     }
 
     /// Extends the expired deadline of request `number`, if its [`Waiter`] allows that. `extension`
@@ -376,7 +378,7 @@ impl<M: Hosted> PendingRequests<M> {
         // Under overload, keep the queue short, so that it drains soon after the overload ends.
         let wait_max = if table.refusals >= OVERLOAD_REFUSALS { OVERLOAD_TIME } else { Duration::MAX };
         let Some(waiting) = table.waiting.get(&number) else {
-            table.left_queue(number);
+            table.record_dequeued(number);
             return None;
         };
         let wait_max = if waiting.is_abandoned() { ABANDONED_TIME } else { wait_max };
@@ -384,7 +386,7 @@ impl<M: Hosted> PendingRequests<M> {
         if waiting.deadline <= now || waiting.queued_at.is_some_and(has_waited_too_long) {
             let waiting = table.remove(number)?;
             table.count_refusals(weight(waiting.bytes));
-            table.left_queue(number);
+            table.record_dequeued(number);
             drop(table);
             let refusal = if waiting.deadline <= now { Refusal::Deadline } else { Refusal::Busy };
             let _ = waiting.client.send(ClientAnswer::Outcome(Outcome::Refused(refusal)));
@@ -396,10 +398,10 @@ impl<M: Hosted> PendingRequests<M> {
         let previous_due = waiting.due();
         waiting.admitted_at = Some(now);
         let waited = waiting.queued_at.map_or(Duration::ZERO, |at| now.saturating_duration_since(at));
-        waiting.was_held = waited >= ABANDONED_TIME;
+        waiting.has_waited_long = waited >= ABANDONED_TIME;
         let due = waiting.due();
         let cost = waiting.cost();
-        let queued_bytes = table.queued_bytes + table.outside_bytes;
+        let queued_bytes = table.queued_bytes + table.api_queue_bytes;
         table.queued_bytes -= bytes;
         table.admitted_bytes += cost;
         if cost > 0 {

@@ -88,7 +88,7 @@ impl<'a> World<'a> {
             stores: (0..nodes as u64).map(store).collect(),
             processes: (0..nodes).map(|_| None).collect(),
             put: put_of(plan.value_bytes),
-            timeout: DefaultTimeout::of(&Default::default()),
+            timeout: DefaultTimeout::from_options(&Default::default()),
             waiting: Vec::new(),
             observed: Observed::default(),
         }

@@ -25,7 +25,7 @@ fn each_request_is_answered_once_and_the_counts_return_to_zero() {
     assert_eq!(clients.admit(first, now), None, "its client was told that it is not done");
     clients.end_overdue(now + 2 * SECOND);
     assert!(second_answer.try_recv().is_err(), "the replica has a little longer to answer");
-    clients.end_overdue(now + 2 * SECOND + GRACE);
+    clients.end_overdue(now + 2 * SECOND + REPLICA_GRACE_TIME);
     assert_eq!(second_answer.try_recv(), Ok(ClientAnswer::Interrupted));
     clients.answer(second, ClientAnswer::Full);
     clients.interrupt_admitted();
@@ -123,7 +123,7 @@ fn waiting_requests_are_bounded_in_bytes() {
     let clients = PendingRequests::<Kv>::default();
     let at = Instant::now() + SECOND;
     let (large, _answer) = clients
-        .insert(Waiter::FixedDeadline, at, Some(at), 2 * QUEUED_BYTES)
+        .insert(Waiter::FixedDeadline, at, Some(at), 2 * QUEUED_BYTES_MAX)
         .expect("a single request may be larger than the limit");
     assert_eq!(clients.insert(Waiter::FixedDeadline, at, Some(at), 1).err(), Some(Overloaded));
     assert!(clients.admits(|_| true));
@@ -133,9 +133,9 @@ fn waiting_requests_are_bounded_in_bytes() {
     // `small` times out while admission is paused. So it stays in the loop's queue, and its
     // bytes still count towards the queue's limit.
     clients.end_overdue(at);
-    assert_eq!(clients.insert(Waiter::FixedDeadline, at, Some(at), QUEUED_BYTES).err(), Some(Overloaded));
+    assert_eq!(clients.insert(Waiter::FixedDeadline, at, Some(at), QUEUED_BYTES_MAX).err(), Some(Overloaded));
     assert_eq!(clients.admit(small, Instant::now()), None);
-    clients.insert(Waiter::FixedDeadline, at, Some(at), QUEUED_BYTES).expect("there is space again");
+    clients.insert(Waiter::FixedDeadline, at, Some(at), QUEUED_BYTES_MAX).expect("there is space again");
     clients.answer(large, ClientAnswer::Full);
     assert!(clients.admits(|_| true));
 }

@@ -11,7 +11,7 @@ use paxos_model::replica::room::{Grant, Report, Room};
 
 /// The free space and the credit, which the disk thread reports to the node loop and to the peers.
 #[derive(Clone, Copy)]
-pub(crate) struct Granted {
+pub(crate) struct SpaceCredit {
     /// The store's free space. `None` for a store that reserves no space.
     pub(crate) room: Option<Room>,
     /// See [`Store::compacts`].
@@ -23,9 +23,9 @@ pub(crate) struct Granted {
     pub(crate) is_full_learner: bool,
 }
 
-impl Default for Granted {
+impl Default for SpaceCredit {
     fn default() -> Self {
-        Granted {
+        SpaceCredit {
             room: None,
             compacts: false,
             grant: Grant { report: Report::UNLIMITED, ..Grant::default() },
@@ -35,31 +35,31 @@ impl Default for Granted {
     }
 }
 
-impl Granted {
+impl SpaceCredit {
     /// Grants the first credit of `store`, which holds `stored`.
     pub(crate) fn start<M: Hosted, S: Store<M> + ?Sized>(&mut self, store: &mut S, stored: &Durable<M>) {
         if let Some(room) = store.room() {
             self.grant = Grant::at_start(stored, room);
         }
-        self.renew(store, None);
+        self.refresh(store, None);
     }
 
     /// Reads the free space of `store`, updates the credit, and tells the store how much space it
     /// must keep reserved. After a commit, `change` holds the stored states before and after it.
-    pub(crate) fn renew<M: Hosted, S: Store<M> + ?Sized>(&mut self, store: &mut S, change: Option<[&Durable<M>; 2]>) {
+    pub(crate) fn refresh<M: Hosted, S: Store<M> + ?Sized>(&mut self, store: &mut S, change: Option<[&Durable<M>; 2]>) {
         store.expect_entries(self.entry_bytes);
         (self.room, self.compacts) = (store.room(), store.compacts());
         match (self.room, change) {
             (Some(room), Some([before, stored])) => self.grant.renew(before, stored, room),
             (Some(room), None) => self.grant.offer(room),
-            (None, _) => self.follow(store.usage()),
+            (None, _) => self.update_from_usage(store.usage()),
         }
         store.set_granted_credit(self.grant.owed);
     }
 
     /// Updates the report of a store that reserves no space. Such a store accepts values until it
     /// is nearly full.
-    pub(crate) fn follow(&mut self, usage: Usage) {
+    pub(crate) fn update_from_usage(&mut self, usage: Usage) {
         if self.room.is_none() {
             let report = if usage.is_nearly_full() { Report::default() } else { Report::UNLIMITED };
             self.grant.report = Report { free_at_quorum: self.grant.report.free_at_quorum, ..report };
