@@ -101,7 +101,7 @@ fn decode_delegation<M: Hosted>(payload: &[u8]) -> Option<Delegation<M::Command,
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::flow::probe::{DiskSpeed, Load, Micros, PeerRole};
+    use crate::node::flow::probe::{DiskSpeed, Micros, NodeLoad, PeerRole};
     use crate::wire::codec;
     use paxos_model::mvcc::delegation::Delegations;
     use paxos_model::mvcc::{Call, Caller, Mvcc, Reply, Request};
@@ -110,7 +110,7 @@ mod tests {
     use std::time::Duration;
 
     fn probe() -> SideFrame<Mvcc> {
-        let micros = |count| Micros::of(Duration::from_micros(count));
+        let micros = |count| Micros::saturating(Duration::from_micros(count));
         SideFrame::Probe(Probe {
             stamp: 300,
             echo: 2,
@@ -120,7 +120,7 @@ mod tests {
             bandwidth: 6,
             utilization: 7,
             is_saturated: true,
-            load: Load {
+            load: NodeLoad {
                 role: PeerRole::Leader(Ballot { round: 8, node: 9.into() }),
                 sync: micros(10),
                 budget: 11,

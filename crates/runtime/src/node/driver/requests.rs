@@ -77,7 +77,9 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// for which no client waits.
     pub(super) fn adapt_settings(&mut self, now: Instant) {
         let (Some(flow), Some(state)) = (&mut self.flow, &self.state) else { return };
-        let Some(change) = flow.wanted_change(state, Duration::from_millis(OWN_TIMEOUT_MS.into())) else { return };
+        let Some(change) = flow.settings_change_needed(state, Duration::from_millis(OWN_TIMEOUT_MS.into())) else {
+            return;
+        };
         tracing::info!(
             to = change.value(),
             "raising replies_max: its current value limits the write rate on these links and disks"

@@ -5,7 +5,7 @@
 //! writes only within that budget. Further writes wait at their origin, which can still refuse them
 //! as not executed.
 
-use super::conditions::{Conditions, carried};
+use super::conditions::{Conditions, bytes_transferred};
 use crate::machine::Hosted;
 use crate::node::health::timeouts::{ASSUMED_BANDWIDTH, WRITES_MIN, transfer_time};
 use paxos_model::replica::configuration::Configuration;
@@ -16,7 +16,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 /// The number of overlapping batches into which a node divides the capacity of its links.
-const BATCHES: usize = 8;
+const OVERLAPPING_BATCHES: usize = 8;
 /// The number of writes that are admitted regardless of size. A value is received completely before
 /// it is passed on, so this many are needed to keep every link on the path busy. More would only
 /// delay the lease renewals behind them.
@@ -33,7 +33,7 @@ const LOSSY_WINDOW_BYTES: f64 = 12_000.0;
 /// The budget when the links are not measured.
 pub(crate) const UNMEASURED_BYTES: usize = 8 << 20;
 /// All origins together may have this many times the writes that fit in the leader's window.
-const WINDOWS: usize = 3;
+const WINDOWS_IN_FLIGHT: usize = 3;
 
 /// How many writes the path to a quorum can handle.
 #[derive(Clone, Copy)]
@@ -54,8 +54,8 @@ pub(super) struct Capacity {
 
 /// Caps the `measured` bandwidth to `peer` at what TCP achieves on a lossy link. Small messages do
 /// not reveal packet loss, so a large one may be much slower than measured.
-fn cautious(measured: u64, peer: Id, conditions: &Conditions) -> u64 {
-    measured.min((LOSSY_WINDOW_BYTES / conditions.link(peer).distance.as_secs_f64()) as u64)
+fn lossy_bandwidth(measured: u64, peer: Id, conditions: &Conditions) -> u64 {
+    measured.min((LOSSY_WINDOW_BYTES / conditions.link(peer).base_round_trip.as_secs_f64()) as u64)
 }
 
 impl Capacity {
@@ -75,7 +75,7 @@ impl Capacity {
     /// Returns the capacity of a node that has no route to a quorum. All writes that it admits will
     /// be sent to the next leader at once.
     pub(super) fn leaderless(members: &Configuration, conditions: &Conditions) -> Capacity {
-        let budget = |peer| carried(conditions.link(peer).bandwidth_in(), conditions.target_latency(peer));
+        let budget = |peer| bytes_transferred(conditions.link(peer).bandwidth_in(), conditions.target_latency(peer));
         let budget =
             members.voters().filter(|peer| *peer != conditions.id).map(budget).fold(UNMEASURED_BYTES, usize::min);
         Capacity { budget, ..Capacity::unmeasured(conditions.quorum_round(members)) }
@@ -83,7 +83,7 @@ impl Capacity {
 
     /// Returns the capacity of a leader, or `None` if it needs other voters and reaches none.
     /// `caught_up_peers` lists the peers that are not catching up.
-    pub(super) fn of_leader<M: Hosted>(
+    pub(super) fn for_leader<M: Hosted>(
         leader: &Leader<M::Command>,
         is_origin: bool,
         caught_up_peers: impl Iterator<Item = Id>,
@@ -97,9 +97,10 @@ impl Capacity {
             .or(members.voters().all(|it| it == conditions.id).then_some(conditions.id))?;
         let options = &conditions.options;
         let slowest_disk =
-            conditions.limiting_peer(members, |peer| Reverse(conditions.disk_target(peer))).unwrap_or(peer);
-        let disk_budget = conditions.disk_target(slowest_disk).min(options.window_bytes_max.saturating_mul(3) / 2);
-        let writes_max = options.batch_max.saturating_mul(WINDOWS * options.window as usize);
+            conditions.limiting_peer(members, |peer| Reverse(conditions.disk_budget_bytes(peer))).unwrap_or(peer);
+        let disk_budget =
+            conditions.disk_budget_bytes(slowest_disk).min(options.window_bytes_max.saturating_mul(3) / 2);
+        let writes_max = options.batch_max.saturating_mul(WINDOWS_IN_FLIGHT * options.window as usize);
         if peer == conditions.id {
             return Some(Capacity {
                 budget: disk_budget,
@@ -109,7 +110,7 @@ impl Capacity {
             });
         }
         let Some(bandwidth) = conditions.link(peer).bandwidth_out() else { return Some(Capacity::unmeasured(round)) };
-        let link_budget = carried(bandwidth, conditions.target_latency(peer));
+        let link_budget = bytes_transferred(bandwidth, conditions.target_latency(peer));
         let target = link_budget.min(disk_budget);
         let sizes = leader.proposals.values().map(|it| it.bytes).chain(leader.queue.iter().map(operation_bytes::<M>));
         let (undecided, largest) = sizes.fold((0, 0), |(sum, largest), size| (sum + size, size.max(largest)));
@@ -118,7 +119,8 @@ impl Capacity {
         let lag = |peer: Id| {
             let link = conditions.link(peer);
             let speed = link.bandwidth_out().filter(|speed| 2 * speed >= bandwidth && conditions.reaches(peer))?;
-            link.is_saturated().then(|| carried(speed, link.queue_time(conditions.now)) as f64 / allowed as f64)
+            link.is_saturated()
+                .then(|| bytes_transferred(speed, link.queue_time(conditions.now)) as f64 / allowed as f64)
         };
         let lag = caught_up_peers
             .filter(|peer| members.is_voter(*peer))
@@ -143,16 +145,16 @@ impl Capacity {
             writes_min,
             writes_max: writes_max.min(options.requests_max) / origins,
             budget: if excess < EXCESS_MAX { (target as f64 / (excess * excess)) as usize / origins } else { 0 },
-            batch_bytes: Some(link_budget / BATCHES).filter(|bytes| *bytes < conditions.options.bytes_max),
+            batch_bytes: Some(link_budget / OVERLAPPING_BATCHES).filter(|bytes| *bytes < conditions.options.bytes_max),
             round,
             backlog: 2 * transfer_time(incoming_bytes.fold(undecided, usize::max), bandwidth),
-            bandwidth: cautious(bandwidth, peer, conditions),
+            bandwidth: lossy_bandwidth(bandwidth, peer, conditions),
         })
     }
 
     /// Returns the capacity of a node that forwards its writes to `peer`, and has `admitted` bytes
     /// of unanswered writes.
-    pub(super) fn through(peer: Id, admitted: usize, conditions: &Conditions) -> Capacity {
+    pub(super) fn for_follower(peer: Id, admitted: usize, conditions: &Conditions) -> Capacity {
         let link = conditions.link(peer);
         let round = conditions.round(peer);
         let Some((probe, bandwidth_to_peer)) = link.probe().zip(link.bandwidth_out()) else {
@@ -160,18 +162,20 @@ impl Capacity {
         };
         // A value returns to its origin as a proposal. This longer path needs a larger budget.
         let bandwidth = bandwidth_to_peer.min(link.bandwidth_in());
-        let own_budget =
-            carried(bandwidth, conditions.target_latency(peer) + 2 * probe.load.round.get().saturating_sub(round));
+        let own_budget = bytes_transferred(
+            bandwidth,
+            conditions.target_latency(peer) + 2 * probe.load.round.get().saturating_sub(round),
+        );
         let backlog = probe.load.backlog.get().max(2 * transfer_time(admitted + link.arriving, bandwidth));
         let is_congested = conditions.is_congested(peer, backlog);
         Capacity {
             writes_min: if is_congested { 0 } else { probe.load.writes_min },
             writes_max: probe.load.writes_max as usize,
             budget: if is_congested { 0 } else { own_budget.min(probe.load.budget as usize) / 2 * 3 },
-            batch_bytes: Some(own_budget / BATCHES),
+            batch_bytes: Some(own_budget / OVERLAPPING_BATCHES),
             round: round.max(probe.load.round.get()),
             backlog,
-            bandwidth: cautious(bandwidth, peer, conditions),
+            bandwidth: lossy_bandwidth(bandwidth, peer, conditions),
         }
     }
 }

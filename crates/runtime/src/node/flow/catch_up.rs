@@ -1,6 +1,6 @@
 //! Limits the chunks of log entries or snapshot items that are in flight to a lagging member.
 
-use super::conditions::{Conditions, carried};
+use super::conditions::{Conditions, bytes_transferred};
 use super::retry::Retry;
 use crate::MessageOf;
 use crate::machine::Hosted;
@@ -37,7 +37,7 @@ struct Chunk<M: Hosted> {
 
 /// The chunks that are in flight to one member.
 #[derive(Default)]
-pub(super) struct Transfer<M: Hosted> {
+pub(super) struct CatchUpTransfer<M: Hosted> {
     in_flight: VecDeque<Chunk<M>>,
     /// The retry state of the oldest chunk in flight.
     retry: Option<Retry>,
@@ -45,10 +45,10 @@ pub(super) struct Transfer<M: Hosted> {
     has_more: bool,
     /// How many chunks have arrived since the member last dropped one on this connection. `None` if
     /// it has dropped none.
-    since_loss: Option<usize>,
+    chunks_since_loss: Option<usize>,
 }
 
-impl<M: Hosted> Transfer<M> {
+impl<M: Hosted> CatchUpTransfer<M> {
     /// Whether the member will fetch new entries anyway, so that proposals would reach it twice.
     pub(super) fn is_behind(&self) -> bool {
         self.has_more && !self.in_flight.is_empty()
@@ -77,7 +77,7 @@ impl<M: Hosted> Transfer<M> {
             (Some((_, last)), Some(arrived)) if arrived.slot == chunk.end => arrived.after < *last,
             _ => from < chunk.end,
         });
-        self.since_loss = self.since_loss.map(|count| count + chunks_before - self.in_flight.len());
+        self.chunks_since_loss = self.chunks_since_loss.map(|count| count + chunks_before - self.in_flight.len());
         if self.in_flight.len() < chunks_before {
             self.retry = (!self.in_flight.is_empty()).then(|| Retry::new(member, conditions));
         } else if chunks_before > 0 {
@@ -86,9 +86,10 @@ impl<M: Hosted> Transfer<M> {
         let link = conditions.link(member);
         let bytes_max = conditions.options.bytes_max;
         let window_time =
-            QUEUE_TIME + link.distance * 3 / 2 + 2 * (conditions.sync(member) + conditions.sync(conditions.id));
-        let bytes =
-            link.bandwidth_out().map_or(bytes_max, |bandwidth| carried(bandwidth.min(BANDWIDTH_MAX), window_time));
+            QUEUE_TIME + link.base_round_trip * 3 / 2 + 2 * (conditions.sync(member) + conditions.sync(conditions.id));
+        let bytes = link
+            .bandwidth_out()
+            .map_or(bytes_max, |bandwidth| bytes_transferred(bandwidth.min(BANDWIDTH_MAX), window_time));
         let bytes = bytes.min(conditions.memory.share(shares::CATCH_UP, WINDOW_BYTES_MAX)).max(WINDOW_BYTES_MIN);
         let chunk_bytes = bytes_max.min(bytes / CHUNKS_MIN);
         let mut window =
@@ -98,7 +99,7 @@ impl<M: Hosted> Transfer<M> {
         // member stores one.
         window.chunks = window.chunks.min(2 * (chunks_before - self.in_flight.len()).max(1));
         window.chunks = window.chunks.max(2usize.saturating_sub(self.in_flight.len()));
-        let chunks_max = self.since_loss.map_or(usize::MAX, |count| 1 + count / CHUNKS_PER_STEP);
+        let chunks_max = self.chunks_since_loss.map_or(usize::MAX, |count| 1 + count / CHUNKS_PER_STEP);
         window.chunks = window.chunks.min(chunks_max.saturating_sub(self.in_flight.len()));
         for chunk in &self.in_flight {
             match chunk.items {
@@ -134,7 +135,7 @@ impl<M: Hosted> Transfer<M> {
         assert!(self.in_flight.is_empty() || self.retry.is_some(), "a lost chunk would block its window forever");
         let bytes = self.bytes();
         if self.retry.as_mut().is_some_and(|retry| retry.is_due(conditions, bytes, conditions.options.resend)) {
-            self.since_loss = self.retry.as_ref().is_some_and(Retry::was_ignored).then_some(0);
+            self.chunks_since_loss = self.retry.as_ref().is_some_and(Retry::was_ignored).then_some(0);
             self.in_flight.clear();
         }
     }

@@ -15,7 +15,7 @@ pub(super) const DISK_BANDWIDTH_MIN: u64 = 2 << 20;
 /// The time constant of the bandwidth's moving average. It is long enough to span a checkpoint.
 const AVERAGED_SECONDS: f64 = 10.0;
 /// A prior that is added to the measured writes, so that small commits have little effect.
-const ASSUMED: WriteTotals = WriteTotals { bytes: 8e6, seconds: 0.1 };
+const PRIOR_WRITES: WriteTotals = WriteTotals { bytes: 8e6, seconds: 0.1 };
 
 /// An amount of written data, and the time that it took beyond the disk's latency.
 #[derive(Default)]
@@ -26,9 +26,9 @@ struct WriteTotals {
 
 /// Statistics about this node's commits.
 #[derive(Default)]
-pub(super) struct Commits {
+pub(super) struct CommitStats {
     /// The number of completed commits.
-    pub(super) done: u64,
+    pub(super) completed: u64,
     pub(super) running_since: Option<Instant>,
     /// The size of the votes that wait for the next commit, in bytes.
     pub(super) waiting_bytes: usize,
@@ -48,19 +48,19 @@ pub(super) struct Commits {
     ended: Option<Instant>,
 }
 
-impl Commits {
+impl CommitStats {
     /// Returns the usual duration of a commit: the shorter of the last two.
-    pub(super) fn usual(&self) -> Duration {
+    pub(super) fn usual_duration(&self) -> Duration {
         self.latest[0].min(self.latest[1])
     }
 
     pub(super) fn hang_timeout(&self) -> Duration {
-        COMMIT_TIME_MAX + HANG_COMMITS * self.usual()
+        COMMIT_TIME_MAX + HANG_COMMITS * self.usual_duration()
     }
 
     pub(super) fn speed(&self) -> DiskSpeed {
-        let bandwidth = (self.written.bytes + ASSUMED.bytes) / (self.written.seconds + ASSUMED.seconds);
-        DiskSpeed { latency: Micros::of(self.latency), bandwidth: bandwidth as u32 }
+        let bandwidth = (self.written.bytes + PRIOR_WRITES.bytes) / (self.written.seconds + PRIOR_WRITES.seconds);
+        DiskSpeed { latency: Micros::saturating(self.latency), bandwidth: bandwidth as u32 }
     }
 
     pub(super) fn begin(&mut self, now: Instant) {
@@ -72,7 +72,7 @@ impl Commits {
         let time = since(self.running_since.take(), at).min(COMMIT_TIME_MAX);
         self.latest = [time, self.latest[0]];
         self.peak = self.peak.filter(|(_, until)| at < *until).max(Some((time, at + 3 * time)));
-        self.done += 1;
+        self.completed += 1;
         if self.running_bytes > 0 {
             self.measure_speed(time, at);
         }
@@ -106,7 +106,7 @@ mod tests {
     /// Returns the estimated bandwidth in MiB/s after 20 repetitions of `round`, which gives each
     /// commit's size in KiB and its duration in milliseconds.
     fn bandwidth_after(round: &[(usize, u64)]) -> u32 {
-        let mut commits = Commits::default();
+        let mut commits = CommitStats::default();
         let mut now = Instant::now();
         for (kib, ms) in round.repeat(20) {
             commits.waiting_bytes = kib << 10;

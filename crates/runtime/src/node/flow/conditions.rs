@@ -1,6 +1,6 @@
 //! The measured state of the links and the disk at one resend tick, and the times derived from it.
 
-use super::commits::{COMMIT_TIME_MAX, Commits, DISK_BANDWIDTH_MIN};
+use super::commits::{COMMIT_TIME_MAX, CommitStats, DISK_BANDWIDTH_MIN};
 use super::links::{Link, since};
 use crate::memory::Gauge;
 use paxos_model::replica::Options;
@@ -24,7 +24,7 @@ pub(crate) struct Conditions {
     pub(super) memory: Gauge,
     pub(super) now: Instant,
     pub(super) links: BTreeMap<Id, Link>,
-    pub(super) commits: Commits,
+    pub(super) commits: CommitStats,
 }
 
 impl Conditions {
@@ -46,7 +46,7 @@ impl Conditions {
         let own = || {
             let peak = self.commits.peak.filter(|(_, until)| self.now < *until).map(|(time, _)| time);
             let running = (!self.disk_hangs()).then(|| self.running_commit());
-            self.commits.usual().max(peak.max(running).unwrap_or_default())
+            self.commits.usual_duration().max(peak.max(running).unwrap_or_default())
         };
         self.link(node).probe().map_or_else(own, |probe| probe.load.sync.get()).min(COMMIT_TIME_MAX)
     }
@@ -54,41 +54,44 @@ impl Conditions {
     /// Returns the time of one *round* with `peer`: a round trip without queueing, plus a sync at
     /// the slower node.
     pub(super) fn round(&self, peer: Id) -> Duration {
-        self.link(peer).distance + self.sync(peer).max(self.sync(self.id))
+        self.link(peer).base_round_trip + self.sync(peer).max(self.sync(self.id))
     }
 
     /// Returns the longest time for which a healthy link to `peer` can be silent.
-    pub(super) fn silence(&self, peer: Id) -> Duration {
+    pub(super) fn silence_max(&self, peer: Id) -> Duration {
         RETRANSMISSION_TIME + IDLE_TICKS * self.options.resend + STALL_ROUND_TRIPS * self.link(peer).round_trip()
     }
 
     /// Whether data gets through to and from `peer`, as far as this node can determine.
     pub(super) fn reaches(&self, peer: Id) -> bool {
         let link = self.link(peer);
-        let quiet = link.probe().map(|probe| probe.quiet.get().max(since(link.heard, self.now)));
-        link.is_connected && quiet.is_none_or(|quiet| quiet < self.silence(peer))
+        let quiet = link.probe().map(|probe| probe.quiet.get().max(since(link.last_byte_at, self.now)));
+        link.is_connected && quiet.is_none_or(|quiet| quiet < self.silence_max(peer))
     }
 
     /// Returns how long a write may take over the link to `peer` while it is saturated. The bytes
     /// that the link carries in this time are enough to keep it busy.
     pub(super) fn target_latency(&self, peer: Id) -> Duration {
-        QUEUE_TIME + 3 * self.link(peer).distance + 5 * self.sync(peer).max(self.sync(self.id))
+        QUEUE_TIME + 3 * self.link(peer).base_round_trip + 5 * self.sync(peer).max(self.sync(self.id))
     }
 
     /// Returns how many bytes in flight keep the disks of this node and `peer` busy. This uses the
     /// disks' latency instead of their commit time, which itself grows with the bytes in flight.
-    pub(super) fn disk_target(&self, peer: Id) -> usize {
+    pub(super) fn disk_budget_bytes(&self, peer: Id) -> usize {
         let link = self.link(peer);
         let own = self.commits.speed();
         let other = link.probe().map_or(own, |probe| probe.load.disk);
         let bandwidth = DISK_BANDWIDTH_MIN.max(own.bandwidth.min(other.bandwidth).into());
-        carried(bandwidth, QUEUE_TIME + 3 * link.distance + 5 * own.latency.get().max(other.latency.get()))
+        bytes_transferred(
+            bandwidth,
+            QUEUE_TIME + 3 * link.base_round_trip + 5 * own.latency.get().max(other.latency.get()),
+        )
     }
 
     /// Whether the queueing delay to `peer` exceeds the expected `backlog` by so much that further
     /// values should be held back.
     pub(super) fn is_congested(&self, peer: Id, backlog: Duration) -> bool {
-        self.link(peer).queue_time(self.now) > backlog + self.silence(peer) + 4 * self.target_latency(peer)
+        self.link(peer).queue_time(self.now) > backlog + self.silence_max(peer) + 4 * self.target_latency(peer)
             && self.reaches(peer)
     }
 
@@ -108,6 +111,6 @@ impl Conditions {
 }
 
 /// Returns how many bytes are transferred in `time` at `bandwidth` bytes per second.
-pub(super) fn carried(bandwidth: u64, time: Duration) -> usize {
+pub(super) fn bytes_transferred(bandwidth: u64, time: Duration) -> usize {
     (bandwidth as f64 * time.as_secs_f64()) as usize
 }

@@ -55,7 +55,7 @@ impl ElectionTimer {
     }
 
     /// Returns `base_timeout`, lengthened by the backoff.
-    fn grown<M: Hosted>(
+    fn with_backoff<M: Hosted>(
         &self,
         base_timeout: Duration,
         state: &State<M>,
@@ -91,7 +91,7 @@ impl ElectionTimer {
             self.backoff.on_stable();
             self.stable_since = conditions.now;
         }
-        self.grown(base_timeout, state, members, conditions)
+        self.with_backoff(base_timeout, state, members, conditions)
     }
 
     /// Returns how much longer to wait, or `None` if the timer must fire. Call this when the
@@ -103,19 +103,21 @@ impl ElectionTimer {
         conditions: &Conditions,
     ) -> Option<Duration> {
         let members = state.executor.configurations(&replica.configurations).at(state.durable.decided);
-        let grown = |expected| self.grown(self.drawn + expected, state, members, conditions);
+        let with_backoff = |expected| self.with_backoff(self.drawn + expected, state, members, conditions);
         let timeout = match (&state.role, state.following) {
             // A leader keeps sending heartbeats during its syncs, so only the link's delay is
             // added.
-            (Role::Following, Some(leader)) => grown(STALL_ROUND_TRIPS * conditions.link(leader.node).round_trip()),
+            (Role::Following, Some(leader)) => {
+                with_backoff(STALL_ROUND_TRIPS * conditions.link(leader.node).round_trip())
+            }
             (Role::Polling { .. }, _) => self.drawn + conditions.quorum_round(members),
             _ => {
                 let round_trip = |peer| conditions.link(peer).round_trip();
                 let with_queues = conditions.limiting_peer(members, round_trip).map(round_trip).unwrap_or_default();
-                grown(BALLOT_ROUNDS * conditions.quorum_round(members).max(with_queues))
+                with_backoff(BALLOT_ROUNDS * conditions.quorum_round(members).max(with_queues))
             }
         };
-        self.started = self.started.max(sign_of_life(state, members, timeout, conditions).unwrap_or(self.started));
+        self.started = self.started.max(last_activity(state, members, timeout, conditions).unwrap_or(self.started));
         let left = timeout.saturating_sub(since(Some(self.started), conditions.now));
         if left.is_zero() {
             self.backoff.on_timeout(replica, conditions.id, state);
@@ -125,7 +127,7 @@ impl ElectionTimer {
 }
 
 /// Returns when the awaited nodes last showed activity, even if no complete message has arrived.
-fn sign_of_life<M: Hosted>(
+fn last_activity<M: Hosted>(
     state: &State<M>,
     members: &Configuration,
     timeout: Duration,
@@ -137,8 +139,8 @@ fn sign_of_life<M: Hosted>(
             let link = conditions.link(awaited.node);
             match link.role()? {
                 // The candidate's own timer ends its attempt.
-                PeerRole::Candidate(ballot) if ballot >= awaited => link.heard,
-                PeerRole::Leader(ballot) if ballot >= awaited => link.heard_large,
+                PeerRole::Candidate(ballot) if ballot >= awaited => link.last_byte_at,
+                PeerRole::Leader(ballot) if ballot >= awaited => link.last_large_byte_at,
                 _ => None,
             }
         }
@@ -146,13 +148,14 @@ fn sign_of_life<M: Hosted>(
         // A large message may be arriving: a promise, or the entries that the candidate lacks.
         Role::Preparing(_) => {
             let acceptors = conditions.links.values().filter(|link| link.role() == Some(PeerRole::Leaderless));
-            acceptors.filter_map(|link| link.heard_large).max()
+            acceptors.filter_map(|link| link.last_large_byte_at).max()
         }
         // A large message in either direction holds up the acknowledgements of heartbeats.
         Role::Leading(leader) => {
             let is_busy = |peer: &Id| {
                 let link = conditions.link(*peer);
-                let quiet = link.probe().map(|it| it.large_quiet.get().min(since(link.heard_large, conditions.now)));
+                let quiet =
+                    link.probe().map(|it| it.large_quiet.get().min(since(link.last_large_byte_at, conditions.now)));
                 let is_disk_working = link.role() != Some(PeerRole::Hanging);
                 is_disk_working && conditions.reaches(*peer) && quiet.is_some_and(|quiet| quiet < timeout)
             };

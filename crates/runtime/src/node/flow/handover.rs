@@ -23,7 +23,7 @@ pub(super) struct Handover {
     /// The voters that were asked, each with the time of the request, oldest first.
     asked: Vec<(Id, Instant)>,
     /// Whether the caller has named the successor, so that no other is asked.
-    is_named: bool,
+    has_named_successor: bool,
 }
 
 /// How suitable a voter is as the next leader. The fields compare in order, and lower is better.
@@ -40,7 +40,7 @@ impl<M: Hosted> FlowControl<M> {
         let Role::Leading(leader) = &state.role else { return };
         let earlier = self.handover.take().filter(|it| it.ballot == leader.ballot).map(|it| it.asked);
         let asked = to.map(|to| vec![(to, now)]).or(earlier).unwrap_or_default();
-        self.handover = Some(Handover { ballot: leader.ballot, asked, is_named: to.is_some() });
+        self.handover = Some(Handover { ballot: leader.ballot, asked, has_named_successor: to.is_some() });
     }
 
     /// Returns the voter to ask now, if any. The handover ends once every voter has been asked and
@@ -67,7 +67,7 @@ impl<M: Hosted> FlowControl<M> {
         }
         let is_unasked = |voter: &Id| *voter != own && handover.asked.iter().all(|(asked, _)| asked != voter);
         let best = voters.filter(is_unasked).min_by_key(|voter| self.rank(*voter, vitals));
-        let next = best.filter(|_| !handover.is_named)?;
+        let next = best.filter(|_| !handover.has_named_successor)?;
         handover.asked.push((next, now));
         self.handover = Some(handover);
         Some(next)
@@ -78,20 +78,20 @@ impl<M: Hosted> FlowControl<M> {
         let link = self.conditions.link(voter);
         // The last probe and the last tick may date from before the voter was back from a restart.
         let is_down = !link.is_connected
-            || since(link.heard, conditions.now) >= conditions.silence(voter)
+            || since(link.last_byte_at, conditions.now) >= conditions.silence_max(voter)
             || link.role() == Some(PeerRole::Hanging);
         let is_behind = self.outbound.lock().peers(true).any(|peer| peer == voter)
             || conditions.is_congested(voter, self.capacity.backlog);
-        let write_latency = self.remoteness(voter, vitals).unwrap_or(Duration::MAX);
+        let write_latency = self.write_latency(voter, vitals).unwrap_or(Duration::MAX);
         SuccessorRank { is_down, is_behind, write_latency }
     }
 
     /// Returns the round trip to `voter` plus the latency of its disk, which would also delay each
     /// write.
-    fn remoteness(&self, voter: Id, vitals: &Vitals) -> Option<Duration> {
+    fn write_latency(&self, voter: Id, vitals: &Vitals) -> Option<Duration> {
         let link = self.conditions.link(voter);
-        match link.probe().filter(|_| link.confirmed.is_some()) {
-            Some(probe) => Some(link.distance + probe.load.disk.latency.get()),
+        match link.probe().filter(|_| link.confirmed_sent_at.is_some()) {
+            Some(probe) => Some(link.base_round_trip + probe.load.disk.latency.get()),
             // Releases up to 0.3.0 send no probes.
             None => vitals.last_round_trip(voter),
         }
@@ -102,14 +102,14 @@ impl<M: Hosted> FlowControl<M> {
     fn answer_time(&self, voter: Id, vitals: &Vitals) -> Duration {
         let conditions = &self.conditions;
         let syncs = 2 * (conditions.sync(conditions.id) + conditions.sync(voter));
-        let latency = self.remoteness(voter, vitals).unwrap_or_default().min(conditions.options.election.end);
+        let latency = self.write_latency(voter, vitals).unwrap_or_default().min(conditions.options.election.end);
         ANSWER_TIME + latency + syncs + conditions.link(voter).queue_time(conditions.now)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::probe::{Load, Probe};
+    use super::super::probe::{NodeLoad, Probe};
     use super::*;
     use crate::node::driver::timers::now;
     use crate::node::health::vitals::Trip;
@@ -127,7 +127,7 @@ mod tests {
         let [down, behind, far, old, near] = [1, 2, 3, 4, 5].map(Id::from);
         for (peer, trip) in [(down, 1), (behind, 1), (far, 100), (old, 30), (near, 2)] {
             flow.links.connected(peer, peer != old);
-            flow.links.next_probes(1, Load::default(), start);
+            flow.links.next_probes(1, NodeLoad::default(), start);
             if peer == old {
                 vitals.note_round_trip(peer, Trip::Vote, start, start + ms(trip));
             } else {
@@ -140,7 +140,7 @@ mod tests {
         let mut state = replica.on_start(0.into(), &None, &mut Out::new());
         std::sync::Arc::make_mut(&mut state.durable).decided = 9;
         assert!(flow.outbound.lock().admits(behind, &chunk, &state, Some((&flow.conditions, None))));
-        flow.handover = Some(Handover { ballot: Ballot::default(), asked: Vec::new(), is_named: false });
+        flow.handover = Some(Handover { ballot: Ballot::default(), asked: Vec::new(), has_named_successor: false });
         let asked = Vec::from_iter((100..2000).step_by(50).filter_map(|at| {
             (1..6).for_each(|peer| flow.links.arrived(peer.into(), (1, 1), Duration::ZERO, start + ms(at)));
             flow.measure(start + ms(at));

@@ -1,7 +1,7 @@
 //! Measures the links to and from each peer. The transport reports its observations, and the node
 //! loop reads the results on each resend tick.
 
-use super::probe::{Load, Micros, PeerRole, Probe};
+use super::probe::{Micros, NodeLoad, PeerRole, Probe};
 use crate::node::health::timeouts::ASSUMED_BANDWIDTH;
 use crate::node::health::vitals::{LinkReading, in_ms};
 use crate::util::mutex::Mutex;
@@ -29,11 +29,11 @@ const BURST_SECONDS: f64 = 0.2;
 /// A connection with little traffic has a small congestion window, however fast the link is. So the
 /// bandwidth estimate is capped at this multiple of the current rate, plus `IDLE_WINDOW_BYTES` per
 /// round trip.
-const GROWTH: f64 = 4.0;
+const RATE_GROWTH_MAX: f64 = 4.0;
 const IDLE_WINDOW_BYTES: f64 = (32 << 10) as f64;
 /// At this utilization or above, a link counts as saturated: its round trips include queueing
 /// delay.
-const QUEUES_FROM: f64 = 0.6;
+const SATURATED_UTILIZATION: f64 = 0.6;
 /// The cap on a round-trip sample. A longer one is caused by a queue or an outage, not by distance.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 /// Datagrams are used only if a round is faster than this. A lost datagram costs about ten rounds,
@@ -53,83 +53,89 @@ pub(super) struct Link {
     pub(super) is_connected: bool,
     /// The number of open connections. When a peer moves, the connections to its old and new
     /// address may open and close in any order.
-    open: u32,
+    open_connections: u32,
     reads_probes: bool,
     /// The timestamp in the last probe that was sent, and when it was sent.
     sent: Option<(u64, Instant)>,
     /// The peer's last probe, and when it arrived. Releases up to 0.3.0 send none.
     received: Option<(Probe, Instant)>,
     /// The send time of the latest probe that the peer has echoed.
-    pub(super) confirmed: Option<Instant>,
+    pub(super) confirmed_sent_at: Option<Instant>,
     /// When the last byte arrived.
-    pub(super) heard: Option<Instant>,
+    pub(super) last_byte_at: Option<Instant>,
     /// When the last byte of a large message arrived.
-    pub(super) heard_large: Option<Instant>,
+    pub(super) last_large_byte_at: Option<Instant>,
     /// The size of the frame that is arriving, or has arrived last.
     pub(super) arriving: usize,
     /// The latest round-trip samples, newest first.
     round_trips: [Option<Duration>; 4],
     /// The round-trip time without queueing delay, as last measured on an unsaturated link.
-    pub(super) distance: Duration,
+    pub(super) base_round_trip: Duration,
     /// How far the peer's clock was ahead of this node's timestamps at that measurement, in
     /// microseconds.
-    offset: u64,
-    meter: Meter,
+    clock_offset: u64,
+    meter: BandwidthMeter,
     /// Just after the send time of the last probe that preceded a message too large for a datagram.
-    /// Once `confirmed` reaches this time, that message has arrived.
+    /// Once `confirmed_sent_at` reaches this time, that message has arrived.
     streamed_after: Option<Instant>,
 }
 
 /// Measures the incoming bandwidth from the time between the first and the last byte of large
 /// messages. Unlike a rate of acknowledgements, this does not depend on the opposite direction.
 #[derive(Clone, Copy)]
-struct Meter {
+struct BandwidthMeter {
     bytes: f64,
     seconds: f64,
     /// The seconds spent receiving. The value decays with [`UTILIZATION_SECONDS`].
-    busy: f64,
+    busy_seconds: f64,
     /// The bytes received. The value decays with [`UTILIZATION_SECONDS`].
-    recent: f64,
-    /// Like `busy`, but decays with [`BURST_SECONDS`].
-    burst: f64,
+    recent_bytes: f64,
+    /// Like `busy_seconds`, but decays with [`BURST_SECONDS`].
+    burst_seconds: f64,
 }
 
-impl Default for Meter {
+impl Default for BandwidthMeter {
     fn default() -> Self {
-        Meter { bytes: ASSUMED_BANDWIDTH as f64 / 10.0, seconds: 0.1, busy: 0.0, recent: 0.0, burst: 0.0 }
+        BandwidthMeter {
+            bytes: ASSUMED_BANDWIDTH as f64 / 10.0,
+            seconds: 0.1,
+            busy_seconds: 0.0,
+            recent_bytes: 0.0,
+            burst_seconds: 0.0,
+        }
     }
 }
 
-impl Meter {
+impl BandwidthMeter {
     fn add(&mut self, bytes: usize, waited: Duration) {
         let waited = waited.as_secs_f64().min(AVERAGED_SECONDS);
-        let recent = self.recent + bytes as f64;
+        let recent_bytes = self.recent_bytes + bytes as f64;
         let bytes = self.bytes + bytes as f64;
         let seconds = self.seconds + waited;
-        let averaged = AVERAGED_BYTES_MIN.max(recent / UTILIZATION_SECONDS);
+        let averaged = AVERAGED_BYTES_MIN.max(recent_bytes / UTILIZATION_SECONDS);
         let excess = (bytes / averaged).max(seconds / AVERAGED_SECONDS).max(1.0);
-        *self = Meter {
+        *self = BandwidthMeter {
             bytes: bytes / excess,
             seconds: seconds / excess,
-            busy: self.busy + waited,
-            recent,
-            burst: self.burst + waited,
+            busy_seconds: self.busy_seconds + waited,
+            recent_bytes,
+            burst_seconds: self.burst_seconds + waited,
         };
     }
 
     fn age(&mut self, elapsed: Duration) {
         let decay = |seconds: f64| 1.0 + elapsed.as_secs_f64() / seconds;
-        self.busy /= decay(UTILIZATION_SECONDS);
-        self.recent /= decay(UTILIZATION_SECONDS);
-        self.burst /= decay(BURST_SECONDS);
+        self.busy_seconds /= decay(UTILIZATION_SECONDS);
+        self.recent_bytes /= decay(UTILIZATION_SECONDS);
+        self.burst_seconds /= decay(BURST_SECONDS);
     }
 
     fn is_saturated(&self) -> bool {
-        (self.busy / UTILIZATION_SECONDS).max(self.burst / BURST_SECONDS) >= QUEUES_FROM
+        (self.busy_seconds / UTILIZATION_SECONDS).max(self.burst_seconds / BURST_SECONDS) >= SATURATED_UTILIZATION
     }
 
     fn utilization(&self) -> u8 {
-        (100.0 * self.busy / UTILIZATION_SECONDS).min(100.0) as u8
+        (100.0 * self.busy_seconds / UTILIZATION_SECONDS).min(100.0) as u8
     }
 }
 
@@ -154,8 +160,8 @@ impl Link {
 
     /// Returns the bandwidth from the peer, in bytes per second.
     pub(super) fn bandwidth_in(&self) -> u64 {
-        let window_limit =
-            GROWTH * self.meter.recent / UTILIZATION_SECONDS + IDLE_WINDOW_BYTES / self.distance.as_secs_f64();
+        let window_limit = RATE_GROWTH_MAX * self.meter.recent_bytes / UTILIZATION_SECONDS
+            + IDLE_WINDOW_BYTES / self.base_round_trip.as_secs_f64();
         ((self.meter.bytes / self.meter.seconds).min(window_limit) as u64).clamp(BANDWIDTH_MIN, u32::MAX.into())
     }
 
@@ -167,10 +173,10 @@ impl Link {
     /// Returns how long messages to the peer wait in queues. Unlike the round trip, this excludes
     /// the return path.
     pub(super) fn queue_time(&self, now: Instant) -> Duration {
-        let Some(probe) = self.probe().filter(|_| self.confirmed.is_some()) else { return Duration::ZERO };
-        let micros = probe.stamp.wrapping_sub(probe.echo).wrapping_sub(self.offset) as i64;
+        let Some(probe) = self.probe().filter(|_| self.confirmed_sent_at.is_some()) else { return Duration::ZERO };
+        let micros = probe.stamp.wrapping_sub(probe.echo).wrapping_sub(self.clock_offset) as i64;
         // The clocks may have drifted apart.
-        Duration::from_micros(micros.max(0) as u64).min(since(self.confirmed, now))
+        Duration::from_micros(micros.max(0) as u64).min(since(self.confirmed_sent_at, now))
     }
 
     /// Whether messages to the peer wait in queues.
@@ -194,26 +200,27 @@ impl Link {
         let before = self.received.replace((probe, now));
         let is_new_echo = before.is_none_or(|(before, _)| before.echo != probe.echo);
         let Some(sent) = self.sent_at(probe.echo).filter(|_| is_new_echo) else { return };
-        self.confirmed = Some(sent);
+        self.confirmed_sent_at = Some(sent);
         self.round_trips.rotate_right(1);
         self.round_trips[0] = Some(since(Some(sent), now).saturating_sub(probe.echo_age.get()).min(ROUND_TRIP_MAX));
         if !self.is_saturated() && self.round_trips[0] < Some(ROUND_TRIP_MAX) {
-            self.offset = probe.stamp.wrapping_sub(probe.echo).wrapping_sub(probe.echo_age.get().as_micros() as u64);
+            self.clock_offset =
+                probe.stamp.wrapping_sub(probe.echo).wrapping_sub(probe.echo_age.get().as_micros() as u64);
         }
-        if !(probe.is_saturated || self.meter.is_saturated()) || self.round_trip() < self.distance {
-            self.distance = self.round_trip();
+        if !(probe.is_saturated || self.meter.is_saturated()) || self.round_trip() < self.base_round_trip {
+            self.base_round_trip = self.round_trip();
         }
     }
 
-    fn next_probe(&mut self, stamp: u64, load: Load, now: Instant) -> Probe {
+    fn next_probe(&mut self, stamp: u64, load: NodeLoad, now: Instant) -> Probe {
         let elapsed = since(self.sent.replace((stamp, now)).map(|(_, at)| at), now);
         self.meter.age(elapsed);
         Probe {
             stamp,
             echo: self.probe().map_or(0, |probe| probe.stamp),
-            echo_age: Micros::of(since(self.received.map(|(_, at)| at), now)),
-            quiet: Micros::of(since(self.heard, now)),
-            large_quiet: Micros::of(since(self.heard_large, now)),
+            echo_age: Micros::saturating(since(self.received.map(|(_, at)| at), now)),
+            quiet: Micros::saturating(since(self.last_byte_at, now)),
+            large_quiet: Micros::saturating(since(self.last_large_byte_at, now)),
             bandwidth: self.bandwidth_in() as u32,
             utilization: self.meter.utilization(),
             is_saturated: self.meter.is_saturated(),
@@ -238,15 +245,15 @@ impl Links {
             link.is_connected = true;
             link.reads_probes = reads_probes;
             link.received.take_if(|_| !reads_probes);
-            link.open += 1;
+            link.open_connections += 1;
         });
     }
 
     /// Notes that a connection to `peer` has ended.
     pub fn disconnected(&self, peer: Id) {
         self.with(peer, |link| {
-            link.open = link.open.saturating_sub(1);
-            link.is_connected = link.open > 0;
+            link.open_connections = link.open_connections.saturating_sub(1);
+            link.is_connected = link.open_connections > 0;
         });
     }
 
@@ -254,10 +261,10 @@ impl Links {
     /// `waited` is the time since the previous part of the same frame arrived.
     pub fn arrived(&self, peer: Id, (bytes, length): (usize, usize), waited: Duration, now: Instant) {
         self.with(peer, |link| {
-            link.heard = Some(now);
+            link.last_byte_at = Some(now);
             link.arriving = length;
             if length >= LARGE_BYTES {
-                link.heard_large = Some(now);
+                link.last_large_byte_at = Some(now);
                 link.meter.add(bytes, waited);
             }
         });
@@ -278,13 +285,13 @@ impl Links {
     /// Whether to send the next message to `peer` as a datagram, given whether it `fits` in one. It
     /// must not overtake a larger message: a heartbeat that arrives before its proposal would cause
     /// a fetch.
-    pub fn takes_datagram(&self, peer: Id, fits: bool) -> bool {
+    pub fn should_send_as_datagram(&self, peer: Id, fits: bool) -> bool {
         self.with(peer, |link| {
             if !fits {
                 link.streamed_after = link.sent.map(|(_, at)| at + Duration::from_micros(1));
             }
             let is_fast = |probe: &Probe| probe.load.round.get() < DATAGRAM_ROUND_MAX;
-            fits && link.probe().is_none_or(|probe| is_fast(probe) && link.streamed_after <= link.confirmed)
+            fits && link.probe().is_none_or(|probe| is_fast(probe) && link.streamed_after <= link.confirmed_sent_at)
         })
     }
 
@@ -293,7 +300,7 @@ impl Links {
     }
 
     /// Returns an encoded probe for each connected peer that supports probes.
-    pub(super) fn next_probes(&self, stamp: u64, load: Load, now: Instant) -> Vec<(Id, Vec<u8>)> {
+    pub(super) fn next_probes(&self, stamp: u64, load: NodeLoad, now: Instant) -> Vec<(Id, Vec<u8>)> {
         let mut all = self.all();
         let readers = all.iter_mut().filter(|(_, link)| link.is_connected && link.reads_probes);
         readers

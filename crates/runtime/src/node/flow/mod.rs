@@ -31,15 +31,15 @@ use crate::MessageOf;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
 use admission::Capacity;
-use conditions::{Conditions, IDLE_TICKS, carried};
+use conditions::{Conditions, IDLE_TICKS, bytes_transferred};
 use election::ElectionTimer;
-use overlap::{Cadence, spacing};
+use overlap::{RoundPacer, spacing};
 use paxos_model::replica::inputs::{Flow, Successor, Window};
 use paxos_model::replica::message::Message;
 use paxos_model::replica::operation::entry_bytes;
 use paxos_model::replica::settings::Change;
 use paxos_model::replica::{Options, Replica, Role, State};
-use probe::{Load, Micros, PeerRole};
+use probe::{Micros, NodeLoad, PeerRole};
 use route::Route;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
@@ -63,9 +63,9 @@ pub(super) struct FlowControl<M: Hosted> {
     handover: Option<handover::Handover>,
     election: ElectionTimer,
     capacity: Capacity,
-    batches: Cadence,
+    batches: RoundPacer,
     batches_max: usize,
-    read_rounds: Cadence,
+    read_rounds: RoundPacer,
     /// Overrides [`Options::tail`] on links where batches overlap.
     pub(super) tail: Option<u64>,
     /// Whether the operator has configured `pipeline`, which replaces the automatic pacing of
@@ -78,8 +78,8 @@ pub(super) struct FlowControl<M: Hosted> {
     admitted: AdmittedWrites,
     /// How many unanswered writes this node needs to keep the cluster busy.
     writes_wanted: usize,
-    /// When this node last asked for a [change of settings](Self::wanted_change).
-    asked_at: Option<Instant>,
+    /// When this node last asked for a [change of settings](Self::settings_change_needed).
+    change_requested_at: Option<Instant>,
     /// The probe timestamp that corresponds to `started_at`. It is random, so that an echo of a probe
     /// from before a restart matches nothing.
     first_stamp: u64,
@@ -111,11 +111,11 @@ impl<M: Hosted> FlowControl<M> {
     ) -> Self {
         outbound.lock().ack_pause = Some(options.resend / 4);
         let conditions = Conditions { id, options, memory, now, links: BTreeMap::new(), commits: Default::default() };
-        let budget = carried(ASSUMED_BANDWIDTH, conditions.target_latency(id));
+        let budget = bytes_transferred(ASSUMED_BANDWIDTH, conditions.target_latency(id));
         FlowControl {
-            batches: Cadence::default(),
+            batches: RoundPacer::default(),
             batches_max: 0,
-            read_rounds: Cadence::default(),
+            read_rounds: RoundPacer::default(),
             tail: None,
             has_fixed_pipeline: conditions.options.pipeline != Options::default().pipeline,
             links,
@@ -128,7 +128,7 @@ impl<M: Hosted> FlowControl<M> {
             is_origin: false,
             admitted: AdmittedWrites::default(),
             writes_wanted: WRITES_MIN,
-            asked_at: None,
+            change_requested_at: None,
             first_stamp: seed >> 16 | 1 << 48,
             started_at: now,
             role: PeerRole::default(),
@@ -157,12 +157,12 @@ impl<M: Hosted> FlowControl<M> {
     /// Returns the change of settings to request now, if the default `replies_max` is about to
     /// limit this node's writes. The default cannot be raised, because it determines how a log of
     /// feature level 0 is applied.
-    pub(super) fn wanted_change(&mut self, state: &State<M>, timeout: Duration) -> Option<Change> {
+    pub(super) fn settings_change_needed(&mut self, state: &State<M>, timeout: Duration) -> Option<Change> {
         let is_needed = replies_max(state) == WRITES_MIN
             && self.admitted.writes >= WRITES_MIN / 2
             && self.capacity.writes_max.min(self.writes_wanted) >= 2 * WRITES_MIN;
-        (is_needed && links::since(self.asked_at, self.conditions.now) > timeout).then(|| {
-            self.asked_at = Some(self.conditions.now);
+        (is_needed && links::since(self.change_requested_at, self.conditions.now) > timeout).then(|| {
+            self.change_requested_at = Some(self.conditions.now);
             Change::RepliesMax(RAISED_REPLIES)
         })
     }
@@ -170,8 +170,9 @@ impl<M: Hosted> FlowControl<M> {
     /// Whether entries or a snapshot are arriving, and this node has a route to the leader.
     pub(super) fn is_receiving(&self, state: &State<M>) -> bool {
         let conditions = &self.conditions;
-        let is_sending =
-            |peer| links::since(conditions.link(peer).heard_large, conditions.now) <= 2 * conditions.options.resend;
+        let is_sending = |peer| {
+            links::since(conditions.link(peer).last_large_byte_at, conditions.now) <= 2 * conditions.options.resend
+        };
         let next_hop = self.route.next_hop.filter(|peer| conditions.reaches(*peer) && !conditions.disk_hangs());
         next_hop.is_some_and(|peer| is_sending(peer) || state.source.is_some_and(is_sending))
     }
@@ -215,8 +216,8 @@ impl<M: Hosted> FlowControl<M> {
     /// snapshot.
     fn longer_tail(&self) -> Option<u64> {
         let Conditions { options: Options { tail, .. }, links, .. } = &self.conditions;
-        let longest = links.values().filter(|link| link.is_connected).map(|link| link.distance).max();
-        let factor = overlap::slots_factor(longest?);
+        let longest = links.values().filter(|link| link.is_connected).map(|link| link.base_round_trip).max();
+        let factor = overlap::slots_multiplier(longest?);
         (factor > 1 && *tail == Options::default().tail).then(|| tail * factor)
     }
 
@@ -253,7 +254,7 @@ impl<M: Hosted> FlowControl<M> {
         };
         flow.awaits_chunk = state.source.is_some_and(|source| {
             let pause = conditions.options.resend + 4 * conditions.round(source);
-            links::since(conditions.link(source).heard_large, now) < pause
+            links::since(conditions.link(source).last_large_byte_at, now) < pause
         });
         self.outbound.lock().tick(&mut flow, state, conditions, timeouts.backlog);
         if is_leaving_leader(conditions.id, state) {
@@ -270,10 +271,14 @@ impl<M: Hosted> FlowControl<M> {
         self.is_origin =
             admitted.bytes >= self.capacity.budget / 4 * 3 || admitted.writes >= self.capacity.writes_max / 3;
         let measured = match &state.role {
-            Role::Leading(leader) => {
-                Capacity::of_leader::<M>(leader, self.is_origin, self.outbound.lock().peers(false), members, conditions)
-            }
-            _ => self.route.next_hop.map(|peer| Capacity::through(peer, admitted.bytes, conditions)),
+            Role::Leading(leader) => Capacity::for_leader::<M>(
+                leader,
+                self.is_origin,
+                self.outbound.lock().peers(false),
+                members,
+                conditions,
+            ),
+            _ => self.route.next_hop.map(|peer| Capacity::for_follower(peer, admitted.bytes, conditions)),
         };
         // Decided values may still be on their way to some nodes, so the backlog falls gradually.
         let draining = self.capacity.backlog.mul_f64(BACKLOG_DECAY).saturating_sub(conditions.options.resend);
@@ -281,13 +286,13 @@ impl<M: Hosted> FlowControl<M> {
         self.capacity.backlog = self.capacity.backlog.max(draining);
         let Capacity { round, backlog, bandwidth, .. } = self.capacity;
         let peer = conditions.limiting_peer(members, |peer| conditions.round(peer)).unwrap_or(conditions.id);
-        let distance = conditions.link(peer).distance;
+        let base_round_trip = conditions.link(peer).base_round_trip;
         let window = state.executor.window(&conditions.options);
-        let sync = conditions.round(peer) - distance;
-        self.batches.spacing = spacing(distance, sync, window).filter(|_| !self.has_fixed_pipeline);
-        self.batches_max = overlap::batches_max(distance, sync, self.batches.spacing);
-        let to_leader = self.route.next_hop.map_or(Duration::ZERO, |peer| conditions.link(peer).distance);
-        let read_spacing = spacing(distance.max(to_leader), Duration::ZERO, window);
+        let sync = conditions.round(peer) - base_round_trip;
+        self.batches.spacing = spacing(base_round_trip, sync, window).filter(|_| !self.has_fixed_pipeline);
+        self.batches_max = overlap::batches_max(base_round_trip, sync, self.batches.spacing);
+        let to_leader = self.route.next_hop.map_or(Duration::ZERO, |peer| conditions.link(peer).base_round_trip);
+        let read_spacing = spacing(base_round_trip.max(to_leader), Duration::ZERO, window);
         self.read_rounds.spacing = read_spacing;
         self.tail = self.longer_tail();
         Timeouts { election: self.election.tick(state, members, conditions), round, backlog, bandwidth, read_spacing }
@@ -370,15 +375,15 @@ impl<M: Hosted> FlowControl<M> {
         if !std::mem::take(&mut self.are_probes_due) && !has_role_changed {
             return Vec::new();
         }
-        let load = Load {
+        let load = NodeLoad {
             role,
-            sync: Micros::of(self.conditions.sync(self.conditions.id)),
+            sync: Micros::saturating(self.conditions.sync(self.conditions.id)),
             budget: self.capacity.budget.try_into().unwrap_or(u32::MAX),
             writes_min: self.capacity.writes_min,
             is_origin: self.is_origin,
             admitted: self.admitted.bytes.try_into().unwrap_or(u32::MAX),
-            round: Micros::of(self.capacity.round),
-            backlog: Micros::of(self.capacity.backlog),
+            round: Micros::saturating(self.capacity.round),
+            backlog: Micros::saturating(self.capacity.backlog),
             disk: self.conditions.commits.speed(),
             writes_max: self.capacity.writes_max.try_into().unwrap_or(u32::MAX),
         };

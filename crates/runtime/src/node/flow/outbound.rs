@@ -1,4 +1,4 @@
-//! Decides which messages are sent to each peer, and keeps a [`Progress`] for each. Forwarded
+//! Decides which messages are sent to each peer, and keeps a [`PeerProgress`] for each. Forwarded
 //! client requests are the exception: they belong to no particular peer, so `route.rs` repeats
 //! them.
 //!
@@ -12,7 +12,7 @@
 //! The model checker's network loses, delays and duplicates any message, so none of this affects
 //! safety. The assertions state the conditions on which progress depends.
 
-use super::catch_up::Transfer;
+use super::catch_up::CatchUpTransfer;
 use super::conditions::Conditions;
 use super::links::since;
 use super::overlap::LONG_ROUND_TRIP;
@@ -33,7 +33,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The longest time for which a heartbeat is held back, to be sent with the next proposal.
-const HOLD: Duration = Duration::from_millis(2);
+const HEARTBEAT_HOLD_TIME: Duration = Duration::from_millis(2);
 /// For this long after a peer forwards a request, it is informed of decisions as early as possible.
 const FORWARDING_TIME: Duration = Duration::from_secs(1);
 
@@ -43,9 +43,9 @@ pub type Addressed<M> = SmallVec<[(Receivers, MessageOf<M>); 2]>;
 
 /// What is in flight to one peer.
 #[derive(Default)]
-struct Progress<M: Hosted> {
+struct PeerProgress<M: Hosted> {
     replication: Replication,
-    transfer: Transfer<M>,
+    transfer: CatchUpTransfer<M>,
     promise: Option<SentPromise>,
     /// Whether the link was disconnected or congested at the last tick.
     is_blocked: bool,
@@ -56,7 +56,7 @@ struct Progress<M: Hosted> {
     lag: Option<LeaderLag>,
     /// The last heartbeat or acknowledgement that the replica addressed to the peer: its ballot,
     /// the message, and the time.
-    last_beat: Option<(Ballot, MessageOf<M>, Instant)>,
+    last_heartbeat_or_ack: Option<(Ballot, MessageOf<M>, Instant)>,
     /// The ballot and round of the last acknowledgement that was actually sent to the peer, and the
     /// time.
     last_ack: Option<((Ballot, u64), Instant)>,
@@ -79,8 +79,8 @@ struct SentPromise {
     is_due: bool,
 }
 
-impl<M: Hosted> Progress<M> {
-    fn takes_proposals(&self) -> bool {
+impl<M: Hosted> PeerProgress<M> {
+    fn accepts_proposals(&self) -> bool {
         !self.is_blocked && !self.transfer.is_behind()
     }
 }
@@ -97,7 +97,7 @@ struct LastHeartbeat {
 /// The state of the messages to all peers.
 #[derive(Default)]
 pub(crate) struct Outbound<M: Hosted> {
-    peers: BTreeMap<Id, Progress<M>>,
+    peers: BTreeMap<Id, PeerProgress<M>>,
     /// The minimum time between two identical acknowledgements. `None` without flow control, in
     /// which case nothing is paced.
     pub(super) ack_pause: Option<Duration>,
@@ -105,7 +105,7 @@ pub(crate) struct Outbound<M: Hosted> {
     last_heartbeat: Option<LastHeartbeat>,
     /// The heartbeat that is held back, and when it must be sent.
     held: Option<((Receivers, MessageOf<M>), Instant)>,
-    /// Whether the last proposal came within [`HOLD`] of a heartbeat.
+    /// Whether the last proposal came within [`HEARTBEAT_HOLD_TIME`] of a heartbeat.
     is_busy: bool,
     /// Whether all further messages are suppressed. A stopping node takes a last step only to save
     /// its state, and may be fenced.
@@ -126,7 +126,7 @@ impl<M: Hosted> Outbound<M> {
     pub(crate) fn follow(&mut self, following: Option<Ballot>) {
         for peer in self.peers.values_mut() {
             peer.replication = Replication::default();
-            peer.last_beat.take_if(|(ballot, ..)| Some(*ballot) != following);
+            peer.last_heartbeat_or_ack.take_if(|(ballot, ..)| Some(*ballot) != following);
         }
     }
 
@@ -150,12 +150,12 @@ impl<M: Hosted> Outbound<M> {
             }
             if let Role::Leading(leader) = &state.role
                 && flow.proposals.is_none()
-                && progress.takes_proposals()
+                && progress.accepts_proposals()
             {
                 flow.proposals = progress.replication.due(*peer, leader, conditions);
             }
         }
-        assert!(flow.proposals.is_none_or(|due| self.peers[&due.voter].takes_proposals()), "no repeat is withheld");
+        assert!(flow.proposals.is_none_or(|due| self.peers[&due.voter].accepts_proposals()), "no repeat is withheld");
     }
 
     /// Records `message` from `src`. Returns the catch-up window if handling the message may send
@@ -207,7 +207,7 @@ impl<M: Hosted> Outbound<M> {
         );
         let peer = self.peers.entry(dst).or_default();
         match message {
-            Message::Accept { slot, .. } if !peer.takes_proposals() => {
+            Message::Accept { slot, .. } if !peer.accepts_proposals() => {
                 peer.replication.withhold(*slot);
                 return false;
             }
@@ -215,8 +215,8 @@ impl<M: Hosted> Outbound<M> {
             Message::Accepted { ballot, .. } if dst != ballot.node => {
                 let link = conditions.link(dst);
                 let idle = since(peer.forwarded_write, conditions.now);
-                let helps = link.distance >= LONG_ROUND_TRIP || idle < FORWARDING_TIME;
-                return helps && link.probe().is_some() && peer.takes_proposals();
+                let helps = link.base_round_trip >= LONG_ROUND_TRIP || idle < FORWARDING_TIME;
+                return helps && link.probe().is_some() && peer.accepts_proposals();
             }
             Message::Promise { ballot, votes, .. } if !votes.is_empty() => match &mut peer.promise {
                 Some(promise) if promise.ballot == *ballot => return std::mem::take(&mut promise.is_due),
@@ -240,8 +240,9 @@ impl<M: Hosted> Outbound<M> {
     pub(crate) fn release(&mut self, messages: Addressed<M>, now: Instant) -> Addressed<M> {
         for (to, message) in &messages {
             if let Message::Heartbeat { ballot, .. } | Message::HeartbeatAck { ballot, .. } = *message {
-                to.iter()
-                    .for_each(|it| self.peers.entry(*it).or_default().last_beat = Some((ballot, message.clone(), now)));
+                to.iter().for_each(|it| {
+                    self.peers.entry(*it).or_default().last_heartbeat_or_ack = Some((ballot, message.clone(), now))
+                });
             }
         }
         self.pace(messages, now)
@@ -250,7 +251,7 @@ impl<M: Hosted> Outbound<M> {
     /// Returns the last heartbeat or acknowledgement for each peer, if its age is within `ages`.
     /// See `keepalive.rs`.
     pub(crate) fn repeats(&mut self, ages: Range<Duration>, now: Instant) -> Addressed<M> {
-        let last = self.peers.iter().filter_map(|(peer, it)| Some((*peer, it.last_beat.as_ref()?)));
+        let last = self.peers.iter().filter_map(|(peer, it)| Some((*peer, it.last_heartbeat_or_ack.as_ref()?)));
         let due = last.filter(|(_, (.., at))| ages.contains(&(now - *at)));
         self.pace(due.map(|(peer, (_, message, _))| (smallvec![peer], message.clone())).collect(), now)
     }
@@ -265,7 +266,7 @@ impl<M: Hosted> Outbound<M> {
             may_wait = false;
             match *message {
                 Message::Accept { .. } => {
-                    self.is_busy = self.last_heartbeat.is_some_and(|last| now < last.released_at + HOLD);
+                    self.is_busy = self.last_heartbeat.is_some_and(|last| now < last.released_at + HEARTBEAT_HOLD_TIME);
                 }
                 Message::Heartbeat { ballot, decided, round } => {
                     let previous =
@@ -286,7 +287,7 @@ impl<M: Hosted> Outbound<M> {
             !to.is_empty()
         });
         if may_wait && messages.len() == 1 && self.held.is_none() {
-            self.held = messages.pop().map(|heartbeat| (heartbeat, now + HOLD));
+            self.held = messages.pop().map(|heartbeat| (heartbeat, now + HEARTBEAT_HOLD_TIME));
         } else if let Some((heartbeat, ..)) = self.held.take_if(|(_, until)| !messages.is_empty() || *until <= now) {
             messages.insert(0, heartbeat);
         }

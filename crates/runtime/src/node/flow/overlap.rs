@@ -38,13 +38,13 @@ pub(super) fn batches_max(round_trip: Duration, sync: Duration, spacing: Option<
 
 /// Estimates the factor by which overlapping batches increase the number of slots, on a link with
 /// the given `round_trip`.
-pub(super) fn slots_factor(round_trip: Duration) -> u64 {
+pub(super) fn slots_multiplier(round_trip: Duration) -> u64 {
     (round_trip.div_duration_f64(2 * LONG_ROUND_TRIP) as u64).clamp(1, WINDOW_MAX * 3 / 4)
 }
 
 /// Spaces out the rounds of one kind: batches, or read rounds.
 #[derive(Default)]
-pub(super) struct Cadence {
+pub(super) struct RoundPacer {
     pub(super) spacing: Option<Duration>,
     /// The number of the latest round.
     latest_round: u64,
@@ -52,7 +52,7 @@ pub(super) struct Cadence {
     began_at: Option<Instant>,
 }
 
-impl Cadence {
+impl RoundPacer {
     /// Records that the current round has `number`. A new number means that a round began at `now`.
     pub(super) fn note(&mut self, number: u64, now: Instant) {
         if number != self.latest_round {
@@ -76,7 +76,11 @@ mod tests {
         let pacing = |(round_trip, sync)| {
             let [round_trip, sync] = [round_trip, sync].map(Duration::from_micros);
             let spacing = spacing(round_trip, sync, 32);
-            (spacing.map(|it| it.as_millis()), batches_max(round_trip, sync, spacing).min(32), slots_factor(round_trip))
+            (
+                spacing.map(|it| it.as_millis()),
+                batches_max(round_trip, sync, spacing).min(32),
+                slots_multiplier(round_trip),
+            )
         };
         assert_eq!([(200, 100), (2000, 10_000)].map(pacing), [(None, 32, 1); 2]);
         assert_eq!([(100_000, 1000), (30_000, 8000)].map(pacing), [(Some(4), 32, 24), (Some(9), 4, 15)]);

@@ -14,7 +14,7 @@ use std::time::Duration;
 pub(crate) struct Micros(u32);
 
 impl Micros {
-    pub(crate) fn of(time: Duration) -> Micros {
+    pub(crate) fn saturating(time: Duration) -> Micros {
         Micros(time.as_micros().try_into().unwrap_or(u32::MAX))
     }
 
@@ -47,7 +47,7 @@ pub(crate) struct DiskSpeed {
 
 /// The part of a probe that is the same for all peers: the sender's role, load and limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Load {
+pub(crate) struct NodeLoad {
     pub(crate) role: PeerRole,
     /// How long the sender's commits take.
     pub(crate) sync: Micros,
@@ -85,5 +85,5 @@ pub(crate) struct Probe {
     /// The utilization of that link, in percent.
     pub(crate) utilization: u8,
     pub(crate) is_saturated: bool,
-    pub(crate) load: Load,
+    pub(crate) load: NodeLoad,
 }

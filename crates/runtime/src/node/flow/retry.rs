@@ -12,17 +12,17 @@ use stateright::actor::Id;
 use std::time::{Duration, Instant};
 
 /// The most that doubling adds to the backoff, so that a peer that recovers is served soon.
-const GROWTH_MAX: Duration = Duration::from_secs(2);
+const BACKOFF_GROWTH_MAX: Duration = Duration::from_secs(2);
 /// After more unanswered repeats than this, an answer is no longer expected.
-const HOPEFUL_REPEATS: u32 = 2;
+const REPEATS_UNTIL_UNRESPONSIVE: u32 = 2;
 /// A busy peer decodes and stores at least this many bytes per second.
-const PROCESSED_BYTES: u64 = 10 << 20;
+const PROCESSED_BYTES_PER_SECOND: u64 = 10 << 20;
 
 /// The retry state of unanswered messages to one peer.
 pub(super) struct Retry {
     peer: Id,
     connection: u64,
-    stage: Stage,
+    stage: DeliveryStage,
     /// The longest time that an answer was expected to take since the messages arrived.
     timeout: Duration,
     repeats: u32,
@@ -30,9 +30,9 @@ pub(super) struct Retry {
 
 /// How far the unanswered messages have got on their way to the peer.
 #[derive(Clone, Copy)]
-enum Stage {
+enum DeliveryStage {
     /// The messages may be held back until the disk has completed this many commits in total.
-    Held(u64),
+    AwaitingCommit(u64),
     /// The messages were in the send queue at this time, ahead of the probes of the next tick.
     Sent(Instant),
     /// The peer had received the messages by this timestamp of its own clock.
@@ -43,7 +43,7 @@ impl Retry {
     /// Starts to track the messages sent to `peer` up to the current step.
     pub(super) fn new(peer: Id, conditions: &Conditions) -> Retry {
         // The messages may wait for the running commit, and for the next one.
-        let stage = Stage::Held(conditions.commits.done + 2);
+        let stage = DeliveryStage::AwaitingCommit(conditions.commits.completed + 2);
         Retry { peer, connection: conditions.link(peer).connections, stage, timeout: Duration::ZERO, repeats: 0 }
     }
 
@@ -54,7 +54,7 @@ impl Retry {
 
     /// Whether an answer can still be expected: the peer is reachable, and has ignored few repeats.
     pub(super) fn expects_answer(&self, conditions: &Conditions) -> bool {
-        self.repeats <= HOPEFUL_REPEATS && conditions.reaches(self.peer)
+        self.repeats <= REPEATS_UNTIL_UNRESPONSIVE && conditions.reaches(self.peer)
     }
 
     /// Whether the messages had to be repeated although the connection stayed open.
@@ -72,21 +72,26 @@ impl Retry {
             return true;
         }
         // Without probes, nothing shows when the messages have left the queues.
-        let rate = if link.probe().is_some() { PROCESSED_BYTES } else { ASSUMED_BANDWIDTH };
+        let rate = if link.probe().is_some() { PROCESSED_BYTES_PER_SECOND } else { ASSUMED_BANDWIDTH };
         let expected = options.resend + 3 * conditions.sync(self.peer) + transfer_time(bytes, rate) + answer_time;
-        self.timeout = if matches!(self.stage, Stage::Arrived(_)) { self.timeout.max(expected) } else { expected };
+        self.timeout =
+            if matches!(self.stage, DeliveryStage::Arrived(_)) { self.timeout.max(expected) } else { expected };
         let mut waited = Duration::ZERO;
         match (self.stage, link.probe()) {
-            (Stage::Held(count), _) if commits.running_since.is_some() && commits.done < count => {}
-            (Stage::Held(_), _) | (Stage::Arrived(_), None) => self.stage = Stage::Sent(*now),
-            (Stage::Sent(at), Some(probe)) if link.confirmed > Some(at + options.resend / 2) => {
-                self.stage = Stage::Arrived(probe.stamp)
+            (DeliveryStage::AwaitingCommit(count), _)
+                if commits.running_since.is_some() && commits.completed < count => {}
+            (DeliveryStage::AwaitingCommit(_), _) | (DeliveryStage::Arrived(_), None) => {
+                self.stage = DeliveryStage::Sent(*now)
             }
-            (Stage::Sent(_), Some(_)) => {}
-            (Stage::Sent(at), None) => waited = now.saturating_duration_since(at),
-            (Stage::Arrived(stamp), Some(probe)) => waited = Duration::from_micros(probe.stamp.abs_diff(stamp)),
+            (DeliveryStage::Sent(at), Some(probe)) if link.confirmed_sent_at > Some(at + options.resend / 2) => {
+                self.stage = DeliveryStage::Arrived(probe.stamp)
+            }
+            (DeliveryStage::Sent(_), Some(_)) => {}
+            (DeliveryStage::Sent(at), None) => waited = now.saturating_duration_since(at),
+            (DeliveryStage::Arrived(stamp), Some(probe)) => waited = Duration::from_micros(probe.stamp.abs_diff(stamp)),
         }
-        let backoff = self.timeout.saturating_mul(2u32.saturating_pow(self.repeats)).min(self.timeout + GROWTH_MAX);
+        let backoff =
+            self.timeout.saturating_mul(2u32.saturating_pow(self.repeats)).min(self.timeout + BACKOFF_GROWTH_MAX);
         let is_due = link.is_connected && waited >= backoff;
         if is_due {
             *self = Retry { repeats: self.repeats.saturating_add(1), ..Retry::new(self.peer, conditions) };

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 /// After this many unanswered repeats, the next route is tried. Probes do not reveal every fault:
 /// older peers send none, and a firewall may drop only datagrams.
-const REPEATS_PER_WAY: usize = 2;
+const REPEATS_PER_PATH: usize = 2;
 /// After this time on an alternative route, the best route is tried again.
 const DETOUR_TIME: Duration = Duration::from_secs(10);
 /// How many rounds a leader may take from a request's arrival to announcing its decision.
@@ -44,10 +44,10 @@ pub(super) struct Route {
     /// The path by which requests were last sent.
     path: Option<LeaderPath>,
     /// The requests below this number were sent by an earlier path, and must be sent again.
-    stranded_below: u64,
+    resend_below: u64,
     /// The node awaits the answers to the requests below this number, with this retry state.
     awaited: Option<(u64, Retry)>,
-    fruitless_repeats: usize,
+    unanswered_repeats: usize,
     /// The last time at which the best path was not a relay.
     direct_at: Option<Instant>,
     /// How many of the best paths are skipped, and until when.
@@ -67,7 +67,7 @@ fn unanswered<M: Hosted>(state: &State<M>) -> Option<(u64, u64)> {
 impl Route {
     /// Records that the cluster has answered a request or a fetch.
     pub(super) fn answered(&mut self) {
-        self.fruitless_repeats = 0;
+        self.unanswered_repeats = 0;
     }
 
     /// Chooses the next hop.
@@ -115,8 +115,8 @@ impl Route {
         if chosen.is_some() && chosen != self.path {
             self.path = chosen;
             self.awaited = None;
-            self.fruitless_repeats = 0;
-            self.stranded_below = unanswered(state).map_or(0, |(_, end)| end);
+            self.unanswered_repeats = 0;
+            self.resend_below = unanswered(state).map_or(0, |(_, end)| end);
         }
     }
 
@@ -132,7 +132,7 @@ impl Route {
         let (Some(peer), Some((first, end))) = (self.next_hop, unanswered(state)) else { return 0 };
         let Some((below, retry)) = self.awaited.as_mut().filter(|(below, _)| first < *below) else {
             self.awaited = Some((end, Retry::new(peer, conditions)));
-            return std::mem::take(&mut self.stranded_below);
+            return std::mem::take(&mut self.resend_below);
         };
         // The backlog may date from before the link was measured.
         let backlog_max =
@@ -140,8 +140,8 @@ impl Route {
         if !retry.is_due(conditions, bytes, ANSWER_ROUNDS * timeouts.round + timeouts.backlog.min(backlog_max)) {
             return 0;
         }
-        self.fruitless_repeats += 1;
-        if self.fruitless_repeats > REPEATS_PER_WAY {
+        self.unanswered_repeats += 1;
+        if self.unanswered_repeats > REPEATS_PER_PATH {
             self.detour = Some((self.detour.map_or(1, |(skipped, _)| skipped + 1), conditions.now + DETOUR_TIME));
         }
         std::mem::replace(below, end)

@@ -28,7 +28,7 @@ impl Pair {
     fn tick(&mut self, reaches_peer: bool, hears_peer: bool) {
         self.conditions.now += TICK;
         self.stamp += TICK.as_micros() as u64;
-        self.links.next_probes(self.stamp, Load::default(), self.conditions.now);
+        self.links.next_probes(self.stamp, NodeLoad::default(), self.conditions.now);
         self.echo = if reaches_peer { self.stamp } else { self.echo };
         if hears_peer {
             let probe = Probe { stamp: self.stamp, echo: self.echo, ..Probe::default() };
@@ -67,25 +67,28 @@ fn an_ignored_message_is_repeated_forever_with_a_growing_backoff() {
 #[test]
 fn no_datagram_overtakes_a_large_message() {
     let mut pair = Pair::new();
-    assert_eq!([true, false, true].map(|fits| pair.links.takes_datagram(1.into(), fits)), [true, false, false]);
+    assert_eq!(
+        [true, false, true].map(|fits| pair.links.should_send_as_datagram(1.into(), fits)),
+        [true, false, false]
+    );
     for is_confirmed in [false, true] {
         pair.tick(is_confirmed, true);
-        assert_eq!(pair.links.takes_datagram(1.into(), true), is_confirmed);
+        assert_eq!(pair.links.should_send_as_datagram(1.into(), true), is_confirmed);
     }
 }
 
 #[test]
 fn extreme_values_in_a_probe_cause_no_overflow() {
     let mut pair = Pair::new();
-    let longest = Micros::of(Duration::MAX);
-    let load = Load { sync: longest, round: longest, backlog: longest, budget: u32::MAX, ..Load::default() };
+    let longest = Micros::saturating(Duration::MAX);
+    let load = NodeLoad { sync: longest, round: longest, backlog: longest, budget: u32::MAX, ..NodeLoad::default() };
     for (stamp, echo, bandwidth) in [(0, u64::MAX, 0), (u64::MAX, 0, u32::MAX), (u64::MAX, pair.stamp, 0)] {
         let probe = Probe { stamp, echo, echo_age: longest, bandwidth, load, ..Probe::default() };
         let probe = SideFrame::<Kv>::Probe(probe).encode();
         assert!(!pair.links.take_probe(1.into(), &probe[..probe.len() - 1], pair.conditions.now));
         assert!(pair.links.take_probe(1.into(), &probe, pair.conditions.now));
         pair.tick(false, false);
-        assert!(Capacity::through(1.into(), 1 << 30, &pair.conditions).bandwidth > 0);
+        assert!(Capacity::for_follower(1.into(), 1 << 30, &pair.conditions).bandwidth > 0);
     }
 }
 
@@ -94,13 +97,13 @@ fn a_disk_with_a_high_latency_gets_many_bytes_and_one_with_a_low_bandwidth_few()
     let target = |latency_ms, bandwidth| {
         let Pair { mut conditions, .. } = Pair::new();
         for _ in 0..200 {
-            let bytes = conditions.disk_target(0.into()).min(32 << 20) / 3;
+            let bytes = conditions.disk_budget_bytes(0.into()).min(32 << 20) / 3;
             conditions.commits.waiting_bytes = bytes;
             conditions.commits.begin(conditions.now);
             conditions.now += Duration::from_millis(latency_ms + 1000 * bytes as u64 / bandwidth);
             conditions.commits.end(conditions.now);
         }
-        conditions.disk_target(0.into()) >> 20
+        conditions.disk_budget_bytes(0.into()) >> 20
     };
     let slow_syncs = target(1000, 200 << 20);
     let slow_writes = target(10, 4 << 20);

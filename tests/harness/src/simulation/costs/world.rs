@@ -298,7 +298,7 @@ impl<'a> World<'a> {
             let message = if let Frame::Message(envelope) = &frame { Some(&envelope.0) } else { None };
             self.observed.sent(message, length as u64, now);
             let fits = message.map(|it| bytes <= udp::BODY_MAX && !matches!(it, Message::Promise { .. }));
-            if !plan.uses_udp || !fits.is_some_and(|fits| wire.links.takes_datagram(dst, fits)) {
+            if !plan.uses_udp || !fits.is_some_and(|fits| wire.links.should_send_as_datagram(dst, fits)) {
                 self.link(pair).tcp.write(length, frame, now);
             } else if let Some(at) = self.link(pair).tcp.datagram(length, now) {
                 let piece = Piece { bytes, length: bytes, waited: 0, frame: Some(frame) };
