@@ -192,7 +192,7 @@ impl<M: Hosted> Monitor<M> {
             (status.role, status.leader) = ("follower", None);
         }
         group::within(Some(self.group.clone()), || {
-            gauges::tell_node(number, &status, node.queued(), Some(node.vitals().space().0.used));
+            gauges::set_node_gauges(number, &status, node.queued(), Some(node.vitals().space().0.used));
             metrics::tell_fenced(number, node.fenced().is_some());
         });
         self.health.send_if_modified(|published| {

@@ -16,7 +16,7 @@ use crate::errors::Failure;
 use crate::identity::pins::Pins;
 use crate::machine::Hosted;
 use crate::node::health::differing_state;
-use crate::node::vitals::Reading;
+use crate::node::vitals::HealthReading;
 use crate::node::{self, Admission, Ended, NodeHandle, Peers, Settings, Status};
 use crate::options::{Options, TlsMode};
 use crate::storage::disk::DiskStore;
@@ -320,7 +320,7 @@ impl<M: Hosted> Running<M> {
             let timeouts = self.node.timeouts();
             // If the nearest voter hangs, a farther one is asked on a later tick.
             let vitals = self.node.vitals();
-            let Reading { peers, resend_ms, .. } = vitals.read();
+            let HealthReading { peers, resend_ms, .. } = vitals.read();
             let round_trips = peers.iter().filter(|peer| !peer.silent).filter_map(|peer| match peer.link {
                 Some(link) => Some(Duration::from_millis(link.round_trip_ms as u64)),
                 None => vitals.last_round_trip((peer.node as usize).into()),
@@ -385,7 +385,7 @@ fn end_of(
         });
         // Record the difference here, because the caller may never ask for the result.
         let differs = status.borrow().differs;
-        differs.into_iter().for_each(|slot| differing_state::remember(&data, slot));
+        differs.into_iter().for_each(|slot| differing_state::write_marker(&data, slot));
         let _ = sender.send(ended);
     });
     receiver

@@ -335,7 +335,7 @@ impl Monitor {
         let NodeStatus {
             about, replica, members, voters, refuses, fenced, store_bytes, revisions, is_loop_late, ..
         } = status;
-        gauges::tell_node(about.node, &replica, self.node.queued(), store_bytes);
+        gauges::set_node_gauges(about.node, &replica, self.node.queued(), store_bytes);
         self.set_store_gauges((!is_loop_late).then(|| revisions.unwrap_or_default()));
         self.set_quorum_gauges(&replica, &voters);
         self.sampler.set_link_gauges(members.keys().copied());

@@ -8,10 +8,10 @@ use super::driver::timers::now;
 use super::driver::{ReplicaDriver, Settings};
 use super::health::cluster_settings::DifferenceLog;
 use super::health::differing_state;
-use super::health::leadership::Leadership;
+use super::health::leadership::LeadershipLog;
 use super::health::member_events;
 use super::health::peer_contact::PeerContact;
-use super::health::vitals::{EventKind, OfLoop};
+use super::health::vitals::{EventKind, LoopSample};
 use super::kept_log::LogLimiter;
 use super::memory_guard::MemoryGuard;
 use super::stale_snapshot::StaleSnapshot;
@@ -60,7 +60,7 @@ pub(super) struct EventLoop<M: Hosted> {
     /// lock.
     current_admission: Admission,
     status: Status,
-    leadership: Leadership,
+    leadership: LeadershipLog,
     contact: PeerContact,
     differences: DifferenceLog,
     vitals_due: Instant,
@@ -105,7 +105,7 @@ impl<M: Hosted> EventLoop<M> {
             wakes_at: begin,
             current_admission: Admission::default(),
             status: Status::default(),
-            leadership: Leadership::new(*id, begin),
+            leadership: LeadershipLog::new(*id, begin),
             contact: PeerContact::new(*id, configuration.members.keys().copied(), options.election.end, begin),
             differences: DifferenceLog::new(CommonSettings::of_file(configuration, options)),
             vitals_due: begin,
@@ -147,7 +147,7 @@ impl<M: Hosted> EventLoop<M> {
             self.driver.run_timers(now());
             self.submit_disk_job();
             if let Some(slot) = self.publish_status() {
-                return Err(Failure::Lost(differing_state::why(slot)));
+                return Err(Failure::Lost(differing_state::failure_message(slot)));
             }
             self.log_changes();
             if self.may_sleep() {
@@ -364,11 +364,11 @@ impl<M: Hosted> EventLoop<M> {
         // leader.
         if self.current_admission.participation == Participation::Excluded {
             self.leadership.pause(now);
-            self.contact.look(false, now);
+            self.contact.check(false, now);
             return;
         }
         self.leadership.observe(self.driver.leadership(), &self.router.vitals, now);
-        self.contact.look(self.leadership.hears_all(), now);
+        self.contact.check(self.leadership.expects_all_peers(), now);
     }
 
     fn publish_vitals(&mut self, now: Instant) {
@@ -385,7 +385,7 @@ impl<M: Hosted> EventLoop<M> {
             let silent_time = self.contact.silent_time;
             let votes = durable.accepted.iter().map(|(slot, ballot)| (*slot, *ballot)).collect();
             self.router.vitals.publish(
-                OfLoop { heard, silent_time, resend: self.options.resend, decided: durable.decided, votes },
+                LoopSample { heard, silent_time, resend: self.options.resend, decided: durable.decided, votes },
                 now,
             );
         }
@@ -403,11 +403,11 @@ impl<M: Hosted> EventLoop<M> {
                 tracing::info!(level = settings.level, "the cluster has this feature level");
             }
             if let Some(before) = &self.publish.common.borrow().settings {
-                member_events::between(before, settings)
+                member_events::describe_changes(before, settings)
                     .into_iter()
                     .for_each(|text| self.router.vitals.note_event(EventKind::Other, text));
             }
-            self.differences.look(settings, M::IS_EMBEDDED);
+            self.differences.check(settings, M::IS_EMBEDDED);
             self.contact.follow(settings.latest().members.keys().copied(), now());
         }
         self.publish.common.send_replace(common);

@@ -2,7 +2,7 @@
 //! fields.
 
 use paxos_runtime::advice::Setup;
-use paxos_runtime::node::vitals::{Contact, Reading};
+use paxos_runtime::node::vitals::{Contact, HealthReading};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -88,7 +88,7 @@ impl NodeSummary {
 #[serde(default)]
 pub(crate) struct Vitals {
     #[serde(flatten)]
-    pub(crate) reading: Reading,
+    pub(crate) reading: HealthReading,
     pub(crate) connected: Vec<u64>,
     pub(crate) certificate: Option<Expiry>,
     pub(crate) certificate_error: Option<String>,

@@ -4,7 +4,7 @@ use super::ReplicaDriver;
 use crate::machine::Hosted;
 use crate::node::Timeouts;
 use crate::node::channels::Status;
-use crate::node::health::leadership::View;
+use crate::node::health::leadership::LeaderView;
 use paxos_model::identity;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
@@ -45,9 +45,9 @@ impl<M: Hosted> ReplicaDriver<M> {
     }
 
     /// Returns the leader that the replica follows, and the ballot that it has promised.
-    pub(in crate::node) fn leadership(&self) -> View {
+    pub(in crate::node) fn leadership(&self) -> LeaderView {
         let state = self.state();
-        View { following: state.following, promised: state.durable.promised }
+        LeaderView { following: state.following, promised: state.durable.promised }
     }
 
     /// Returns the node's current status.

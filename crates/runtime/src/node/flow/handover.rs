@@ -112,7 +112,7 @@ mod tests {
     use super::super::probe::{NodeLoad, Probe};
     use super::*;
     use crate::node::driver::timers::now;
-    use crate::node::health::vitals::Trip;
+    use crate::node::health::vitals::RoundTripKind;
     use paxos_model::kv::Kv;
     use paxos_model::replica::message::{Entry, Message};
     use paxos_model::replica::{Replica, configuration::Configuration};
@@ -129,7 +129,7 @@ mod tests {
             flow.links.connected(peer, peer != old);
             flow.links.next_probes(1, NodeLoad::default(), start);
             if peer == old {
-                vitals.note_round_trip(peer, Trip::Vote, start, start + ms(trip));
+                vitals.note_round_trip(peer, RoundTripKind::Vote, start, start + ms(trip));
             } else {
                 flow.links.record_probe(peer, Probe { echo: 1, ..Probe::default() }, start + ms(trip));
             }

@@ -45,7 +45,7 @@ impl DifferenceLog {
     }
 
     /// Compares the replicated settings with the file, and logs any new difference.
-    pub(crate) fn look(&mut self, common: &Settings, is_embedded: bool) {
+    pub(crate) fn check(&mut self, common: &Settings, is_embedded: bool) {
         let differ = differences(common, &self.file);
         if differ == self.logged {
             return;

@@ -18,7 +18,7 @@ use std::path::Path;
 const MARKER_FILE: &str = "state_differs";
 
 /// Returns the error message for a node whose state differs from the majority's at `slot`.
-pub(crate) fn why(slot: Slot) -> String {
+pub(crate) fn failure_message(slot: Slot) -> String {
     format!(
         "its state at slot {slot} is not that of a majority, as after a fault of its memory or disk. Replace the \
          node as one that lost its disk, but keep its data directory: if another member was started from an old copy \
@@ -27,9 +27,9 @@ pub(crate) fn why(slot: Slot) -> String {
 }
 
 /// Writes the marker file, which keeps the node from starting again with the data in `directory`.
-pub(crate) fn remember(directory: &Path, slot: Slot) {
+pub(crate) fn write_marker(directory: &Path, slot: Slot) {
     let written = NewFile::in_data_directory(&directory.join(MARKER_FILE)).and_then(|mut file| {
-        writeln!(file, "{}", why(slot))?;
+        writeln!(file, "{}", failure_message(slot))?;
         file.finish(true)
     });
     if let Err(error) = written {

@@ -6,7 +6,7 @@ use metrics::gauge;
 
 /// Sets the gauges of a node from its status, from the lengths of its queues, and from the size of
 /// its data directory.
-pub fn tell_node(node: u64, status: &Status, queued: [(&'static str, usize); 2], store_bytes: Option<u64>) {
+pub fn set_node_gauges(node: u64, status: &Status, queued: [(&'static str, usize); 2], store_bytes: Option<u64>) {
     let leader = status.leader.map_or(-1.0, |leader| usize::from(leader) as f64);
     for (name, value) in [
         ("paxos_ballot_round", status.ballot.round as f64),

@@ -20,7 +20,7 @@ const HANDOVER_TIME: Duration = Duration::from_secs(1);
 
 /// The replica's current leader and promise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct View {
+pub(crate) struct LeaderView {
     /// The ballot of the leader that the replica follows. A leader follows its own.
     pub(crate) following: Option<Ballot>,
     /// The highest ballot that the replica has promised.
@@ -29,7 +29,7 @@ pub(crate) struct View {
 
 /// Why this node no longer follows its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Why {
+enum LossReason {
     /// This node heard nothing from the leader for an election timeout.
     Silent,
     /// This node was the leader, and did not hear from a quorum for an election timeout.
@@ -42,34 +42,34 @@ enum Why {
 
 /// How this node found a leader after having none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum How {
+enum LeaderDiscovery {
     /// The leader won an election.
     Elected,
     /// This node has started, and found a leader.
     Found,
     /// The leader was silent for a while, but still leads in the same ballot.
-    Back,
+    Returned,
 }
 
 /// A change of leadership to log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Event {
+enum LeadershipEvent {
     /// There is a leader after there was none.
-    Follows(Ballot, How),
+    LeaderFound(Ballot, LeaderDiscovery),
     /// The leadership moved from the first ballot to the second, which belongs to another node.
     Moved(Ballot, Ballot),
-    Lost(Ballot, Why),
+    Lost(Ballot, LossReason),
     /// There has been no leader for this time, which is longer than an election takes.
     QuorumLost(Duration),
     /// A leader is found after a quorum was lost this long ago.
     QuorumRegained(Ballot, Duration),
     /// The rate limit kept some changes of leadership out of the log. Holds their number, and the
     /// ballot of the current leader if there is one.
-    LeftOut(u64, Option<Ballot>),
+    Suppressed(u64, Option<Ballot>),
 }
 
 /// Notices changes of the leader, and logs them.
-pub(crate) struct Leadership {
+pub(crate) struct LeadershipLog {
     id: Id,
     following: Option<Ballot>,
     /// The leader that this node followed last.
@@ -77,7 +77,7 @@ pub(crate) struct Leadership {
     /// When this node lost its last leader, or started.
     since: Instant,
     /// Why the last leader was lost, if that has not been logged yet.
-    unsaid: Option<Why>,
+    unlogged_loss: Option<LossReason>,
     quorum_lost: bool,
     restarted: bool,
     timeouts: Timeouts,
@@ -85,14 +85,14 @@ pub(crate) struct Leadership {
     changes: Counter,
 }
 
-impl Leadership {
+impl LeadershipLog {
     pub(crate) fn new(id: Id, now: Instant) -> Self {
-        Leadership {
+        LeadershipLog {
             id,
             following: None,
             last: None,
             since: now,
-            unsaid: None,
+            unlogged_loss: None,
             quorum_lost: false,
             restarted: false,
             timeouts: Timeouts::default(),
@@ -114,79 +114,79 @@ impl Leadership {
 
     /// Whether this node expects messages from every live peer. That holds for a leader and for a
     /// node without a leader. A follower hears only from its leader.
-    pub(crate) fn hears_all(&self) -> bool {
+    pub(crate) fn expects_all_peers(&self) -> bool {
         self.following.is_none_or(|ballot| ballot.node == self.id)
     }
 
     /// Logs what has changed since the last call.
-    pub(crate) fn observe(&mut self, view: View, vitals: &Vitals, now: Instant) {
+    pub(crate) fn observe(&mut self, view: LeaderView, vitals: &Vitals, now: Instant) {
         if view.following.is_none() {
             self.timeouts = vitals.timeouts();
         }
-        if let Some(event) = self.changed(view, now) {
+        if let Some(event) = self.detect_change(view, now) {
             self.record(event, vitals);
             if self.limit.admits(now) {
                 self.log(event);
             }
         } else if let Some(left_out) = self.limit.left_out(now) {
-            self.log(Event::LeftOut(left_out, self.following));
+            self.log(LeadershipEvent::Suppressed(left_out, self.following));
         }
         self.restarted = false;
     }
 
     /// Compares `view` with the previous one, and returns the event to log, if any.
-    fn changed(&mut self, view: View, now: Instant) -> Option<Event> {
+    fn detect_change(&mut self, view: LeaderView, now: Instant) -> Option<LeadershipEvent> {
         let before = std::mem::replace(&mut self.following, view.following);
         // A leader begins a new ballot at each membership change. That is not a change of leader.
-        let moved = |from: Ballot, to: Ballot| (from.node != to.node).then_some(Event::Moved(from, to));
+        let moved = |from: Ballot, to: Ballot| (from.node != to.node).then_some(LeadershipEvent::Moved(from, to));
         match (before, view.following) {
             (Some(before), Some(leader)) => {
-                self.found(leader);
+                self.record_leader(leader);
                 moved(before, leader)
             }
             (None, Some(leader)) => {
-                let last = self.found(leader);
-                let handover = self.unsaid.take().is_some();
+                let last = self.record_leader(leader);
+                let handover = self.unlogged_loss.take().is_some();
                 if std::mem::take(&mut self.quorum_lost) {
-                    return Some(Event::QuorumRegained(leader, now.saturating_duration_since(self.since)));
+                    return Some(LeadershipEvent::QuorumRegained(leader, now.saturating_duration_since(self.since)));
                 }
                 Some(match last {
                     Some(last) if handover => moved(last, leader)?,
-                    Some(last) if last == leader => Event::Follows(leader, How::Back),
-                    None if leader.node != self.id => Event::Follows(leader, How::Found),
-                    _ => Event::Follows(leader, How::Elected),
+                    Some(last) if last == leader => LeadershipEvent::LeaderFound(leader, LeaderDiscovery::Returned),
+                    None if leader.node != self.id => LeadershipEvent::LeaderFound(leader, LeaderDiscovery::Found),
+                    _ => LeadershipEvent::LeaderFound(leader, LeaderDiscovery::Elected),
                 })
             }
             (Some(before), None) => {
                 self.since = now;
                 let why = if self.restarted {
-                    Why::Restarted
+                    LossReason::Restarted
                 } else if view.promised > before {
-                    self.unsaid = Some(Why::Outbid(view.promised));
+                    self.unlogged_loss = Some(LossReason::Outbid(view.promised));
                     return None;
                 } else if before.node == self.id {
                     self.quorum_lost = true;
-                    Why::NoQuorum
+                    LossReason::NoQuorum
                 } else {
-                    Why::Silent
+                    LossReason::Silent
                 };
-                Some(Event::Lost(before, why))
+                Some(LeadershipEvent::Lost(before, why))
             }
             (None, None) => {
                 let leaderless_time = now.saturating_duration_since(self.since);
                 if leaderless_time >= self.timeouts.extend(HANDOVER_TIME)
-                    && let Some((last, why)) = self.last.zip(self.unsaid.take())
+                    && let Some((last, why)) = self.last.zip(self.unlogged_loss.take())
                 {
-                    return Some(Event::Lost(last, why));
+                    return Some(LeadershipEvent::Lost(last, why));
                 }
                 (leaderless_time >= self.timeouts.leaderless() && !std::mem::replace(&mut self.quorum_lost, true))
-                    .then_some(Event::QuorumLost(leaderless_time))
+                    .then_some(LeadershipEvent::QuorumLost(leaderless_time))
             }
         }
     }
 
     /// Records the leader that this node now follows, and returns the previous one.
-    fn found(&mut self, leader: Ballot) -> Option<Ballot> {
+    fn record_leader(&mut self, leader: Ballot) -> Option<Ballot> {
         let last = self.last.replace(leader);
         if last.is_none_or(|last| last.node != leader.node) {
             self.changes.increment(1);
@@ -201,7 +201,7 @@ impl Leadership {
     }
 
     /// Records the event for the console's list of recent events.
-    fn record(&self, event: Event, vitals: &Vitals) {
+    fn record(&self, event: LeadershipEvent, vitals: &Vitals) {
         let elected = |ballot: Ballot| {
             let text = format!("node {} was elected with ballot {ballot}", usize::from(ballot.node));
             vitals.note_event(EventKind::Elected, text);
@@ -211,29 +211,31 @@ impl Leadership {
             vitals.note_event(EventKind::LeaderLost { ballot: ballot.to_string() }, text);
         };
         match event {
-            Event::Follows(ballot, How::Elected) | Event::Moved(_, ballot) => elected(ballot),
+            LeadershipEvent::LeaderFound(ballot, LeaderDiscovery::Elected) | LeadershipEvent::Moved(_, ballot) => {
+                elected(ballot)
+            }
             // A follower that was cut off may have found a leader that was elected long ago.
-            Event::QuorumRegained(ballot, _) if ballot.node == self.id => elected(ballot),
-            Event::Lost(ballot, Why::NoQuorum) => lost(ballot, "lost the quorum"),
-            Event::Lost(ballot, Why::Silent) => lost(ballot, "stopped hearing the leader"),
+            LeadershipEvent::QuorumRegained(ballot, _) if ballot.node == self.id => elected(ballot),
+            LeadershipEvent::Lost(ballot, LossReason::NoQuorum) => lost(ballot, "lost the quorum"),
+            LeadershipEvent::Lost(ballot, LossReason::Silent) => lost(ballot, "stopped hearing the leader"),
             _ => {}
         }
     }
 
-    fn log(&self, event: Event) {
+    fn log(&self, event: LeadershipEvent) {
         let this_node = usize::from(self.id);
         match event {
-            Event::Follows(ballot, how) => {
+            LeadershipEvent::LeaderFound(ballot, how) => {
                 let leader = usize::from(ballot.node);
                 let name = self.name(ballot);
                 let how = match how {
-                    How::Elected => "leader elected",
-                    How::Found => "leader found",
-                    How::Back => "leader is back",
+                    LeaderDiscovery::Elected => "leader elected",
+                    LeaderDiscovery::Found => "leader found",
+                    LeaderDiscovery::Returned => "leader is back",
                 };
                 tracing::info!(this_node, leader, %ballot, "{how}: {name} leads");
             }
-            Event::Moved(from, ballot) => {
+            LeadershipEvent::Moved(from, ballot) => {
                 let leader = usize::from(ballot.node);
                 let to = self.name(ballot);
                 let from = self.name(from);
@@ -244,37 +246,39 @@ impl Leadership {
                     "leader moved from {from} to {to}, which won the higher ballot {ballot}"
                 );
             }
-            Event::Lost(ballot, Why::NoQuorum) => tracing::warn!(
+            LeadershipEvent::Lost(ballot, LossReason::NoQuorum) => tracing::warn!(
                 this_node,
                 %ballot,
                 "quorum lost: this node stepped down as leader, because it did not hear from a majority of the nodes"
             ),
-            Event::Lost(ballot, why) => {
+            LeadershipEvent::Lost(ballot, why) => {
                 let leader = usize::from(ballot.node);
                 let name = self.name(ballot);
                 let reason = match why {
-                    Why::Silent | Why::NoQuorum => format!("{name} was not heard for an election timeout"),
-                    Why::Outbid(higher) => format!("{} began the higher ballot {higher}", self.name(higher)),
-                    Why::Restarted => {
+                    LossReason::Silent | LossReason::NoQuorum => {
+                        format!("{name} was not heard for an election timeout")
+                    }
+                    LossReason::Outbid(higher) => format!("{} began the higher ballot {higher}", self.name(higher)),
+                    LossReason::Restarted => {
                         "this node's store is full, and its replica restarted from its saved state".to_owned()
                     }
                 };
                 tracing::warn!(this_node, leader, %ballot, "leader lost: {reason}");
             }
-            Event::QuorumLost(time) => tracing::warn!(
+            LeadershipEvent::QuorumLost(time) => tracing::warn!(
                 this_node,
                 seconds = time.as_secs(),
                 "no quorum: no leader for {} s. Writes and linearizable reads fail until a majority of the nodes run \
                  and reach each other",
                 time.as_secs()
             ),
-            Event::QuorumRegained(ballot, time) => {
+            LeadershipEvent::QuorumRegained(ballot, time) => {
                 let leader = usize::from(ballot.node);
                 let name = self.name(ballot);
                 let seconds = time.as_secs();
                 tracing::info!(this_node, leader, %ballot, seconds, "quorum regained after {seconds} s: {name} leads");
             }
-            Event::LeftOut(left_out, ballot) => {
+            LeadershipEvent::Suppressed(left_out, ballot) => {
                 let leader_name = ballot.map_or("no node".into(), |ballot| self.name(ballot));
                 tracing::warn!(
                     this_node,
@@ -301,11 +305,14 @@ mod tests {
 
     /// Returns the events that node 1 logs for `views`. Each view has a time in milliseconds since
     /// the start, the followed ballot and the promised ballot.
-    fn events(views: &[(u64, Option<Ballot>, Ballot)]) -> Vec<Event> {
+    fn events(views: &[(u64, Option<Ballot>, Ballot)]) -> Vec<LeadershipEvent> {
         let start = Instant::now();
-        let mut leadership = Leadership::new(Id::from(1), start);
+        let mut leadership = LeadershipLog::new(Id::from(1), start);
         let event = |(at, following, promised): &(u64, Option<Ballot>, Ballot)| {
-            leadership.changed(View { following: *following, promised: *promised }, start + Duration::from_millis(*at))
+            leadership.detect_change(
+                LeaderView { following: *following, promised: *promised },
+                start + Duration::from_millis(*at),
+            )
         };
         views.iter().filter_map(event).collect()
     }
@@ -316,8 +323,11 @@ mod tests {
         let new = ballot(2, 2);
         let views =
             [(0, None, old), (10, Some(old), old), (20, Some(old), old), (900, None, old), (950, Some(new), new)];
-        let expected =
-            [Event::Follows(old, How::Found), Event::Lost(old, Why::Silent), Event::Follows(new, How::Elected)];
+        let expected = [
+            LeadershipEvent::LeaderFound(old, LeaderDiscovery::Found),
+            LeadershipEvent::Lost(old, LossReason::Silent),
+            LeadershipEvent::LeaderFound(new, LeaderDiscovery::Elected),
+        ];
         assert_eq!(events(&views), expected);
     }
 
@@ -327,9 +337,18 @@ mod tests {
         let new = ballot(2, 1);
         let begun = [(0, Some(old), old), (10, None, new)];
         let won = [&begun[..], &[(30, Some(new), new)]].concat();
-        assert_eq!(events(&won), [Event::Follows(old, How::Found), Event::Moved(old, new)]);
+        assert_eq!(
+            events(&won),
+            [LeadershipEvent::LeaderFound(old, LeaderDiscovery::Found), LeadershipEvent::Moved(old, new)]
+        );
         let failed = [&begun[..], &[(900, None, new), (1100, None, new), (1200, None, new)]].concat();
-        assert_eq!(events(&failed), [Event::Follows(old, How::Found), Event::Lost(old, Why::Outbid(new))]);
+        assert_eq!(
+            events(&failed),
+            [
+                LeadershipEvent::LeaderFound(old, LeaderDiscovery::Found),
+                LeadershipEvent::Lost(old, LossReason::Outbid(new))
+            ]
+        );
     }
 
     #[test]
@@ -338,8 +357,15 @@ mod tests {
         let other = ballot(1, 0);
         let back = ballot(3, 2);
         let led = [(0, Some(own), own), (600, None, own), (5000, None, own), (9600, Some(back), back)];
-        let regained = Event::QuorumRegained(back, 9 * SECOND);
-        assert_eq!(events(&led), [Event::Follows(own, How::Elected), Event::Lost(own, Why::NoQuorum), regained]);
+        let regained = LeadershipEvent::QuorumRegained(back, 9 * SECOND);
+        assert_eq!(
+            events(&led),
+            [
+                LeadershipEvent::LeaderFound(own, LeaderDiscovery::Elected),
+                LeadershipEvent::Lost(own, LossReason::NoQuorum),
+                regained
+            ]
+        );
         let followed = [
             (0, Some(other), other),
             (600, None, other),
@@ -347,8 +373,13 @@ mod tests {
             (9000, None, other),
             (9600, Some(back), back),
         ];
-        let lost = Event::Lost(other, Why::Silent);
-        let expected = [Event::Follows(other, How::Found), lost, Event::QuorumLost(3 * SECOND), regained];
+        let lost = LeadershipEvent::Lost(other, LossReason::Silent);
+        let expected = [
+            LeadershipEvent::LeaderFound(other, LeaderDiscovery::Found),
+            lost,
+            LeadershipEvent::QuorumLost(3 * SECOND),
+            regained,
+        ];
         assert_eq!(events(&followed), expected);
         let alone = [
             (0, None, ballot(0, 0)),
@@ -356,7 +387,7 @@ mod tests {
             (3000, None, ballot(0, 0)),
             (4000, None, ballot(0, 0)),
         ];
-        assert_eq!(events(&alone), [Event::QuorumLost(3 * SECOND)]);
+        assert_eq!(events(&alone), [LeadershipEvent::QuorumLost(3 * SECOND)]);
     }
 
     #[test]
@@ -370,11 +401,18 @@ mod tests {
         let now = Instant::now();
         let changes = Arc::new(AtomicU64::new(0));
         let mut leadership =
-            Leadership { changes: Counter::from_arc(changes.clone()), ..Leadership::new(Id::from(1), now) };
-        let events = views.map(|(following, promised)| leadership.changed(View { following, promised }, now));
+            LeadershipLog { changes: Counter::from_arc(changes.clone()), ..LeadershipLog::new(Id::from(1), now) };
+        let events =
+            views.map(|(following, promised)| leadership.detect_change(LeaderView { following, promised }, now));
         assert_eq!(
             events,
-            [Some(Event::Follows(first, How::Found)), None, None, None, Some(Event::Moved(third, other))]
+            [
+                Some(LeadershipEvent::LeaderFound(first, LeaderDiscovery::Found)),
+                None,
+                None,
+                None,
+                Some(LeadershipEvent::Moved(third, other))
+            ]
         );
         assert_eq!(changes.load(Ordering::Relaxed), 2);
     }
@@ -383,6 +421,6 @@ mod tests {
     fn a_leader_that_returns_in_its_ballot_was_not_elected_again() {
         let old = ballot(1, 0);
         let views = [(0, Some(old), old), (600, None, old), (700, Some(old), old)];
-        assert_eq!(events(&views)[2], Event::Follows(old, How::Back));
+        assert_eq!(events(&views)[2], LeadershipEvent::LeaderFound(old, LeaderDiscovery::Returned));
     }
 }

@@ -12,21 +12,21 @@ use std::time::{Duration, Instant};
 /// raise it.
 const SILENT_TIME: Duration = Duration::from_secs(3);
 /// How often to check for silent peers.
-const INTERVAL: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Tracks when each peer was last heard from.
 pub(crate) struct PeerContact {
     node: Id,
-    peers: BTreeMap<Id, Peer>,
+    peers: BTreeMap<Id, PeerActivity>,
     pub(crate) silent_time: Duration,
     /// Since when this node has expected messages from every live peer.
-    hears_all_since: Option<Instant>,
+    expects_all_peers_since: Option<Instant>,
     /// When the next check is due.
-    next: Instant,
+    next_check: Instant,
 }
 
 #[derive(Default)]
-struct Peer {
+struct PeerActivity {
     heard: Option<Instant>,
     /// When the peer became a member, if that was after this node's start.
     added: Option<Instant>,
@@ -41,10 +41,10 @@ impl PeerContact {
     pub(crate) fn new(node: Id, peers: impl Iterator<Item = Id>, election: Duration, now: Instant) -> Self {
         PeerContact {
             node,
-            peers: peers.filter(|peer| *peer != node).map(|peer| (peer, Peer::default())).collect(),
+            peers: peers.filter(|peer| *peer != node).map(|peer| (peer, PeerActivity::default())).collect(),
             silent_time: SILENT_TIME.max(2 * election),
-            hears_all_since: None,
-            next: now,
+            expects_all_peers_since: None,
+            next_check: now,
         }
     }
 
@@ -53,7 +53,7 @@ impl PeerContact {
     pub(crate) fn follow(&mut self, peers: impl Iterator<Item = Id>, now: Instant) {
         let mut known = std::mem::take(&mut self.peers);
         let peers = peers.filter(|peer| *peer != self.node);
-        let new = || Peer { added: Some(now), ..Peer::default() };
+        let new = || PeerActivity { added: Some(now), ..PeerActivity::default() };
         self.peers = peers.map(|peer| (peer, known.remove(&peer).unwrap_or_else(new))).collect();
     }
 
@@ -81,21 +81,21 @@ impl PeerContact {
         }
     }
 
-    /// Logs the peers that have fallen silent. `hears_all` says whether this node expects messages
+    /// Logs the peers that have fallen silent. `expects_all_peers` says whether this node expects messages
     /// from every live peer; a follower does not, and so cannot detect silence.
-    pub(crate) fn look(&mut self, hears_all: bool, now: Instant) {
-        if !hears_all {
+    pub(crate) fn check(&mut self, expects_all_peers: bool, now: Instant) {
+        if !expects_all_peers {
             // A node that does not hear all peers cannot tell which of them are silent.
-            if self.hears_all_since.take().is_some() {
+            if self.expects_all_peers_since.take().is_some() {
                 self.peers.values_mut().for_each(|peer| peer.silent = None);
             }
             return;
         }
-        let since = *self.hears_all_since.get_or_insert(now);
-        if now < self.next {
+        let since = *self.expects_all_peers_since.get_or_insert(now);
+        if now < self.next_check {
             return;
         }
-        self.next = now + INTERVAL;
+        self.next_check = now + CHECK_INTERVAL;
         let this_node = usize::from(self.node);
         for (id, peer) in &mut self.peers {
             let number = usize::from(*id);
@@ -139,24 +139,24 @@ mod tests {
         let silent = |contact: &PeerContact| -> Vec<usize> {
             contact.peers.iter().filter(|(_, peer)| peer.silent.is_some()).map(|(id, _)| usize::from(*id)).collect()
         };
-        contact.look(false, start + 60 * second);
+        contact.check(false, start + 60 * second);
         assert!(silent(&contact).is_empty(), "a follower cannot tell");
         let elected_at = start + 100 * second;
-        contact.look(true, elected_at);
+        contact.check(true, elected_at);
         contact.heard(Id::from(1), elected_at + second);
-        contact.look(true, elected_at + 3 * second);
+        contact.check(true, elected_at + 3 * second);
         assert_eq!(silent(&contact), [2_usize]);
         contact.heard(Id::from(2), elected_at + 4 * second);
         contact.heard(Id::from(7), elected_at + 4 * second);
         assert!(silent(&contact).is_empty());
-        contact.look(true, elected_at + 5 * second);
+        contact.check(true, elected_at + 5 * second);
         assert_eq!(silent(&contact), [1_usize]);
         contact.follow([0, 1, 3].map(Id::from).into_iter(), elected_at + 5 * second);
-        contact.look(true, elected_at + 7 * second);
+        contact.check(true, elected_at + 7 * second);
         assert_eq!(silent(&contact), [1_usize], "node 3 is new");
-        contact.look(true, elected_at + 8 * second);
+        contact.check(true, elected_at + 8 * second);
         assert_eq!(silent(&contact), [1_usize, 3]);
-        contact.look(false, elected_at + 9 * second);
+        contact.check(false, elected_at + 9 * second);
         assert!(silent(&contact).is_empty());
     }
 }

@@ -28,13 +28,13 @@ impl RetentionLoss {
 }
 
 #[derive(Default)]
-pub(crate) struct Retained {
+pub(crate) struct RetentionMonitor {
     /// The oldest revision that is to stay readable. `None` if no retention is set.
     pub(crate) oldest: Option<i64>,
     loss: Option<(Instant, RetentionLoss)>,
 }
 
-impl Retained {
+impl RetentionMonitor {
     fn covers(&self, revision: i64) -> bool {
         self.oldest.is_some_and(|oldest| oldest <= revision)
     }
@@ -64,10 +64,10 @@ mod tests {
         for (oldest_at_trim, oldest_later, expected) in
             [(None, 5, None), (Some(6), 5, None), (Some(5), 5, Some(trim)), (Some(5), 6, None)]
         {
-            let mut retained = Retained { oldest: oldest_at_trim, loss: None };
-            retained.note_trim(trim, now);
-            retained.oldest = Some(oldest_later);
-            assert_eq!([now, now + REPORT_TIME].map(|at| retained.loss(at)), [expected, None]);
+            let mut retention = RetentionMonitor { oldest: oldest_at_trim, loss: None };
+            retention.note_trim(trim, now);
+            retention.oldest = Some(oldest_later);
+            assert_eq!([now, now + REPORT_TIME].map(|at| retention.loss(at)), [expected, None]);
         }
     }
 }

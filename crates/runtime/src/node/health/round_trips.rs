@@ -1,7 +1,7 @@
 //! Measures the leader's round-trip time to each peer, from a proposal to its vote, and from a new
 //! round of heartbeats to its acknowledgement. This needs no extra messages.
 
-use super::vitals::{Trip, Vitals};
+use super::vitals::{RoundTripKind, Vitals};
 use crate::MessageOf;
 use crate::machine::Hosted;
 use crate::telemetry::group;
@@ -16,17 +16,17 @@ use std::time::{Duration, Instant};
 
 /// A measurement is abandoned after this time, and the next proposal is timed instead. By then the
 /// timed proposal or its vote is presumably lost, or this node has lost the leadership.
-const GIVE_UP: Duration = Duration::from_secs(10);
+const MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Times round trips to the peers. At most one proposal per peer is timed at once.
 pub(crate) struct RoundTrips {
     node: Id,
     vitals: Arc<Vitals>,
-    peers: Mutex<BTreeMap<Id, Measured>>,
+    peers: Mutex<BTreeMap<Id, PeerMeasurement>>,
 }
 
 #[derive(Default)]
-struct Measured {
+struct PeerMeasurement {
     /// The proposal whose vote is awaited, and when it was sent.
     awaited: Option<(Ballot, Slot, Instant)>,
     /// The ballot and number of the latest heartbeat round. Repeats of a round cannot be timed,
@@ -49,9 +49,9 @@ impl RoundTrips {
         let measured = peers.entry(peer).or_default();
         match *message {
             Message::Accept { slot, .. }
-                if measured
-                    .awaited
-                    .is_none_or(|(awaited_ballot, _, sent)| awaited_ballot != ballot || now >= sent + GIVE_UP) =>
+                if measured.awaited.is_none_or(|(awaited_ballot, _, sent)| {
+                    awaited_ballot != ballot || now >= sent + MEASUREMENT_TIMEOUT
+                }) =>
             {
                 measured.awaited = Some((ballot, slot, now));
             }
@@ -74,13 +74,13 @@ impl RoundTrips {
                 .take_if(|(awaited_ballot, awaited_slot, _)| (*awaited_ballot, *awaited_slot) == (ballot, slot))
         {
             measured.seconds.get_or_insert_with(|| self.histogram(peer)).record(now.saturating_duration_since(sent));
-            self.vitals.note_round_trip(peer, Trip::Vote, sent, now);
+            self.vitals.note_round_trip(peer, RoundTripKind::Vote, sent, now);
         }
         if let Message::HeartbeatAck { round, .. } = *message
             && let Some((awaited, sent)) = measured.awaited_round.take_if(|(awaited, _)| *awaited <= (ballot, round))
             && awaited == (ballot, round)
         {
-            self.vitals.note_round_trip(peer, Trip::Heartbeat, sent, now);
+            self.vitals.note_round_trip(peer, RoundTripKind::Heartbeat, sent, now);
         }
     }
 

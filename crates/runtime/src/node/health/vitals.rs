@@ -1,8 +1,8 @@
 //! A node's health measurements for operators: sync times, contact with peers, and recent events.
 //! No guarantee depends on them. They can be read even while the loop or the disk hangs.
 
-use super::retention::Retained;
 pub use super::retention::RetentionLoss;
+use super::retention::RetentionMonitor;
 use super::timeouts::Timeouts;
 use crate::machine::{OperationCounts, RequestConstraints};
 use crate::node::driver::timers::now;
@@ -31,10 +31,10 @@ const SAMPLES_MIN: usize = 3;
 const SAMPLES_MAX: usize = 9;
 const SAMPLE_AGE_MAX: Duration = Duration::from_secs(30);
 /// A disk probe that has run for this long is reported as a slow sync before it ends.
-const PROBE_HANGS: Duration = Duration::from_millis(800);
+const PROBE_HANG_TIME: Duration = Duration::from_millis(800);
 /// A commit that has run for this long is reported as a slow sync before it ends. The limit is
 /// higher than for a probe, because a commit may write a whole snapshot.
-const COMMIT_HANGS: Duration = Duration::from_secs(5);
+const COMMIT_HANG_TIME: Duration = Duration::from_secs(5);
 /// A disk that has had too few syncs in this time is probed.
 const PROBE_AFTER: Duration = Duration::from_secs(2);
 /// The highest utilization at which a round trip shows the distance rather than the queues.
@@ -44,7 +44,7 @@ const EVENTS_MAX: usize = 32;
 /// The health measurements of one node.
 #[derive(Default)]
 pub struct Vitals {
-    measured: Mutex<Measured>,
+    measured: Mutex<LockedMeasurements>,
     /// Every request reads this field and the next several times, so reading them must not take a
     /// lock.
     request_constraints: AtomicCell<RequestConstraints>,
@@ -68,7 +68,7 @@ pub struct Vitals {
 
 /// The measurements that [`Vitals`] keeps behind its lock.
 #[derive(Default)]
-struct Measured {
+struct LockedMeasurements {
     syncs: Samples,
     committing_since: Option<Instant>,
     /// When the running disk probe began, and how many syncs it has started.
@@ -78,13 +78,13 @@ struct Measured {
     damage: Option<String>,
     /// Whether the data directory has the subdirectory `damaged`.
     has_files_aside: bool,
-    retained: Retained,
+    retention: RetentionMonitor,
     links: BTreeMap<Id, LinkReading>,
     is_too_full_to_vote: bool,
     full_learners: Vec<Id>,
     space: Option<(Usage, Option<Room>)>,
-    round_trips: BTreeMap<(Id, Trip), Samples>,
-    of_loop: OfLoop,
+    round_trips: BTreeMap<(Id, RoundTripKind), Samples>,
+    loop_sample: LoopSample,
     /// Samples of the first undecided slot, from [`LAG_TIME`] ago up to now.
     decided: VecDeque<(Instant, Slot)>,
     events: VecDeque<(Instant, EventKind, String)>,
@@ -92,14 +92,14 @@ struct Measured {
 
 /// The kind of answer that ends a round trip. Only a vote waits for the peer's disk.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Trip {
+pub(crate) enum RoundTripKind {
     Vote,
     Heartbeat,
 }
 
 /// The measurements that only the node loop can provide.
 #[derive(Default)]
-pub(crate) struct OfLoop {
+pub(crate) struct LoopSample {
     pub(crate) heard: Vec<(Id, Instant)>,
     pub(crate) silent_time: Duration,
     pub(crate) resend: Duration,
@@ -127,7 +127,7 @@ impl Samples {
 /// The measurements at one moment. `docs/reference/diagnosis.md` describes the fields.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Reading {
+pub struct HealthReading {
     pub sync_ms: Option<f64>,
     pub disk_error: Option<String>,
     pub damage: Option<String>,
@@ -294,16 +294,16 @@ impl Vitals {
 
     /// Sets the `oldest` revision that the operator has asked to keep, if any.
     pub(crate) fn set_retention(&self, oldest: Option<i64>) {
-        self.measured.lock().retained.oldest = oldest;
+        self.measured.lock().retention.oldest = oldest;
     }
 
     pub(crate) fn has_retention(&self) -> bool {
-        self.measured.lock().retained.oldest.is_some()
+        self.measured.lock().retention.oldest.is_some()
     }
 
     /// Notes that this node has dropped the history up to `revision` for lack of memory or space.
     pub(crate) fn note_forced_trim(&self, revision: i64, lacked_memory: bool) {
-        self.measured.lock().retained.note_trim(RetentionLoss { revision, lacked_memory }, now());
+        self.measured.lock().retention.note_trim(RetentionLoss { revision, lacked_memory }, now());
     }
 
     pub(crate) fn set_files_aside(&self, exist: bool) {
@@ -319,10 +319,10 @@ impl Vitals {
     pub(crate) fn last_sync(&self) -> Option<Instant> {
         let measured = self.measured.lock();
         let now = now();
-        measured.hanging(now).map(|_| now).or(measured.syncs.0.front().map(|(end, _)| *end))
+        measured.hung_sync_time(now).map(|_| now).or(measured.syncs.0.front().map(|(end, _)| *end))
     }
 
-    pub(crate) fn note_round_trip(&self, peer: Id, trip: Trip, sent: Instant, now: Instant) {
+    pub(crate) fn note_round_trip(&self, peer: Id, trip: RoundTripKind, sent: Instant, now: Instant) {
         self.measured.lock().round_trips.entry((peer, trip)).or_default().add(sent, now);
     }
 
@@ -330,7 +330,7 @@ impl Vitals {
     pub(crate) fn last_round_trip(&self, peer: Id) -> Option<Duration> {
         let measured = self.measured.lock();
         let latest = |trip| measured.round_trips.get(&(peer, trip))?.0.front().copied();
-        latest(Trip::Vote).max(latest(Trip::Heartbeat)).map(|(_, time)| time)
+        latest(RoundTripKind::Vote).max(latest(RoundTripKind::Heartbeat)).map(|(_, time)| time)
     }
 
     pub(crate) fn note_event(&self, kind: EventKind, text: String) {
@@ -339,18 +339,18 @@ impl Vitals {
         events.push_front((now(), kind, text));
     }
 
-    pub(crate) fn publish(&self, of_loop: OfLoop, now: Instant) {
+    pub(crate) fn publish(&self, loop_sample: LoopSample, now: Instant) {
         let mut measured = self.measured.lock();
-        measured.decided.push_back((now, of_loop.decided));
+        measured.decided.push_back((now, loop_sample.decided));
         while measured.decided.get(1).is_some_and(|(at, _)| *at + LAG_TIME <= now) {
             measured.decided.pop_front();
         }
-        measured.round_trips.retain(|(peer, _), _| of_loop.heard.iter().any(|(heard, _)| heard == peer));
-        measured.of_loop = of_loop;
+        measured.round_trips.retain(|(peer, _), _| loop_sample.heard.iter().any(|(heard, _)| heard == peer));
+        measured.loop_sample = loop_sample;
     }
 
     /// Returns the current measurements.
-    pub fn read(&self) -> Reading {
+    pub fn read(&self) -> HealthReading {
         let measured = self.measured.lock();
         let now = now();
         let ms_ago = |at: Instant| now.saturating_duration_since(at).as_millis() as u64;
@@ -358,27 +358,27 @@ impl Vitals {
         let contact = |(peer, heard): &(Id, Instant)| Contact {
             node: usize::from(*peer) as u64,
             heard_ms_ago: ms_ago(*heard),
-            silent: *heard + measured.of_loop.silent_time <= now,
-            round_trip_ms: trip_ms((*peer, Trip::Vote)),
-            heartbeat_ms: trip_ms((*peer, Trip::Heartbeat)),
+            silent: *heard + measured.loop_sample.silent_time <= now,
+            round_trip_ms: trip_ms((*peer, RoundTripKind::Vote)),
+            heartbeat_ms: trip_ms((*peer, RoundTripKind::Heartbeat)),
             link: measured.links.get(peer).copied(),
         };
         let uncongested_links =
             measured.links.iter().filter(|(_, it)| it.round_trip_ms > 0.0 && it.utilization <= UTILIZATION_MAX);
         let earlier = measured.decided.front().filter(|(at, _)| *at + LAG_TIME <= now);
-        Reading {
-            sync_ms: measured.syncs.median(SAMPLE_AGE_MAX, now).max(measured.hanging(now)).map(in_ms),
+        HealthReading {
+            sync_ms: measured.syncs.median(SAMPLE_AGE_MAX, now).max(measured.hung_sync_time(now)).map(in_ms),
             damage: measured.damage.clone(),
             has_files_aside: measured.has_files_aside,
-            retention_loss: measured.retained.loss(now),
+            retention_loss: measured.retention.loss(now),
             disk_error: measured.failed_probe.as_ref().map(|(_, why)| why.clone()),
-            resend_ms: in_ms(measured.of_loop.resend),
-            peers: measured.of_loop.heard.iter().map(contact).collect(),
+            resend_ms: in_ms(measured.loop_sample.resend),
+            peers: measured.loop_sample.heard.iter().map(contact).collect(),
             distances_ms: uncongested_links
                 .map(|(peer, link)| (usize::from(*peer) as u64, link.round_trip_ms))
                 .collect(),
             decided_earlier: earlier.map_or(0, |(_, slot)| *slot),
-            votes: measured.of_loop.votes.iter().map(|(slot, ballot)| (*slot, ballot.to_string())).collect(),
+            votes: measured.loop_sample.votes.iter().map(|(slot, ballot)| (*slot, ballot.to_string())).collect(),
             events: measured
                 .events
                 .iter()
@@ -388,12 +388,12 @@ impl Vitals {
     }
 }
 
-impl Measured {
+impl LockedMeasurements {
     /// If a sync is overdue, returns a lower bound on its duration.
-    fn hanging(&self, now: Instant) -> Option<Duration> {
+    fn hung_sync_time(&self, now: Instant) -> Option<Duration> {
         let overdue = |since, limit| Some(now.saturating_duration_since(since)).filter(|time| *time >= limit);
-        let probe = self.probing.and_then(|(since, syncs)| Some(overdue(since, PROBE_HANGS)? / syncs));
-        probe.max(self.committing_since.and_then(|since| overdue(since, COMMIT_HANGS)))
+        let probe = self.probing.and_then(|(since, syncs)| Some(overdue(since, PROBE_HANG_TIME)? / syncs));
+        probe.max(self.committing_since.and_then(|since| overdue(since, COMMIT_HANG_TIME)))
     }
 }
 
@@ -405,10 +405,10 @@ mod tests {
     fn an_unfinished_probe_counts_sooner_than_a_long_commit() {
         let start = now();
         let second = Duration::from_secs(1);
-        let probing = Measured { probing: Some((start, 2)), ..Measured::default() };
-        let committing = Measured { committing_since: Some(start), ..Measured::default() };
-        assert_eq!([&probing, &committing].map(|it| it.hanging(start + second)), [Some(second / 2), None]);
-        assert_eq!(committing.hanging(start + 9 * second), Some(9 * second));
+        let probing = LockedMeasurements { probing: Some((start, 2)), ..LockedMeasurements::default() };
+        let committing = LockedMeasurements { committing_since: Some(start), ..LockedMeasurements::default() };
+        assert_eq!([&probing, &committing].map(|it| it.hung_sync_time(start + second)), [Some(second / 2), None]);
+        assert_eq!(committing.hung_sync_time(start + 9 * second), Some(9 * second));
     }
 
     #[test]
