@@ -162,7 +162,7 @@ pub async fn one_node_until(
     let mut opened_trace = open_trace(trace, &config, seat)?;
     let metrics = metrics::install()?;
     directory::succeed(&config, index, seat.number(), check_start(&config, seat, allowed, false)).await?;
-    let setup = Setup::of((&config, index), seat.number(), file.filter(|_| matches!(seat, Seat::InFile(_))));
+    let setup = Setup::from_options((&config, index), seat.number(), file.filter(|_| matches!(seat, Seat::InFile(_))));
     loop {
         let memory_limit = config.memory.system_limit();
         let serve = async {

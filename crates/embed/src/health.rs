@@ -3,7 +3,7 @@
 use crate::Handle;
 use crate::shared::Shared;
 use paxos_model::replica::message::Act;
-use paxos_runtime::advice::EMBEDDED_WITHOUT_DISK;
+use paxos_runtime::advice::EMBEDDED_LOST_DISK_ADVICE;
 use paxos_runtime::cluster::maintenance::submit;
 use paxos_runtime::errors::Failure;
 use paxos_runtime::machine::Hosted;
@@ -107,7 +107,7 @@ pub(crate) fn describe_failure(mut failure: Failure) -> String {
     let cause = failure.cause().clone();
     match failure {
         Failure::Damaged(_) | Failure::DamagedDiskIds(_) | Failure::Lost(_) => {
-            format!("{cause}. {EMBEDDED_WITHOUT_DISK}")
+            format!("{cause}. {EMBEDDED_LOST_DISK_ADVICE}")
         }
         Failure::OutOfMemory(_) | Failure::Other(_) => cause,
     }

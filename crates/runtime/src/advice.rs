@@ -15,7 +15,7 @@ use std::path::Path;
 pub const MEMBER_URL: &str = "URL-OF-A-SERVING-MEMBER";
 
 /// The advice for an embedded node whose data directory can no longer be used.
-pub const EMBEDDED_WITHOUT_DISK: &str = "If the cluster serves your data without this node, call `Handle::replace` at \
+pub const EMBEDDED_LOST_DISK_ADVICE: &str = "If the cluster serves your data without this node, call `Handle::replace` at \
     a member, and `Node::join` with its ticket and a new directory. If most voters are lost, call `Node::recover` with \
     the directory of a survivor, or `Node::restore` with a backup";
 
@@ -82,7 +82,7 @@ impl Setup {
 
     /// Returns the setup of node `node`, whose options are `config.nodes[index]`. `file` is the
     /// configuration file that lists it.
-    pub fn of((config, index): (&Options, usize), node: u64, file: Option<&Path>) -> Setup {
+    pub fn from_options((config, index): (&Options, usize), node: u64, file: Option<&Path>) -> Setup {
         let node_options = &config.nodes[index];
         let serving = &config.serving;
         let absolute = |path: &Path| {
@@ -208,7 +208,7 @@ impl Setup {
     }
 
     /// Returns the steps that give this node a new disk without a membership change.
-    pub fn replace_under_its_number(&self) -> String {
+    pub fn replace_keeping_number(&self) -> String {
         let file = word(self.file.as_deref().unwrap_or("CONFIG"));
         let node = self.node;
         let peers = (0..self.nodes_in_file).filter(|peer| *peer != node);
@@ -223,11 +223,11 @@ impl Setup {
 
     /// Returns the advice, in whole sentences, for a node whose data directory can no longer be
     /// used.
-    pub fn without_its_disk(&self, may_be_level_0: bool) -> String {
+    pub fn lost_disk_advice(&self, may_be_level_0: bool) -> String {
         let alternative = match self.nodes_in_file {
-            2 => format!(" If there are only two voters, {}.", self.replace_under_its_number()),
+            2 => format!(" If there are only two voters, {}.", self.replace_keeping_number()),
             3.. if may_be_level_0 => {
-                format!(" If it has feature level 0, instead {}.", self.replace_under_its_number())
+                format!(" If it has feature level 0, instead {}.", self.replace_keeping_number())
             }
             _ => String::new(),
         };

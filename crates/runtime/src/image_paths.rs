@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
 /// The environment variable that holds the image's working directory. Only the image sets it.
-const VARIABLE: &str = "PAXOS_IMAGE_WORKDIR";
+const WORKDIR_VARIABLE: &str = "PAXOS_IMAGE_WORKDIR";
 
 /// Returns the device and inode numbers of `path`, which identify a file even if it is mounted at
 /// several places.
@@ -17,14 +17,14 @@ fn inode(path: impl AsRef<Path>) -> Option<(u64, u64)> {
 }
 
 /// Returns the device and inode numbers of the database file in `directory`, if there is one.
-fn store_in(directory: &Path) -> Option<(u64, u64)> {
+fn store_inode(directory: &Path) -> Option<(u64, u64)> {
     inode(data_directory(directory).join(STORE_FILE))
 }
 
 /// Returns `path` resolved against `/`, if this process runs in the image's working directory,
 /// `path` is relative, and its target is found below `/`.
-pub(crate) fn below_root(path: &Path) -> Option<PathBuf> {
-    if path.is_absolute() || inode(std::env::var_os(VARIABLE)?)? != inode(".")? {
+pub(crate) fn legacy_path_below_root(path: &Path) -> Option<PathBuf> {
+    if path.is_absolute() || inode(std::env::var_os(WORKDIR_VARIABLE)?)? != inode(".")? {
         return None;
     }
     let root = Path::new("/");
@@ -33,14 +33,14 @@ pub(crate) fn below_root(path: &Path) -> Option<PathBuf> {
     let first_component = path.components().find(|it| *it != Component::CurDir);
     let has_first_component =
         matches!(first_component, Some(Component::Normal(first_component)) if root.join(first_component).exists());
-    Some(root.join(path)).filter(|legacy| store_in(legacy).is_some() || has_first_component && !path.exists())
+    Some(root.join(path)).filter(|legacy| store_inode(legacy).is_some() || has_first_component && !path.exists())
 }
 
 /// Fails if the relative `path` holds different stores below `/` and below the working directory.
 /// Logs a warning if the data directory is below `/`.
 pub fn check_data_directory(path: &Path) -> Result<(), String> {
-    let Some(legacy) = below_root(path) else { return Ok(()) };
-    if store_in(path).is_some_and(|store| Some(store) != store_in(&legacy)) {
+    let Some(legacy) = legacy_path_below_root(path) else { return Ok(()) };
+    if store_inode(path).is_some_and(|store| Some(store) != store_inode(&legacy)) {
         return Err(format!(
             "both {} and {} hold a store. `paxos-kv backup --data DIR -` prints the keys in each. Select the right one \
             with an absolute --data-dir",

@@ -4,7 +4,7 @@
 //! Serving clients is left to the caller.
 
 use crate::addresses::Listeners;
-use crate::advice::EMBEDDED_WITHOUT_DISK;
+use crate::advice::EMBEDDED_LOST_DISK_ADVICE;
 use crate::cluster::Member;
 use crate::cluster::level;
 use crate::cluster::maintenance;
@@ -26,7 +26,7 @@ use crate::tls::{self, Tls};
 use crate::transport::thread::PeerThread;
 use crate::transport::{self, AddressBook, Network, OwnNode, Roster, tcp, udp};
 use crate::wire::codec::{Hello, PROTOCOL};
-use crate::wire::versions::digests_of;
+use crate::wire::versions::digest_kind;
 use paxos_model::identity::Opened;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::registration::{Promotion, Registration};
@@ -102,12 +102,12 @@ pub fn open_directory<M: Hosted>(
         Ok((store, pins))
     };
     let context = if M::IS_EMBEDDED { format!("node {number}") } else { config.field(index, "data") };
-    open().map_err(|failure| of_load(failure, config).context(context))
+    open().map_err(|failure| classify_load_failure(failure, config).context(context))
 }
 
 /// Turns a failure to load the store into [`Failure::OutOfMemory`] if the memory gauge refused the
 /// load. The store's released error type has no variant for that.
-fn of_load(failure: Failure, config: &Options) -> Failure {
+fn classify_load_failure(failure: Failure, config: &Options) -> Failure {
     if config.memory.has_refused_load() { Failure::OutOfMemory(failure.into()) } else { failure }
 }
 
@@ -188,11 +188,11 @@ impl<M: Hosted> Running<M> {
             keeps_address: serving.is_like_etcd,
         });
         pins.versions.note(number, |it| it.snapshot_every_max = Some(config.snapshot_every_max()));
-        pins.versions.note(number, |it| it.digests = digests_of::<M>());
+        pins.versions.note(number, |it| it.digests = digest_kind::<M>());
         pins.versions.set_supported(M::highest_level(), M::draft());
         // Load the store before recording a new incarnation. A damaged store must not record one,
         // because peers verify a store against the incarnations that they know.
-        let stored = store.load().map_err(|error| of_load(error.into(), config))?;
+        let stored = store.load().map_err(|error| classify_load_failure(error.into(), config))?;
         pins.begin_run(number, store_id, cluster_id);
         let book = Arc::new(AddressBook { me: hello, addresses });
         let pins = Arc::new(pins);
@@ -218,7 +218,7 @@ impl<M: Hosted> Running<M> {
             node::launch(settings, Some(configured), (store, stored), (peers, trace), admission, config)?;
         pins.follow(node.view.clone());
         pins.timeouts.follow(node.vitals());
-        let remedy = if M::IS_EMBEDDED { EMBEDDED_WITHOUT_DISK } else { "`kv doctor` says what to do" };
+        let remedy = if M::IS_EMBEDDED { EMBEDDED_LOST_DISK_ADVICE } else { "`kv doctor` says what to do" };
         let scrubbing = scrub.map(|scrub| ScrubThread::start(scrub, node.vitals(), number, remedy)).transpose()?;
         let members = Members::new(&file, &node);
         // A state machine without an HTTP API registers no client address.
@@ -264,7 +264,7 @@ impl<M: Hosted> Running<M> {
         for socket in datagrams.into_iter().filter(|_| accepts_datagrams && !stays_out) {
             background.push(peer_runtime.spawn(udp::listen(socket, book.clone(), pins.clone(), node.clone())));
         }
-        let ended = end_of(thread, node.status(), own.data.clone());
+        let ended = watch_thread_end(thread, node.status(), own.data.clone());
         Ok(Running {
             node,
             members,
@@ -372,7 +372,7 @@ impl<M: Hosted> Running<M> {
 
 /// Returns a channel that receives the result of `thread` when it ends. If the node's state was
 /// found to differ from the majority's, that is first recorded in the data directory `data`.
-fn end_of(
+fn watch_thread_end(
     thread: JoinHandle<Result<(), Failure>>,
     status: watch::Receiver<Status>,
     data: PathBuf,

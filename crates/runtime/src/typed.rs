@@ -21,7 +21,7 @@ pub const SECONDS: Unit = ("seconds", 1.0);
 /// Days.
 pub const DAYS: Unit = ("days", 86400.0);
 
-const UNITS_OF_GO: [Unit; 7] =
+const GO_UNITS: [Unit; 7] =
     [("ns", 1e-9), ("us", 1e-6), ("µs", 1e-6), ("ms", 1e-3), ("s", 1.0), ("m", 60.0), ("h", 3600.0)];
 /// The units that [`duration`] accepts in addition to Go's.
 const OTHER_UNITS: [Unit; 3] = [("sec", 1.0), ("min", 60.0), ("d", DAYS.1)];
@@ -35,7 +35,7 @@ fn seconds(mut text: &str, extra_units: &[Unit]) -> Option<f64> {
         let (number, rest) = text.split_at(text.find(|it| !is_number(it))?);
         let unit;
         (unit, text) = rest.split_at(rest.find(is_number).unwrap_or(rest.len()));
-        seconds += number.parse::<f64>().ok()? * UNITS_OF_GO.iter().chain(extra_units).find(|it| it.0 == unit)?.1;
+        seconds += number.parse::<f64>().ok()? * GO_UNITS.iter().chain(extra_units).find(|it| it.0 == unit)?.1;
     }
     Some(seconds)
 }
@@ -46,7 +46,7 @@ pub fn go_duration(text: &str) -> Option<Duration> {
 }
 
 /// Returns the error message for a malformed duration, with examples that are within `range`.
-fn form((name, unit): Unit, range: &RangeInclusive<u64>) -> String {
+fn format_hint((name, unit): Unit, range: &RangeInclusive<u64>) -> String {
     let fits = |seconds: f64| seconds >= unit && range.contains(&((seconds / unit).round() as u64));
     let mut examples = vec!["500ms", "90s", "5m", "1h30m", "7d"];
     examples.retain(|text| seconds(text, &OTHER_UNITS).is_some_and(fits));
@@ -62,7 +62,7 @@ pub fn duration<T: TryFrom<u64>>(
 ) -> impl Fn(&str) -> Result<T, String> + Clone {
     move |text| {
         let with_units = || {
-            let count = seconds(text.trim(), &OTHER_UNITS).ok_or_else(|| form((name, unit), &range))? / unit;
+            let count = seconds(text.trim(), &OTHER_UNITS).ok_or_else(|| format_hint((name, unit), &range))? / unit;
             let is_whole = (count - count.round()).abs() <= count * 1e-12;
             if is_whole { Ok(count.round() as u64) } else { Err(format!("it must be a whole number of {name}")) }
         };
@@ -129,7 +129,7 @@ pub fn lease_id_of_etcdctl(text: &str) -> Option<i64> {
 /// for the same reason.
 pub fn path(path: impl AsRef<Path>) -> PathBuf {
     let path = path.as_ref();
-    if let Some(legacy) = image_paths::below_root(path) {
+    if let Some(legacy) = image_paths::legacy_path_below_root(path) {
         return legacy;
     }
     let is_absent = || path.symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound);

@@ -11,7 +11,7 @@ use paxos_model::identity::succession::Predecessors;
 use paxos_model::kv::Versioned;
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{Item, ItemKey, Mvcc, RevisionJump, TableItem};
-use paxos_runtime::machine::users::{USERS_KEY, random_text};
+use paxos_runtime::machine::users::{USERS_KEY, random_hex};
 use paxos_runtime::options::Options;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -80,7 +80,7 @@ impl Settings {
 /// invalid.
 fn replace_secret(store: &mut Mvcc) {
     let with_new_secret = |mut users: Value| {
-        users["secret"] = random_text().into();
+        users["secret"] = random_hex().into();
         users
     };
     let (ver, record) = store.permissions();

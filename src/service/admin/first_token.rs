@@ -10,7 +10,7 @@
 
 use super::users::UserAdmin;
 use paxos_model::mvcc::FirstToken;
-use paxos_runtime::machine::users::{check_name, hash, new_token, random_text};
+use paxos_runtime::machine::users::{check_name, hash, new_token, random_hex};
 use paxos_runtime::telemetry::log_throttle;
 use paxos_runtime::transport::pins::fence_in;
 use paxos_runtime::util::private_files::NewFile;
@@ -126,7 +126,7 @@ async fn delete(file: PathBuf, new: NewToken) {
 impl NewToken {
     fn to_first_token(&self, node: u64) -> FirstToken {
         let [number, name, hash] = [&self.number, &self.user, &self.hash].map(|text| text.as_str().into());
-        FirstToken { node, number, name, hash, secret: random_text().into(), enforce: !self.prepare }
+        FirstToken { node, number, name, hash, secret: random_hex().into(), enforce: !self.prepare }
     }
 }
 

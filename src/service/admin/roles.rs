@@ -8,7 +8,7 @@ use crate::service::node::INTERNAL_TIMEOUT;
 use crate::service::request::{AtRevision, Context, Error};
 use futures_util::future::OptionFuture;
 use paxos_model::mvcc::{self, Caller, PasswordHash, ROOT, Request, Required, Revision, RoleChange, Users};
-use paxos_runtime::machine::users::{hash, random_text};
+use paxos_runtime::machine::users::{hash, random_hex};
 use paxos_runtime::node::Consistency;
 use paxos_runtime::options::PasswordLogin;
 
@@ -53,7 +53,7 @@ impl UserAdmin {
         // certificates.
         let is_open = deployment.serving.is_auth_open;
         let takes_certificates = deployment.takes_certificates || is_open;
-        let request = Request::Roles { change, takes_certificates, is_open, secret: random_text().into() };
+        let request = Request::Roles { change, takes_certificates, is_open, secret: random_hex().into() };
         let returned = audited.end(self.gate.submit(context, request, None).await)?;
         if root_needs_certificate && !deployment.takes_certificates {
             tracing::warn!(

@@ -10,7 +10,7 @@ use super::auth_cache::Timestamp;
 use super::state::{Legacy, LegacyResult};
 use crate::service::request::Context;
 use paxos_runtime::machine::PermissionsRecord;
-use paxos_runtime::machine::users::{USERS_KEY, record_of};
+use paxos_runtime::machine::users::{USERS_KEY, permissions_record};
 use paxos_runtime::node::Consistency;
 
 impl Legacy {
@@ -29,7 +29,7 @@ impl Legacy {
         let began = Timestamp::now();
         let (users, _) = self.read(context.deadline, &USERS_KEY.into(), Consistency::Linearizable).await?;
         // Update the authorizer's cache first, before another request relies on the confirmation.
-        self.auth.newest_users(&record_of(users));
+        self.auth.newest_users(&permissions_record(users));
         self.auth_cache.confirm(began);
         Ok(self.auth.published_permissions(context).await?)
     }

@@ -11,7 +11,7 @@ use paxos_model::kv::{Entry, Put, Written};
 use paxos_model::mvcc::{self, Account, Command, FirstToken, Permission, Reply, Required, TokenChange, UserChange};
 use paxos_model::replica::message::{Act, Done};
 use paxos_runtime::VALUE_MAX;
-use paxos_runtime::machine::users::{USERS_KEY, User, Users, record_of};
+use paxos_runtime::machine::users::{USERS_KEY, User, Users, permissions_record};
 use paxos_runtime::node::Consistency;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -64,7 +64,7 @@ impl Legacy {
         let answer_by = context.deadline - ANSWER_TIME;
         loop {
             let (entry, _) = self.read(context.deadline, &USERS_KEY.into(), Consistency::Linearizable).await?;
-            self.auth.authorize_against(context, &Required::Admin, &record_of(entry.clone()))?;
+            self.auth.authorize_against(context, &Required::Admin, &permissions_record(entry.clone()))?;
             let mut users = parse(&entry)?;
             // Otherwise anybody who reaches a node could become the first administrator.
             if !users.are_enforced() {

@@ -43,7 +43,7 @@ impl Repair {
     ) -> Result<(Repair, MemoryStore<M>, Pins), String> {
         let data = &config.nodes[index].data;
         let cause = failure.cause().clone();
-        let steps = setup.without_its_disk(true);
+        let steps = setup.lost_disk_advice(true);
         let error = match failure {
             Failure::Damaged(_) if setup.is_etcd() => {
                 format!("{cause}. It is left as it is. Replace the node: {LOST_VOTES}")

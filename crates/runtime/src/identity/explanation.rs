@@ -1,6 +1,6 @@
 //! The messages that explain fences and refused handshakes to the operator, each with its remedy.
 
-use crate::advice::EMBEDDED_WITHOUT_DISK;
+use crate::advice::EMBEDDED_LOST_DISK_ADVICE;
 use crate::advice::Setup;
 use crate::wire::rejection::Rejection;
 use paxos_model::identity::{Fence, History, Holder, Identity, Origin, Refusal, View};
@@ -33,7 +33,7 @@ pub(crate) fn explain_exclusion(identity: &Identity, view: &View, setup: &Setup)
                 "its store is empty, and --require-init keeps it from bootstrapping a cluster. If this is the first \
                  start of a new cluster, {}. If its disk is not mounted, mount it. Otherwise the disk is lost. {}",
                 setup.init(),
-                setup.without_its_disk(true)
+                setup.lost_disk_advice(true)
             )
         });
     };
@@ -41,7 +41,7 @@ pub(crate) fn explain_exclusion(identity: &Identity, view: &View, setup: &Setup)
         return Some(explain_embedded_fence(fence, identity.is_paused(view)));
     }
     let is_in_log = matches!(fence, Fence::OtherStore { holder: Some(Holder::Registered(..)), .. });
-    let how_to_replace = || setup.without_its_disk(record.cluster.is_none() && !is_in_log);
+    let how_to_replace = || setup.lost_disk_advice(record.cluster.is_none() && !is_in_log);
     let how_to_keep_data = || {
         format!(
             "Either cluster may have your data: {} prints the keys of this one. If this node has your data, switch \
@@ -150,7 +150,7 @@ pub(crate) fn explain_refusal(refusal: Refusal, refuser: u64, refused: u64) -> O
 fn explain_embedded_fence(fence: Fence, is_paused: bool) -> String {
     let remedy = match fence {
         Fence::Removed | Fence::Succeeded { .. } => JOIN_AGAIN,
-        _ => &format!("If its own disk exists, start it on that. {EMBEDDED_WITHOUT_DISK}"),
+        _ => &format!("If its own disk exists, start it on that. {EMBEDDED_LOST_DISK_ADVICE}"),
     };
     let pause = if is_paused { ". It pauses until that cluster stops connecting to it" } else { "" };
     format!("{}{pause}. {remedy}", cause(fence, true))

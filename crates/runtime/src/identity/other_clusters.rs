@@ -69,7 +69,7 @@ impl OtherClusters {
         loop {
             self.summary_wanted.notified().await;
             let Ok(state) = node.applied().await else { return };
-            let data_summary = spawn_blocking(move || state.machine.extent()).await.ok().flatten();
+            let data_summary = spawn_blocking(move || state.machine.data_summary()).await.ok().flatten();
             self.recent().data_summary = data_summary.map(|data_summary| (Instant::now(), data_summary));
             sleep(REFUSAL_TTL / 2).await;
         }

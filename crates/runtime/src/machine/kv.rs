@@ -4,7 +4,7 @@
 //! No `match` on a command has a wildcard arm. So a new kind of command does not compile until its
 //! size and its validation are defined here.
 
-use super::users::{Users, is_users_record, record_of};
+use super::users::{Users, is_users_record, permissions_record};
 use super::{Hosted, PermissionsRecord, append_encoded, decode_exact};
 use crate::{KEY_MAX, VALUE_MAX};
 use paxos_model::kv::{Command, Kv, Put, Query, StoreKey, Versioned};
@@ -19,7 +19,7 @@ const WRITE_BYTES: usize = 128;
 const EMPTY_KEY: &[u8] = b"\xffusers";
 
 /// Whether this entry is valid. The empty key is hidden from clients and may only hold the users.
-fn is_entry(key: &str, val: &str) -> bool {
+fn is_valid_entry(key: &str, val: &str) -> bool {
     val.len() <= VALUE_MAX && key.len() <= KEY_MAX && (!key.is_empty() || is_users_record(val))
 }
 
@@ -46,14 +46,14 @@ impl Hosted for Kv {
 
     fn is_allowed(command: &Command) -> bool {
         match command {
-            Command::Write { puts, .. } => puts.iter().all(|put| is_entry(&put.key, &put.val)),
+            Command::Write { puts, .. } => puts.iter().all(|put| is_valid_entry(&put.key, &put.val)),
             Command::Collect { .. } | Command::RaiseFloor { .. } => true,
         }
     }
 
     fn is_allowed_at(place: &StoreKey, item: Option<&Versioned>) -> bool {
         match (place, item) {
-            (StoreKey::Key(key), Some(item)) => is_entry(key, &item.val),
+            (StoreKey::Key(key), Some(item)) => is_valid_entry(key, &item.val),
             (StoreKey::Key(key), None) => key.len() <= KEY_MAX,
             (StoreKey::Floor, item) => item.is_none_or(|item| item.val.len() <= VALUE_MAX),
         }
@@ -68,7 +68,7 @@ impl Hosted for Kv {
     }
 
     fn permissions(&self) -> PermissionsRecord {
-        record_of(self.get(&Arc::default()))
+        permissions_record(self.get(&Arc::default()))
     }
 
     fn peer_token(&self) -> Option<String> {

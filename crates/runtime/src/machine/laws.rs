@@ -27,7 +27,7 @@ pub fn broken_law<M: Hosted>(commands: &[M::Command]) -> Option<String> {
     for command in steps.filter_map(|step| commands.get(step % commands.len().max(1))) {
         let before = machine.clone();
         let reply = machine.apply(command);
-        let violation = misreported(&before, &machine).or_else(|| miswritten(&machine));
+        let violation = check_changes(&before, &machine).or_else(|| check_disk_round_trip(&machine));
         let violation = violation.or_else(|| {
             let items = || machine.items(None).try_for_each(|(place, item)| check_item::<M>(&place, &item));
             // A command that the machine itself refuses breaks no law.
@@ -42,7 +42,7 @@ pub fn broken_law<M: Hosted>(commands: &[M::Command]) -> Option<String> {
 }
 
 /// Checks that `changes` reports exactly the items that differ, and describes a violation.
-fn misreported<M: Hosted>(before: &M, after: &M) -> Option<String> {
+fn check_changes<M: Hosted>(before: &M, after: &M) -> Option<String> {
     let old: BTreeMap<_, _> = before.items(None).collect();
     let new: BTreeMap<_, _> = after.items(None).collect();
     let mut expected: BTreeMap<_, _> = old.keys().map(|place| (place.clone(), new.get(place).cloned())).collect();
@@ -55,7 +55,7 @@ fn misreported<M: Hosted>(before: &M, after: &M) -> Option<String> {
 
 /// Checks that each item has its own key on disk, and that reading all records back restores the
 /// same machine. Describes a violation.
-fn miswritten<M: Hosted>(machine: &M) -> Option<String> {
+fn check_disk_round_trip<M: Hosted>(machine: &M) -> Option<String> {
     let mut records = BTreeMap::new();
     let mut restored = M::default();
     restored.set_floor(machine.floor());

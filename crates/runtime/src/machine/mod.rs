@@ -204,7 +204,7 @@ pub trait Hosted: StateMachine {
 
     /// Returns the revision and the number of keys. This may scan the whole state.
     #[doc(hidden)]
-    fn extent(&self) -> Option<DataSummary> {
+    fn data_summary(&self) -> Option<DataSummary> {
         None
     }
 
@@ -297,7 +297,7 @@ pub trait Hosted: StateMachine {
     /// if the item is stored through [`Hosted::floor`] instead. Different places must have
     /// different keys, and a key may be at most 511 bytes long.
     fn key(place: &Self::Place) -> Option<Cow<'_, [u8]>> {
-        Some(shortened(append_encoded(place, vec![0])).into())
+        Some(shorten_key(append_encoded(place, vec![0])).into())
     }
 
     /// Appends the on-disk record of an item to `to`.
@@ -313,7 +313,7 @@ pub trait Hosted: StateMachine {
 }
 
 /// Shortens a key that is longer than `KEY_BYTES_MAX` by replacing its end with a hash.
-fn shortened(mut key: Vec<u8>) -> Vec<u8> {
+fn shorten_key(mut key: Vec<u8>) -> Vec<u8> {
     if key.len() > KEY_BYTES_MAX {
         let hash = Sha256::digest(&key);
         key.truncate(KEY_BYTES_MAX - hash.len());

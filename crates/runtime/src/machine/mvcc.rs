@@ -4,7 +4,7 @@
 //! keeps the legacy keys and records on disk until the level is raised.
 
 use super::users::peer_token;
-use super::{Hosted, PermissionsRecord, RequestConstraints, append_encoded, decode_exact, shortened};
+use super::{Hosted, PermissionsRecord, RequestConstraints, append_encoded, decode_exact, shorten_key};
 use paxos_model::kv::{Kv, Versioned};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{DEPTH_MAX, KEY_BYTES_MAX, LEASE_BATCH_MAX};
@@ -17,16 +17,16 @@ use stateright::actor::Id;
 use std::borrow::Cow;
 
 /// The size of a command beyond the keys and values of its request: the framing and the caller.
-const AROUND_BYTES: usize = FRAMING_BYTES_MAX + (16 << 10);
+const COMMAND_OVERHEAD_BYTES: usize = FRAMING_BYTES_MAX + (16 << 10);
 /// The size of the largest command, in bytes.
-pub(crate) const COMMAND_BYTES_MAX: usize = RequestLimits::CEILING.bytes + AROUND_BYTES;
+pub(crate) const COMMAND_BYTES_MAX: usize = RequestLimits::CEILING.bytes + COMMAND_OVERHEAD_BYTES;
 /// An upper bound on the size of any snapshot item, whether it is a record or the whole user table.
 const ITEM_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 /// The approximate memory of a tombstone: a deleted key whose `ver` is remembered.
 const TOMBSTONE_BYTES: u64 = 128;
 /// The first byte of the disk keys that feature level 2 adds. No legacy key contains it, because it
 /// never occurs in UTF-8.
-const TABLES: u8 = 0xfe;
+const LEVEL_2_KEY_PREFIX: u8 = 0xfe;
 
 impl Hosted for Mvcc {
     const NAME: &'static str = Kv::NAME;
@@ -46,7 +46,7 @@ impl Hosted for Mvcc {
         Mvcc::adds_data(command)
     }
 
-    fn extent(&self) -> Option<super::DataSummary> {
+    fn data_summary(&self) -> Option<super::DataSummary> {
         let keys = self.count(&paxos_model::mvcc::KeyRange::all()) as u64;
         self.released().is_none().then(|| super::DataSummary { revision: self.revision(), keys })
     }
@@ -103,7 +103,7 @@ impl Hosted for Mvcc {
             alarms: [AlarmKind::NoSpace, AlarmKind::Corrupt]
                 .map(|kind| state.machine.alarms().iter().any(|it| it.kind == kind)),
             limits: state.machine.request_limits(),
-            command_bytes: state.machine.request_bytes_max() + AROUND_BYTES,
+            command_bytes: state.machine.request_bytes_max() + COMMAND_OVERHEAD_BYTES,
         }
     }
 
@@ -191,10 +191,10 @@ impl Hosted for Mvcc {
             ItemKey::Floor => return None,
             ItemKey::Key(key) => return Some(super::kv::key_on_disk(key).into()),
             &ItemKey::Record(Position { revision, index }) => {
-                [&[TABLES, b'r'][..], &revision.to_be_bytes(), &index.to_be_bytes()].concat()
+                [&[LEVEL_2_KEY_PREFIX, b'r'][..], &revision.to_be_bytes(), &index.to_be_bytes()].concat()
             }
-            ItemKey::Remembered(serial) => [&[TABLES, b'i'][..], &serial.to_be_bytes()].concat(),
-            _ => shortened(append_encoded(place, vec![TABLES, b'a'])),
+            ItemKey::Remembered(serial) => [&[LEVEL_2_KEY_PREFIX, b'i'][..], &serial.to_be_bytes()].concat(),
+            _ => shorten_key(append_encoded(place, vec![LEVEL_2_KEY_PREFIX, b'a'])),
         };
         Some(key.into())
     }
@@ -207,7 +207,7 @@ impl Hosted for Mvcc {
     }
 
     fn read_item(key: &[u8], record: &[u8]) -> Result<(ItemKey, Item), String> {
-        if key.first() == Some(&TABLES) {
+        if key.first() == Some(&LEVEL_2_KEY_PREFIX) {
             return decode_exact(record);
         }
         Kv::read_item(key, record).map(|(key, item)| (key.into(), Item::Released(item)))

@@ -21,13 +21,14 @@ pub fn check_command<M: Hosted>(command: &M::Command) -> Result<(), String> {
 
 /// Fails unless every node can decode `reply`, which a session keeps.
 pub fn check_reply<M: Hosted>(reply: &M::Reply) -> Result<(), String> {
-    check_round_trip(reply, ITEM_MAX, M::NESTING_MAX).map_err(|why| format!("the reply {} {why}", beginning(reply)))
+    check_round_trip(reply, ITEM_MAX, M::NESTING_MAX).map_err(|why| format!("the reply {} {why}", debug_prefix(reply)))
 }
 
 /// Fails unless the item can be decoded again, both from a message and from disk.
 pub fn check_item<M: Hosted>(place: &M::Place, item: &M::Item) -> Result<(), String> {
-    check_round_trip(place, ITEM_MAX, M::NESTING_MAX).map_err(|why| format!("the key {} {why}", beginning(place)))?;
-    let fault = |why: &str| format!("the item at {} {why}", beginning(place));
+    check_round_trip(place, ITEM_MAX, M::NESTING_MAX)
+        .map_err(|why| format!("the key {} {why}", debug_prefix(place)))?;
+    let fault = |why: &str| format!("the item at {} {why}", debug_prefix(place));
     check_round_trip(item, ITEM_MAX - encoded_bytes(place), M::NESTING_MAX).map_err(|why| fault(&why))?;
     if !M::is_allowed_at(place, None) || !M::is_allowed_at(place, Some(item)) {
         return Err(fault(&format!("is larger than {ITEM_MAX} bytes, or not allowed")));
@@ -43,6 +44,6 @@ pub fn check_item<M: Hosted>(place: &M::Place, item: &M::Item) -> Result<(), Str
 }
 
 /// Returns the first 100 characters of the `Debug` output of `value`.
-fn beginning(value: &impl Debug) -> String {
+fn debug_prefix(value: &impl Debug) -> String {
     format!("{:.100}", format!("{value:?}"))
 }

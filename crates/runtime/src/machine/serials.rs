@@ -34,20 +34,20 @@ impl Serials {
     pub(super) fn add(&mut self, name: &str) {
         self.former.clear();
         if self.forgotten {
-            self.renew(name);
+            self.assign_new_serial(name);
         }
     }
 
     /// Records that the user `name` was removed. `is_user` says whether a name still has a user.
     pub(super) fn remove(&mut self, name: &str, is_user: impl Fn(&str) -> bool) {
-        self.renew(name);
+        self.assign_new_serial(name);
         if self.by_name.keys().filter(|name| !is_user(name)).count() > REMOVED_MAX {
             self.by_name.retain(|name, _| is_user(name));
             self.forgotten = true;
         }
     }
 
-    fn renew(&mut self, name: &str) {
+    fn assign_new_serial(&mut self, name: &str) {
         self.last = self.last.saturating_add(1);
         self.by_name.insert(name.to_owned(), self.last);
     }

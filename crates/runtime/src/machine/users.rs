@@ -23,7 +23,7 @@ const PERMISSIONS_MAX: usize = 64;
 /// The key in `first_tokens` under which the serial numbers are stored. No node has this number.
 /// They cannot have a field of their own, because version 0.2.0 rejects unknown fields. That
 /// version does preserve `first_tokens` when it changes the users.
-const SERIALS: u64 = u64::MAX;
+const SERIALS_KEY: u64 = u64::MAX;
 /// The longest name of a user, in bytes.
 const NAME_MAX: usize = 64;
 /// The size of the ownership tag in a session's name, in bytes. See [`Users::mark`].
@@ -67,7 +67,7 @@ impl Users {
             return Ok(Users::default());
         }
         let mut users: Users = serde_json::from_str(value).map_err(|error| error.to_string())?;
-        if let Some(serials) = users.first_tokens.remove(&SERIALS) {
+        if let Some(serials) = users.first_tokens.remove(&SERIALS_KEY) {
             users.serials = serde_json::from_str(&serials).map_err(|error| error.to_string())?;
         }
         Ok(users)
@@ -78,7 +78,7 @@ impl Users {
         let mut stored = self.clone();
         if self.serials != Serials::default() {
             let serials = serde_json::to_string(&self.serials).expect("serial numbers can be serialized as JSON");
-            stored.first_tokens.insert(SERIALS, serials);
+            stored.first_tokens.insert(SERIALS_KEY, serials);
         }
         serde_json::to_string(&stored).expect("users can be serialized as JSON")
     }
@@ -111,7 +111,7 @@ impl Users {
     pub fn set(&mut self, name: &str, user: User) -> Result<(), String> {
         check_name(name)?;
         if self.secret.is_empty() {
-            self.secret = random_text();
+            self.secret = random_hex();
         }
         if user.rights.len() > PERMISSIONS_MAX {
             return Err(format!("a user can have at most {PERMISSIONS_MAX} permissions"));
@@ -170,7 +170,7 @@ impl Users {
 }
 
 /// Converts the entry of [`USERS_KEY`] into a record of permissions.
-pub fn record_of(entry: Entry) -> PermissionsRecord {
+pub fn permissions_record(entry: Entry) -> PermissionsRecord {
     // The version of an absent key changes with the version floor, although the permissions do not.
     (if entry.val.is_empty() { 0 } else { entry.ver }, entry.val)
 }
@@ -212,13 +212,13 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 /// Returns 32 random bytes in hexadecimal.
-pub fn random_text() -> String {
+pub fn random_hex() -> String {
     hex(&rand::random::<[u8; 32]>())
 }
 
 /// Generates a new token.
 pub fn new_token() -> String {
-    TOKEN_PREFIX.to_owned() + &random_text()
+    TOKEN_PREFIX.to_owned() + &random_hex()
 }
 
 /// Returns the hash under which `token` is stored. Tokens are random, so a token cannot be found

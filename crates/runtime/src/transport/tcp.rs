@@ -27,8 +27,8 @@ use crate::util::mutex::Mutex;
 use crate::wire::codec::{self, Encoded, Hello, MESSAGE_MAX, Seal};
 use crate::wire::rejection::Rejection;
 use crate::wire::side_frame::SideFrame;
-use crate::wire::tcp_frames::{HELLO_MAX, SILENT, read, read_observed, write};
-use crate::wire::versions::compares_unlike;
+use crate::wire::tcp_frames::{HELLO_MAX, IDLE_TIMEOUT, read, read_observed, write};
+use crate::wire::versions::has_incomparable_digests;
 use crate::wire::versions::{NEWEST, Versions};
 use paxos_model::identity::lineage::{are_different_restores, are_related, descends_from};
 use paxos_model::identity::{Contact, Refusal};
@@ -216,7 +216,7 @@ async fn write_queued(
                 while let Some(message) = next {
                     queue.mark_dequeued(&message);
                     if message.len() > WRITE_BYTES {
-                        codec::header_of(&mut buffer, seal, &message);
+                        codec::append_header(&mut buffer, seal, &message);
                         large = message;
                         break;
                     }
@@ -229,7 +229,9 @@ async fn write_queued(
         sent_bytes.increment((buffer.len() + large.len()) as u64);
         let to_peer = writing_half.as_mut().expect("the queue task has the connection back");
         for bytes in buffer.chunks(2 * WRITE_BYTES).chain(large.chunks(2 * WRITE_BYTES)) {
-            timeout(SILENT, to_peer.write_all(bytes)).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+            timeout(IDLE_TIMEOUT, to_peer.write_all(bytes))
+                .await
+                .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
         }
     }
 }
@@ -438,7 +440,7 @@ async fn receive_frames<M: Hosted>(
         let Some(envelope) = codec::decode_envelope::<M>(&body) else {
             return Some(Ok(("undecodable", format!("a frame of {} bytes is not a valid message", body.len()))));
         };
-        if compares_unlike::<M>(&envelope.0, || handshake.digests) {
+        if has_incomparable_digests::<M>(&envelope.0, || handshake.digests) {
             continue;
         }
         if !to.upgrade()?.node.deliver_envelope(id(peer), envelope, true) {

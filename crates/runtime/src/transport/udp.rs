@@ -12,7 +12,7 @@ use crate::node::NodeHandle;
 use crate::telemetry::group;
 use crate::telemetry::log_throttle::dropped;
 use crate::wire::codec::{self, HEADER, Hello, Seal};
-use crate::wire::versions::compares_unlike;
+use crate::wire::versions::has_incomparable_digests;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -153,7 +153,7 @@ fn deliver_datagram<M: Hosted>(
     let envelope =
         codec::decode_envelope::<M>(message).ok_or_else(fault("undecodable", "its message cannot be decoded"))?;
     node.links.arrived(src, (message.len(), message.len()), Duration::ZERO, Instant::now().into_std());
-    let is_ignored = compares_unlike::<M>(&envelope.0, || pins.versions.of(hello.from).digests);
+    let is_ignored = has_incomparable_digests::<M>(&envelope.0, || pins.versions.of(hello.from).digests);
     if is_ignored || node.deliver_envelope(src, envelope, true) {
         Ok(())
     } else {

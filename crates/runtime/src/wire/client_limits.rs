@@ -14,7 +14,7 @@ use paxos_model::replica::snapshot_items::{SnapshotItem, SnapshotItemOf, Snapsho
 
 /// Whether `message` may come from another node: nodes exchange messages of its kind, and each key
 /// and value in it is within the limits for clients.
-pub(crate) fn lets_in<M: Hosted>(message: &MessageOf<M>) -> bool {
+pub(crate) fn is_allowed_from_peer<M: Hosted>(message: &MessageOf<M>) -> bool {
     let Properties { between_nodes, payload, .. } = message.properties();
     between_nodes
         && match payload {
@@ -26,10 +26,12 @@ pub(crate) fn lets_in<M: Hosted>(message: &MessageOf<M>) -> bool {
             Payload::Votes(votes) => {
                 votes.iter().flat_map(|vote| vote.entry.operations()).all(is_operation_allowed::<M>)
             }
-            Payload::Key(key) => key.is_none_or(snapshot_key::<M>),
+            Payload::Key(key) => key.is_none_or(is_snapshot_key_allowed::<M>),
             Payload::Chunk(after, pieces) => {
-                after.is_none_or(snapshot_key::<M>)
-                    && pieces.iter().all(|(key, item)| snapshot_key::<M>(key) && snapshot_item::<M>(key, item))
+                after.is_none_or(is_snapshot_key_allowed::<M>)
+                    && pieces.iter().all(|(key, item)| {
+                        is_snapshot_key_allowed::<M>(key) && is_snapshot_item_allowed::<M>(key, item)
+                    })
             }
             _ => false,
         }
@@ -63,14 +65,14 @@ fn is_operation_allowed<M: Hosted>(operation: &Operation<M::Command>) -> bool {
     }
 }
 
-fn snapshot_key<M: Hosted>(place: &SnapshotKeyOf<M>) -> bool {
+fn is_snapshot_key_allowed<M: Hosted>(place: &SnapshotKeyOf<M>) -> bool {
     match place {
         SnapshotKey::Item(place) => M::is_allowed_at(place, None),
         SnapshotKey::Session(_) | SnapshotKey::Done(_) | SnapshotKey::Settings => true,
     }
 }
 
-fn snapshot_item<M: Hosted>(place: &SnapshotKeyOf<M>, item: &SnapshotItemOf<M>) -> bool {
+fn is_snapshot_item_allowed<M: Hosted>(place: &SnapshotKeyOf<M>, item: &SnapshotItemOf<M>) -> bool {
     match item {
         SnapshotItem::Item(item) => matches!(place, SnapshotKey::Item(place) if M::is_allowed_at(place, Some(item))),
         SnapshotItem::Settings(settings) => members_fit(settings),

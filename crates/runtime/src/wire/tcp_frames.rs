@@ -10,15 +10,15 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// A connection that transfers no data for this long is closed.
-pub(crate) const SILENT: Duration = Duration::from_secs(60);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum size of a handshake message, in bytes.
 pub(crate) const HELLO_MAX: usize = 4096;
 /// The most memory that is reserved for a body on the strength of its header alone, in bytes. This
 /// is enough for a full batch.
-const TRUSTED_BYTES: usize = 2 << 20;
+const PREALLOCATED_BYTES_MAX: usize = 2 << 20;
 /// Beyond that, the buffer grows by this multiple of the bytes that have arrived. The factor is
 /// large because each growth may copy them.
-const GROWTH: usize = 7;
+const BUFFER_GROWTH_FACTOR: usize = 7;
 
 /// Writes a handshake frame.
 pub(crate) async fn write<W: AsyncWrite + Unpin>(stream: &mut W, body: &[u8]) -> io::Result<()> {
@@ -47,7 +47,7 @@ pub(crate) async fn read_observed<R: AsyncRead + Unpin>(
     body.clear();
     body.shrink_to(4 << 10);
     let mut header = [0; HEADER];
-    timeout(SILENT, stream.read_exact(&mut header)).await??;
+    timeout(IDLE_TIMEOUT, stream.read_exact(&mut header)).await??;
     let mut arrived = Instant::now();
     let bad_header = || io::Error::new(io::ErrorKind::InvalidData, "a header with a wrong checksum");
     let (length, checksum) = codec::header(seal, header).ok_or_else(bad_header)?;
@@ -57,12 +57,12 @@ pub(crate) async fn read_observed<R: AsyncRead + Unpin>(
             format!("a frame of {length} bytes exceeds the limit of {length_max} bytes"),
         ));
     }
-    body.reserve_exact(length.min(TRUSTED_BYTES));
+    body.reserve_exact(length.min(PREALLOCATED_BYTES_MAX));
     while let left @ 1.. = length - body.len() {
         if body.len() == body.capacity() {
-            body.reserve_exact(left.min(GROWTH * body.len()));
+            body.reserve_exact(left.min(BUFFER_GROWTH_FACTOR * body.len()));
         }
-        let count = timeout_at(arrived + SILENT, stream.take(left as u64).read_buf(&mut body)).await??;
+        let count = timeout_at(arrived + IDLE_TIMEOUT, stream.take(left as u64).read_buf(&mut body)).await??;
         if count == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }

@@ -36,7 +36,7 @@ pub const NEWEST: u16 = 4;
 const WITH_FEATURE_LEVELS: u16 = 4;
 /// For each feature level of the replica, the first protocol version that has its messages. Higher
 /// levels belong to the state machine, and add no kind of message.
-const OF_LEVEL: [u16; LEVEL as usize + 1] = [PROTOCOL, WITH_FEATURE_LEVELS];
+const PROTOCOL_BY_LEVEL: [u16; LEVEL as usize + 1] = [PROTOCOL, WITH_FEATURE_LEVELS];
 
 /// The versions that a node advertises in its handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,7 +57,7 @@ impl Versions {
     pub const RELEASED: Versions = Versions { oldest: PROTOCOL, newest: PROTOCOL, level: 0 };
 
     /// Returns the highest protocol version that both this binary and the peer speak, if any.
-    fn in_common(self) -> Option<u16> {
+    fn common_version(self) -> Option<u16> {
         let newest = self.newest.min(Versions::OWN.newest);
         (newest >= self.oldest.max(Versions::OWN.oldest)).then_some(newest)
     }
@@ -69,12 +69,12 @@ pub struct PeerVersions {
     level: AtomicU32,
     /// The highest feature level of this node's state machine, and its draft.
     supported: OnceLock<(u32, u32)>,
-    peers: Mutex<BTreeMap<u64, Peer>>,
+    peers: Mutex<BTreeMap<u64, PeerCapabilities>>,
 }
 
 /// What a peer has advertised in its handshake, and whether it is connected.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Peer {
+pub(crate) struct PeerCapabilities {
     versions: Option<Versions>,
     /// The draft number of the peer's highest feature level.
     pub(crate) draft: u32,
@@ -88,34 +88,34 @@ pub(crate) struct Peer {
     pub(crate) snapshot_every_max: Option<u64>,
 }
 
-pub(crate) fn digests_of<M: Hosted>() -> DigestKind {
+pub(crate) fn digest_kind<M: Hosted>() -> DigestKind {
     DigestKind { form: M::FORM, version: M::VERSION }
 }
 
 /// Whether `message` is part of a state comparison with a peer that computes digests differently.
 /// Such digests differ even for equal states.
-pub(crate) fn compares_unlike<M: Hosted>(
+pub(crate) fn has_incomparable_digests<M: Hosted>(
     message: &MessageOf<M>,
     peer_digest_kind: impl FnOnce() -> DigestKind,
 ) -> bool {
-    matches!(message, Message::Compare { .. } | Message::Compared { .. }) && peer_digest_kind() != digests_of::<M>()
+    matches!(message, Message::Compare { .. } | Message::Compared { .. }) && peer_digest_kind() != digest_kind::<M>()
 }
 
 /// A guard that counts one connection of a peer until it is dropped.
-pub(crate) struct Connected<'a>(&'a PeerVersions, u64);
+pub(crate) struct ConnectionGuard<'a>(&'a PeerVersions, u64);
 
-impl Drop for Connected<'_> {
+impl Drop for ConnectionGuard<'_> {
     fn drop(&mut self) {
         self.0.note(self.1, |it| it.connections -= 1);
     }
 }
 
 impl PeerVersions {
-    pub(crate) fn of(&self, peer: u64) -> Peer {
+    pub(crate) fn of(&self, peer: u64) -> PeerCapabilities {
         self.peers.lock().get(&peer).copied().unwrap_or_default()
     }
 
-    pub(crate) fn note(&self, peer: u64, change: impl FnOnce(&mut Peer)) {
+    pub(crate) fn note(&self, peer: u64, change: impl FnOnce(&mut PeerCapabilities)) {
         change(self.peers.lock().entry(peer).or_default());
     }
 
@@ -160,7 +160,7 @@ impl PeerVersions {
     /// version in common, or if the peer does not support the feature level of the cluster.
     pub(crate) fn admit(&self, peer: u64, versions: Versions) -> Result<(), Rejection> {
         self.note(peer, |it| it.versions = Some(versions));
-        if versions.in_common().is_none() {
+        if versions.common_version().is_none() {
             return Err(Rejection::Versions(versions.newest < PROTOCOL, env!("CARGO_PKG_VERSION").into()));
         }
         self.check_draft(peer, versions.level)?;
@@ -188,8 +188,8 @@ impl PeerVersions {
         peer: Id,
         message: &Message<C, R, Q, A, P, I>,
     ) -> bool {
-        let needed = OF_LEVEL[message.level() as usize];
-        let spoken = |versions: Versions| versions.in_common().is_some_and(|version| version >= needed);
+        let needed = PROTOCOL_BY_LEVEL[message.level() as usize];
+        let spoken = |versions: Versions| versions.common_version().is_some_and(|version| version >= needed);
         needed == PROTOCOL || self.of(usize::from(peer) as u64).versions.is_some_and(spoken)
     }
 
@@ -201,9 +201,9 @@ impl PeerVersions {
     }
 
     /// Counts one more connection from `peer` to this node, until the returned guard is dropped.
-    pub(crate) fn connected(&self, peer: u64) -> Connected<'_> {
+    pub(crate) fn connected(&self, peer: u64) -> ConnectionGuard<'_> {
         self.note(peer, |it| it.connections += 1);
-        Connected(self, peer)
+        ConnectionGuard(self, peer)
     }
 
     /// Whether `peer` has a connection to this node.
@@ -228,10 +228,10 @@ mod tests {
     fn states_are_compared_only_with_a_peer_of_the_same_kind_of_digest() {
         use paxos_model::encoding::Form;
         use paxos_model::mvcc::Mvcc;
-        let own = digests_of::<Mvcc>();
+        let own = digest_kind::<Mvcc>();
         let kinds =
             [own, DigestKind::default(), DigestKind { version: 1, ..own }, DigestKind { form: Form::Nameless, ..own }];
-        let is_dropped = |message| kinds.map(|kind| compares_unlike::<Mvcc>(&message, || kind));
+        let is_dropped = |message| kinds.map(|kind| has_incomparable_digests::<Mvcc>(&message, || kind));
         assert_eq!(is_dropped(Message::Compare { slot: 1, after: None, agreed: Some(7) }), [false, false, true, true]);
         assert_eq!(is_dropped(Message::Compared { slot: 1, after: None, digest: 7 }), [false, false, true, true]);
         assert_eq!(is_dropped(Message::Fetch { from: 0, arriving: None }), [false; 4]);

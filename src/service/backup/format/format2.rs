@@ -32,7 +32,7 @@ use paxos_model::mvcc::{Access, Grant, Holder, KeyRange, PasswordHash, Role, Rol
 use paxos_model::mvcc::{Account, Bytes, Caller, LeaseId, Mvcc, Permission, Record, RequestLimits};
 use paxos_model::mvcc::{Request, Required, Restore, Revision};
 use paxos_model::replica::ballot::Slot;
-use paxos_runtime::machine::users::random_text;
+use paxos_runtime::machine::users::random_hex;
 use serde::{Deserialize, Serialize};
 use serde_json::from_slice;
 use std::collections::{BTreeMap, BTreeSet};
@@ -173,7 +173,7 @@ pub struct Preamble {
 impl Preamble {
     /// Returns the last request of a restore, which restores the users and roles.
     pub(crate) fn end(accounts: Vec<Account>, roles: Roles, enforced: bool) -> Restore {
-        let secret = random_text().into();
+        let secret = random_hex().into();
         if roles == Roles::default() {
             return Restore::Users { accounts, enforced, secret };
         }

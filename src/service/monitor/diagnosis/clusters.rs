@@ -141,7 +141,7 @@ impl Cluster<'_> {
             };
             setup.node = node;
             setup.endpoints = serving.url();
-            steps += &if serving.level.present == 0 { setup.replace_under_its_number() } else { setup.replace() };
+            steps += &if serving.level.present == 0 { setup.replace_keeping_number() } else { setup.replace() };
         }
         steps + "."
     }

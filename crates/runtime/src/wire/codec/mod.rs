@@ -108,7 +108,7 @@ pub fn decode_envelope<M: Hosted>(bytes: &[u8]) -> Option<Envelope<M>> {
         rest if rest.is_empty() || !Report::goes_with::<M>(&message) => (None, rest),
         rest => postcard::take_from_bytes(rest).ok().map(|(report, rest)| (Some(report), rest))?,
     };
-    (rest.is_empty() && client_limits::lets_in::<M>(&message)).then_some((message, report))
+    (rest.is_empty() && client_limits::is_allowed_from_peer::<M>(&message)).then_some((message, report))
 }
 
 /// A seed for the checksums of all frames on a connection: the CRC-32 of the sender's `Hello`,
@@ -138,12 +138,12 @@ impl Seal {
 
 /// Appends a frame with `body` to `to`.
 pub fn frame(to: &mut Vec<u8>, seal: Seal, body: &[u8]) {
-    header_of(to, seal, body);
+    append_header(to, seal, body);
     to.extend_from_slice(body);
 }
 
 /// Appends the header of a frame with `body` to `to`, without the body.
-pub(crate) fn header_of(to: &mut Vec<u8>, seal: Seal, body: &[u8]) {
+pub(crate) fn append_header(to: &mut Vec<u8>, seal: Seal, body: &[u8]) {
     let length = u32::try_from(body.len()).expect("a message is shorter than 4 GiB");
     to.extend_from_slice(&length.to_le_bytes());
     to.extend_from_slice(&seal.checksum(&length.to_le_bytes()).to_le_bytes());
