@@ -8,7 +8,7 @@
 //! compiled again in each binary that awaits it.
 
 use crate::api::http;
-use crate::service::{About, Link, Phase, Service};
+use crate::service::{About, LifecyclePhase, Link, Service};
 use futures_util::future::BoxFuture;
 use metrics_exporter_prometheus::PrometheusHandle;
 use paxos_model::mvcc::Mvcc;
@@ -53,7 +53,7 @@ pub struct Server {
     stop: watch::Sender<bool>,
     http: Task<()>,
     /// The lifecycle phase of a `paxos-etcd` member. `None` under `node`.
-    pub(crate) phase: Option<watch::Receiver<Phase>>,
+    pub(crate) phase: Option<watch::Receiver<LifecyclePhase>>,
 }
 
 /// A running node, independent of the type of its state machine.
@@ -228,7 +228,7 @@ impl Server {
             None => format!("{}://{address}", if is_encrypted { "https" } else { "http" }),
         };
         let phase = service.is_like_etcd().then(|| {
-            let (sender, phase) = watch::channel(Phase::Starting);
+            let (sender, phase) = watch::channel(LifecyclePhase::Starting);
             running.spawn(service.clone().follow_lifecycle(sender));
             phase
         });

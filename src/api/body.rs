@@ -5,7 +5,7 @@
 //! its size, and other clients are served between chunks.
 
 use super::shares::Pending;
-use crate::service::{Paged, Pins};
+use crate::service::{Paged, PinnedResource};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -84,7 +84,7 @@ pub(super) struct Body {
     /// When sending began, if the body has more than one chunk.
     started_at: Option<Instant>,
     /// The resources that the lazy parts keep alive until they are sent.
-    pub(super) pins: Pins,
+    pub(super) pins: PinnedResource,
     /// The node's memory gauge. It is set when sending begins.
     pub(super) memory: Option<Gauge>,
     /// Accounts the body to its connection until it is sent.
@@ -448,13 +448,13 @@ impl Encoded {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::Listed;
+    use crate::service::InMemoryPages;
 
     #[test]
     fn strings_and_lists_come_out_the_same_in_chunks_of_any_size() {
         let texts = ["", "a\"\n", &"é\u{1}€".repeat(PART_BYTES), &"x".repeat(PART_BYTES), &"y".repeat(PART_BYTES + 1)];
         let texts: Vec<&str> = texts.into_iter().chain(std::iter::repeat_n("z", 1000)).collect();
-        let items = Listed::from(Vec::from_iter(texts.iter().map(|text| mvcc::Bytes::from(*text))));
+        let items = InMemoryPages::from(Vec::from_iter(texts.iter().map(|text| mvcc::Bytes::from(*text))));
         for (is_text, bytes) in [(true, 1), (true, CHUNK_BYTES), (false, 1), (false, CHUNK_BYTES)] {
             let mut body = Body::from(b"[".to_vec());
             let mut all = Vec::new();

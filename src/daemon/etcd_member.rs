@@ -4,7 +4,7 @@
 use super::{placeholders, service_manager};
 use crate::node::Status;
 use crate::server::Server;
-use crate::service::Phase;
+use crate::service::LifecyclePhase;
 use std::future::pending;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -24,9 +24,13 @@ async fn create_placeholders(data: &Path) {
 
 /// Notifies the service manager once the member serves, and creates the placeholders once the
 /// feature level allows them. Never returns.
-async fn announce_readiness(mut phase: watch::Receiver<Phase>, mut status: watch::Receiver<Status>, data: &Path) {
+async fn announce_readiness(
+    mut phase: watch::Receiver<LifecyclePhase>,
+    mut status: watch::Receiver<Status>,
+    data: &Path,
+) {
     let has_level = |status: &Status| status.level >= placeholders::LEVEL;
-    let serves = |phase: &Phase| *phase == Phase::Serving;
+    let serves = |phase: &LifecyclePhase| *phase == LifecyclePhase::Serving;
     tokio::select! {
         _ = status.wait_for(has_level) => {}
         _ = phase.wait_for(serves) => {}
@@ -54,7 +58,7 @@ pub(super) fn until_removed(server: &Server, data: PathBuf) -> impl Future<Outpu
         let announced = announce_readiness(phase.clone(), status, &data);
         tokio::select! {
             () = announced => {}
-            Ok(_) = phase.wait_for(|phase| *phase == Phase::Removed) => {}
+            Ok(_) = phase.wait_for(|phase| *phase == LifecyclePhase::Removed) => {}
         }
         tokio::time::sleep(EXIT_DELAY).await;
     }

@@ -4,7 +4,7 @@ use super::admin::root_password::ClientGate;
 use super::admin::{Cluster, UserAdmin, first_token, seed};
 use super::auth::{Audit, Authorizer};
 use super::backup::Backups;
-use super::level::Gate;
+use super::level::LevelGate;
 use super::monitor::{LeaderTracker, Monitor};
 use super::node::{About, Deployment, INTERNAL_TIMEOUT, Link, Node};
 use super::request::{Caller, Context, Error, Identity};
@@ -41,7 +41,7 @@ pub struct Service {
     pub(crate) client_gate: ClientGate,
     auth: Arc<Authorizer>,
     default_timeout: DefaultTimeout,
-    pub(super) gate: Arc<Gate>,
+    pub(super) gate: Arc<LevelGate>,
     pub(super) node: Arc<Node>,
 }
 
@@ -114,7 +114,7 @@ impl Service {
         let node = Arc::new(node);
         let auth = Arc::new(Authorizer::new(node.clone()));
         let audit = Arc::new(Audit::new(node.clone(), auth.clone()));
-        let gate = Arc::new(Gate::new(node.clone(), auth.clone()));
+        let gate = Arc::new(LevelGate::new(node.clone(), auth.clone()));
         let store = Arc::new(Store::new(node.clone(), auth.clone(), gate.clone(), lease_timers));
         let watches = Watches::new(node.clone(), auth.clone(), gate.clone(), store.clone());
         Service {

@@ -1,7 +1,7 @@
 //! The one place where the service depends on the cluster's feature level.
 //!
 //! The service is written for the newest level. Every permission check, request and read passes
-//! through the [`Gate`]. While this node is below level 2, [`Gate::enter`] forwards the operation
+//! through the [`LevelGate`]. While this node is below level 2, [`LevelGate::enter`] forwards the operation
 //! to [`Legacy`], which executes it with the commands of levels 0 and 1, or refuses it. The other
 //! functions here substitute for what those levels lack: revisions and, at level 0, replicated
 //! settings.
@@ -9,13 +9,13 @@
 //! # Requests that race with an upgrade
 //!
 //! The cluster may already be at a higher level than this node has applied. The state machine then
-//! ignores the legacy command, and [`Gate::enter`] lets the request continue in the newest form.
+//! ignores the legacy command, and [`LevelGate::enter`] lets the request continue in the newest form.
 //! The request is therefore executed only once, in one of the two forms.
 
 use super::auth::Authorizer;
 use super::legacy::{Failure, Legacy, LegacyResult, NO_REVISION, convert_legacy_reply};
 use super::node::{INTERNAL_TIMEOUT, Node, State};
-use super::request::{Context, Error, IdempotencyKey, Identity, Rejection, SessionName, Unknown, UsersChanged};
+use super::request::{Context, Error, IdempotencyKey, Identity, Rejection, SessionName, Unknown, UserChangeResult};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture};
 use paxos_model::mvcc::{
@@ -36,15 +36,15 @@ const CATCH_UP: Duration = Duration::from_millis(200);
 
 /// Routes permission checks, requests and reads to the state machine, in the form that the current
 /// feature level requires.
-pub(crate) struct Gate {
+pub(crate) struct LevelGate {
     node: Arc<Node>,
     auth: Arc<Authorizer>,
     legacy: Legacy,
 }
 
-impl Gate {
-    pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>) -> Gate {
-        Gate { legacy: Legacy::new(node.clone(), auth.clone()), node, auth }
+impl LevelGate {
+    pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>) -> LevelGate {
+        LevelGate { legacy: Legacy::new(node.clone(), auth.clone()), node, auth }
     }
 
     /// See [`Timers::catch_up`]. Below level 3, peers do not report the ages of leases.
@@ -155,7 +155,7 @@ impl Gate {
         self.submit_call(context, request, key).await
     }
 
-    /// Grants a lease, with the guarantees of [`Gate::submit`]. Calls `draw` for new IDs until it
+    /// Grants a lease, with the guarantees of [`LevelGate::submit`]. Calls `draw` for new IDs until it
     /// finds one that is not in use.
     pub(crate) async fn grant(
         &self,
@@ -181,7 +181,7 @@ impl Gate {
         }
     }
 
-    /// Does the work of [`Gate::submit`] at the newest feature level.
+    /// Does the work of [`LevelGate::submit`] at the newest feature level.
     async fn submit_call(
         &self,
         context: &Context<'_>,
@@ -274,12 +274,16 @@ impl Gate {
     }
 
     /// Changes the user table for an authorized caller.
-    pub(crate) async fn change_users(&self, context: &Context<'_>, change: UserChange) -> Result<UsersChanged, Error> {
+    pub(crate) async fn change_users(
+        &self,
+        context: &Context<'_>,
+        change: UserChange,
+    ) -> Result<UserChangeResult, Error> {
         if let Some(changed) = self.enter(|legacy| legacy.change_users(context, &change).boxed()).await? {
             return Ok(changed);
         }
         let request = Request::Users { change, takes_certificates: self.node.deployment.takes_certificates };
-        UsersChanged::of(self.submit_call(context, request, None).await)
+        UserChangeResult::of(self.submit_call(context, request, None).await)
     }
 
     /// Returns whether the cluster's feature level supports users. If not, works towards leaving

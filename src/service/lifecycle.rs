@@ -27,7 +27,7 @@ const PUBLISH_TIME: Duration = Duration::from_secs(5);
 
 /// The stage that a member has reached in its lifecycle.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Phase {
+pub(crate) enum LifecyclePhase {
     Starting,
     /// The member has completed a linearizable read, and has its data.
     Serving,
@@ -84,7 +84,7 @@ impl Service {
     }
 
     /// Updates `phase` and logs each transition. Returns when the member is removed.
-    pub(crate) async fn follow_lifecycle(self, phase: watch::Sender<Phase>) {
+    pub(crate) async fn follow_lifecycle(self, phase: watch::Sender<LifecyclePhase>) {
         let node = &self.node;
         let start = async {
             until_serving(node).await;
@@ -94,12 +94,12 @@ impl Service {
                 tracing::info!("established TCP streaming connection with remote peer");
             }
             tracing::info!("ready to serve client requests");
-            phase.send_replace(Phase::Serving);
+            phase.send_replace(LifecyclePhase::Serving);
             std::future::pending::<()>().await;
         };
         tokio::select! {
             () = start => {}
-            () = self.until_removed() => phase.send_modify(|phase| *phase = Phase::Removed),
+            () = self.until_removed() => phase.send_modify(|phase| *phase = LifecyclePhase::Removed),
         }
     }
 

@@ -61,7 +61,7 @@ pub use backup::format as backup_format;
 #[doc(hidden)]
 pub use backup::from_data_directory as backup_of_directory;
 pub(crate) use backup::{BackupFormat, BackupSource, RestoredBatch, required_to_restore, revision_jump};
-pub(crate) use lifecycle::Phase;
+pub(crate) use lifecycle::LifecyclePhase;
 pub(crate) use monitor::{EtcdMetrics, NodeStatus};
 pub use monitor::{checked_build, diagnosis};
 pub use node::About;
@@ -70,10 +70,10 @@ pub(crate) use paxos_model::mvcc::Required;
 pub(crate) use paxos_runtime::cluster::desired::Desired;
 pub(crate) use paxos_runtime::node::Consistency;
 pub(crate) use request::{
-    Answered, AtRevision, Caller, Condition, Context, Credentials, Error, IdempotencyKey, Identity, InSession, Key,
-    Progress, Rejection, Unavailable, Unknown, Write,
+    AtRevision, Caller, Condition, Context, Credentials, Error, IdempotencyKey, Identity, Key, Rejection,
+    SessionPosition, Unavailable, Unknown, UserChangeOutcome, Write, WriteResult,
 };
 #[cfg(test)]
 pub(crate) use store::PAGE_VISITS;
-pub(crate) use store::{Found, Listed, Paged, Pins, Records, Stored};
-pub(crate) use watch::{Confirmed, Events, Polled, WatchGroup, Watcher};
+pub(crate) use store::{DeferredRecords, InMemoryPages, KeyState, Paged, PinnedResource, Records};
+pub(crate) use watch::{BarrierPosition, Events, PollResult, WatchGroup, Watcher};

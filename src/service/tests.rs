@@ -186,7 +186,7 @@ async fn a_node_that_has_not_seen_the_upgrade_resubmits_in_the_new_form() {
         let idempotency_key = text.map(|text| IdempotencyKey { text, condition: Vec::new() });
         Write { key: key.clone(), val: "v".into(), ver: None, lease: WithLease::None, condition, idempotency_key }
     };
-    let ver = |answered: Result<Answered, Error>| answered.expect("it is written").record.ver;
+    let ver = |answered: Result<WriteResult, Error>| answered.expect("it is written").record.ver;
     let writes = async {
         let plain = context(&caller);
         raise(&service, 1).await;
@@ -197,7 +197,7 @@ async fn a_node_that_has_not_seen_the_upgrade_resubmits_in_the_new_form() {
         let condition = Condition { one_of: Some(mvcc::Versions::Listed(vec![2])), none_of: None };
         assert_eq!(ver(lagging.store.write(&plain, write(None, Some(condition))).await), 3);
         let name = service.store.open_session(&plain).await.expect("a session");
-        let in_session = Context { session: Some(InSession { name, sequence: 1 }), ..context(&caller) };
+        let in_session = Context { session: Some(SessionPosition { name, sequence: 1 }), ..context(&caller) };
         for node in [&lagging, &service, &lagging] {
             assert_eq!(ver(node.store.write(&in_session, write(None, None)).await), 4);
         }
@@ -225,7 +225,7 @@ async fn a_lease_grant_picks_another_id_if_the_first_is_in_use() {
         let caller = Caller::new(Credentials::None);
         let plain = context(&caller);
         let name = service.store.open_session(&plain).await.expect("a session");
-        let in_session = Context { session: Some(InSession { name, sequence: 1 }), ..plain.clone() };
+        let in_session = Context { session: Some(SessionPosition { name, sequence: 1 }), ..plain.clone() };
         let key = IdempotencyKey { text: "once", condition: Vec::new() };
         for (context, key, id) in
             [(&plain, None, 1), (&plain, Some(&key), 2), (&plain, Some(&key), 2), (&in_session, None, 3)]

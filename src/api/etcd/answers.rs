@@ -7,7 +7,7 @@ use super::encoding::{Answer, Form, Message};
 use super::messages::{Header, LeaseTimeToLiveResponse, WatchResponse};
 use super::range_stream::Ending;
 use crate::api::body::{self, Body, Encoded};
-use crate::service::{Listed, Paged, Records, Stored};
+use crate::service::{DeferredRecords, InMemoryPages, Paged, Records};
 use bytes::Bytes;
 use paxos_model::mvcc::{self, Event, OperationResponse, Record, Revision};
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, int64};
@@ -264,7 +264,7 @@ impl Content for Event {
 pub(super) struct Done {
     pub(super) header: Header,
     pub(super) response: OperationResponse,
-    pub(super) stored: Stored,
+    pub(super) stored: DeferredRecords,
 }
 
 /// Returns the total size of the records in the range and delete results of `response`.
@@ -279,7 +279,7 @@ fn listed_bytes(response: &OperationResponse) -> usize {
 
 /// Moves the records of each range and delete result from `response` to `lists`, in the order of
 /// the operations.
-fn take_lists(response: &mut OperationResponse, stored: &mut Stored, lists: &mut Vec<MeasuredList<Records>>) {
+fn take_lists(response: &mut OperationResponse, stored: &mut DeferredRecords, lists: &mut Vec<MeasuredList<Records>>) {
     match response {
         OperationResponse::Range(mvcc::RangeResponse { records, .. })
         | OperationResponse::Delete { previous: records, .. } => {
@@ -397,7 +397,7 @@ pub(super) struct WithKeys {
 impl Answer for WithKeys {
     async fn encode(self, form: Form) -> Body {
         let mut body = Body::default();
-        let keys = measured(Listed::from(self.keys)).await;
+        let keys = measured(InMemoryPages::from(self.keys)).await;
         let mut fields = Fields::after(&self.response, form, &mut body);
         fields.list(field(5, "keys"), keys);
         fields.end();
@@ -407,7 +407,7 @@ impl Answer for WithKeys {
 
 /// The events of a [`WatchResponse`].
 #[derive(Clone)]
-pub(super) enum Events<P = Listed<Event>> {
+pub(super) enum Events<P = InMemoryPages<Event>> {
     /// Events that were encoded once for all their watchers.
     Shared(Bytes),
     /// Events that are encoded lazily for one watcher, and their total size in protobuf.
@@ -555,8 +555,11 @@ mod tests {
         let header = Header { member_id: 7, revision: 2, ..Header::default() };
         let expected = Txn { header: Some(header.clone()), succeeded: true, responses: steps };
         for form in [Form::Protobuf, Form::Json] {
-            let done =
-                Done { header: header.clone(), response: txn(true, responses.clone()), stored: Stored::default() };
+            let done = Done {
+                header: header.clone(),
+                response: txn(true, responses.clone()),
+                stored: DeferredRecords::default(),
+            };
             assert_same(form, done.encode(form).await, &expected);
         }
     }

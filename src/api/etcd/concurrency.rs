@@ -11,7 +11,7 @@ use super::outbox::Outbox;
 use super::status::{COMPACTED, Code, OUTCOME_UNKNOWN, Status};
 use super::watch_requests::confirm;
 use crate::api::body::shared;
-use crate::service::{AtRevision, Consistency, Error, Events, Paged, Stored};
+use crate::service::{AtRevision, Consistency, DeferredRecords, Error, Events, Paged};
 use paxos_model::mvcc::lock::{self, Turn};
 use paxos_model::mvcc::{self, Bytes, KeyRange, OperationResponse, Range, Record, Revision, Txn, TxnResponse};
 use tokio::sync::oneshot;
@@ -24,7 +24,7 @@ const WITHDRAWALS_MAX: usize = 12;
 const NO_LEADER_KEY: Status = Code::Unknown.with_text("\"leader\" field must be provided");
 
 /// Collects all records of the next range in a response. Use this only for ranges with few records.
-fn few(stored: &mut Stored, listed: Vec<Record>) -> Vec<Record> {
+fn few(stored: &mut DeferredRecords, listed: Vec<Record>) -> Vec<Record> {
     let mut records = stored.next_or(listed);
     std::iter::from_fn(|| records.next_page()).flatten().collect()
 }

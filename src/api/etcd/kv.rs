@@ -8,7 +8,7 @@ use super::messages::{
 };
 use super::status::{Code, KEY_NOT_FOUND, LEASE_NOT_FOUND, Status};
 use crate::api::body::shared;
-use crate::service::{AtRevision, Consistency, Stored};
+use crate::service::{AtRevision, Consistency, DeferredRecords};
 use paxos_model::mvcc::limits::KEY_BYTES_MAX;
 use paxos_model::mvcc::{
     self, Delete, KeyRange, Operation, OperationResponse, Put, Range, Record, Relation, SortOrder, SortTarget, Target,
@@ -103,7 +103,7 @@ fn to_txn(request: TxnRequest, in_place_of_empty: &mut Option<Operation>) -> Res
 
 fn to_kv_response<T>(
     call: &Call,
-    done: AtRevision<(T, Stored)>,
+    done: AtRevision<(T, DeferredRecords)>,
     as_operation: impl FnOnce(T) -> OperationResponse,
 ) -> Done {
     let header = call.header(done.revision).unwrap_or_default();

@@ -12,7 +12,7 @@ use super::messages::{Header, RangeRequest};
 use super::outbox::{Outbox, append_framed};
 use super::status::{Code, Status};
 use crate::api::body::{self, Body, CHUNK_BYTES};
-use crate::service::{Paged, Pins, Records};
+use crate::service::{Paged, PinnedResource, Records};
 use paxos_model::mvcc::{OperationResponse, Record};
 use std::collections::VecDeque;
 
@@ -91,7 +91,7 @@ impl Paged for Parts {
         Some(Vec::new())
     }
 
-    fn pins(&self) -> Pins {
+    fn pins(&self) -> PinnedResource {
         self.unread.pins()
     }
 }

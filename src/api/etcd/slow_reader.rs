@@ -8,7 +8,7 @@
 
 use crate::api::body::{Body, CHUNK_BYTES, Chunks};
 use crate::api::shares::{Held, Share};
-use crate::service::{Pins, Service};
+use crate::service::{PinnedResource, Service};
 use bytes::Bytes;
 use paxos_runtime::memory::Pressure;
 use std::collections::VecDeque;
@@ -94,7 +94,7 @@ pub(super) fn for_any_reader(mut body: Body, bytes: usize, service: &Arc<Service
     if body.is_written() {
         return body;
     }
-    if let pins @ (Pins::State | Pins::SortingMemory) = body.pins {
+    if let pins @ (PinnedResource::State | PinnedResource::SortingMemory) = body.pins {
         let unread = Unread { copied: VecDeque::new(), rest: Some(body), bytes, held: None, read_at: Instant::now() };
         let answer = Arc::new(Answer(Mutex::new(unread)));
         tokio::spawn(unpin(Arc::downgrade(&answer), pins, service.clone(), share.clone()));
@@ -107,7 +107,7 @@ pub(super) fn for_any_reader(mut body: Body, bytes: usize, service: &Arc<Service
 
 /// Waits until the resources that `answer` keeps alive are needed, and then releases them by
 /// copying or aborting the rest of the response.
-async fn unpin(answer: Weak<Answer>, pins: Pins, service: Arc<Service>, share: Arc<Share>) -> Option<()> {
+async fn unpin(answer: Weak<Answer>, pins: PinnedResource, service: Arc<Service>, share: Arc<Share>) -> Option<()> {
     let started_at = Instant::now();
     until_outdated(&service, || answer.strong_count() == 0 || pins.is_awaited(service.memory())).await;
     loop {

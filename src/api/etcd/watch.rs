@@ -17,7 +17,7 @@ use super::status::{COMPACTED, STALLED, Status};
 use super::watch_requests::{Request, Requests};
 use crate::api::body;
 use crate::api::shares::Held;
-use crate::service::{self, Confirmed, Error, Paged, Pins, Polled, WatchGroup};
+use crate::service::{self, BarrierPosition, Error, Paged, PinnedResource, PollResult, WatchGroup};
 use futures_util::future::OptionFuture;
 use paxos_model::mvcc::{self, Event, Revision};
 use paxos_runtime::memory::Pressure;
@@ -103,7 +103,7 @@ impl Paged for Wanted {
         Some(page)
     }
 
-    fn pins(&self) -> Pins {
+    fn pins(&self) -> PinnedResource {
         self.events.pins()
     }
 }
@@ -227,7 +227,12 @@ impl Stream<'_> {
         self.outbox.send(WatchResponse { created: true, canceled: true, cancel_reason, ..response }).await
     }
 
-    async fn create(&mut self, request: WatchCreateRequest, held: Held, confirmed: Confirmed) -> Result<(), Status> {
+    async fn create(
+        &mut self,
+        request: WatchCreateRequest,
+        held: Held,
+        confirmed: BarrierPosition,
+    ) -> Result<(), Status> {
         let keys = key_range(if request.key.is_empty() { &[0] } else { &request.key }, &request.range_end);
         let invalid_reason = match () {
             () if request.start_revision < 0 => Some(COMPACTED.message),
@@ -330,7 +335,7 @@ impl Stream<'_> {
     /// etcd sends all missed events of a watch that starts in the past in one response. That may
     /// exceed the client's size limit, so the `node` binary does the same only for watches that
     /// accept fragments.
-    async fn deliver(&mut self, (number, events): Polled) -> Result<(), Status> {
+    async fn deliver(&mut self, (number, events): PollResult) -> Result<(), Status> {
         if !self.watches.contains_key(&number) {
             return Ok(());
         }
@@ -404,7 +409,7 @@ impl Stream<'_> {
         let mut bytes = 0;
         let mut _copied = None;
         let mut outdated =
-            (wanted.pins() != Pins::Nothing).then(|| Box::pin(until_outdated(self.call.service(), || false)));
+            (wanted.pins() != PinnedResource::Nothing).then(|| Box::pin(until_outdated(self.call.service(), || false)));
         while let Some(page) = wanted.next_page() {
             let _pending = self.call.share.pending(page.iter().map(event_len).sum());
             for event in page {
@@ -415,7 +420,7 @@ impl Stream<'_> {
                     loop {
                         // As in `slow_reader.rs`: after a compaction, copy the remaining events. If
                         // they do not fit, abort the call once the client stops reading.
-                        let keeps_old_version = outdated.is_none() && wanted.pins() != Pins::Nothing;
+                        let keeps_old_version = outdated.is_none() && wanted.pins() != PinnedResource::Nothing;
                         tokio::select! {
                             sent = &mut sent => break sent?,
                             Some(()) = OptionFuture::from(outdated.as_mut()) => {

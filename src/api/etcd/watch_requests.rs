@@ -9,7 +9,7 @@ use super::inbox::Inbox;
 use super::messages::{WatchCreateRequest, WatchRequest};
 use super::status::{OVERLOADED, Status};
 use crate::api::shares::Held;
-use crate::service::Confirmed;
+use crate::service::BarrierPosition;
 use futures_util::FutureExt;
 use futures_util::future::OptionFuture;
 use std::collections::VecDeque;
@@ -25,7 +25,7 @@ const BATCH_MAX: usize = 1024;
 const WAITING_MAX: usize = 64 << 10;
 
 pub(super) enum Request {
-    Create(WatchCreateRequest, Held, Confirmed),
+    Create(WatchCreateRequest, Held, BarrierPosition),
     Cancel(i64),
     Progress,
 }
@@ -33,7 +33,7 @@ pub(super) enum Request {
 enum Waiting {
     /// A read barrier. It runs in its own task, because its result keeps a version of the store in
     /// memory, and the stream may be stalled.
-    Barrier(JoinSet<Result<Confirmed, Status>>),
+    Barrier(JoinSet<Result<BarrierPosition, Status>>),
     Request(WatchRequest, Held),
 }
 
@@ -42,13 +42,13 @@ pub(super) struct Requests<'a> {
     inbox: &'a mut Inbox,
     waiting: VecDeque<Waiting>,
     /// The result of the most recent barrier that was removed from `waiting`.
-    confirmed: Option<Confirmed>,
+    confirmed: Option<BarrierPosition>,
     /// Set once no more requests will be read. This result is returned after the queued requests.
     end: Option<Result<(), Status>>,
 }
 
 /// Waits for a read barrier, retrying for as long as the node lacks a quorum or lags behind.
-pub(super) async fn confirm(call: &Call) -> Result<Confirmed, Status> {
+pub(super) async fn confirm(call: &Call) -> Result<BarrierPosition, Status> {
     call.despite_faults(|| true, || async { call.service().watches.confirm(&call.context()).await }).await
 }
 

@@ -7,7 +7,7 @@ use super::records::{check_text, signed, write_field, write_keys};
 use super::request::HttpRequest;
 use super::response::{self, Handled, HttpResponse};
 use crate::api::body::Body;
-use crate::service::{Answered, Error, Found, IdempotencyKey, Key, Service, Write};
+use crate::service::{Error, IdempotencyKey, Key, KeyState, Service, Write, WriteResult};
 use crate::typed::{SECONDS, duration, lease_id};
 use paxos_model::mvcc::{Bytes, Record, Revision, WithLease};
 use warp::http::HeaderValue;
@@ -66,7 +66,7 @@ pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) ->
     let context = request.context();
     let above = request.number("wait_ver_gt")?;
     let consistency = request.consistency()?;
-    let Found { record, revision, .. } = match above {
+    let KeyState { record, revision, .. } = match above {
         None => service.store.get(&context, &key, consistency).await?,
         // Boxed, so that the future of a plain read stays small.
         Some(above) => Box::pin(service.watches.wait_for_change(&context, &key, above, consistency)).await?,
@@ -134,7 +134,7 @@ async fn write(
     let condition = conditions::from_request(request)?;
     let encoding = Encoding::from_request(request)?;
     let write = Write { key, val, ver, lease, idempotency_key, condition };
-    let Answered { record, is_conflict, repeated, revision } =
+    let WriteResult { record, is_conflict, repeated, revision } =
         service.store.write(&request.context_in_session()?, write).await?;
     let entry = Entry { record: &record, encoding, shows_lease: lease != WithLease::None && !is_conflict };
     let mut response = entry.response(if is_conflict { 409 } else { 200 });

@@ -7,7 +7,7 @@ use super::records::{answer, answer_with, signed, write_keys};
 use super::request::HttpRequest;
 use super::response::Handled;
 use crate::api::body::Body;
-use crate::service::{Error, Listed, Service};
+use crate::service::{Error, InMemoryPages, Service};
 use crate::typed::{SECONDS, duration_in_json, lease_id};
 use paxos_model::mvcc::{self, LeaseId};
 use paxos_runtime::util::strict_json::Object;
@@ -86,7 +86,7 @@ pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) ->
         Body::from(format!(r#"{{"lease":{id},"remaining":{},"ttl":{}"#, lease.remaining, lease.ttl).into_bytes());
     if wants_keys {
         body.push_str(r#","keys":"#);
-        write_keys(encoding, Listed::from(lease.keys), &mut body).await?;
+        write_keys(encoding, InMemoryPages::from(lease.keys), &mut body).await?;
     }
     body.push_str("}");
     Ok(answer_with(&found, body))

@@ -8,7 +8,7 @@ use super::errors::{ErrorCode, HttpError};
 use crate::api::etcd::gateway::Client;
 use crate::api::listener::ConnectionActivity;
 use crate::api::shares::{Pools, SMALL_BYTES, Share, Upload};
-use crate::service::{Caller, Consistency, Context, Credentials, Error, InSession, Key, Service, queue_deadline};
+use crate::service::{Caller, Consistency, Context, Credentials, Error, Key, Service, SessionPosition, queue_deadline};
 use crate::typed::{MILLISECONDS, duration};
 use bytes::Buf;
 use futures_util::future::OptionFuture;
@@ -447,7 +447,7 @@ impl HttpRequest {
                 let sequence = sequence.ok_or_else(|| {
                     bad(format!("{SEQUENCE} is {number:?}, and must be a whole number of at least 1"))
                 })?;
-                Some(InSession { name: name.parse().map_err(bad)?, sequence })
+                Some(SessionPosition { name: name.parse().map_err(bad)?, sequence })
             }
             _ => return Err(bad(format!("the headers {SESSION} and {SEQUENCE} go together"))),
         };

@@ -8,7 +8,7 @@ use super::records::{answer_with, check_records, key_range, write_record, write_
 use super::request::HttpRequest;
 use super::response::Handled;
 use crate::api::body::Body;
-use crate::service::{Consistency, Error, Records, Service, Stored};
+use crate::service::{Consistency, DeferredRecords, Error, Records, Service};
 use paxos_model::mvcc::limits::DEPTH_MAX;
 use paxos_model::mvcc::{
     self, Compare, Delete, LeaseId, Operation, OperationResponse, Put, Relation, RequestLimits, Revision, Target, Txn,
@@ -173,7 +173,7 @@ fn parse(request: &HttpRequest, encoding: Encoding, limits: RequestLimits) -> Re
 fn write_txn(
     encoding: Encoding,
     txn: TxnResponse,
-    stored: &mut Stored,
+    stored: &mut DeferredRecords,
     found: &mut Vec<Records>,
     to: &mut Body,
 ) -> Result<(), Error> {

@@ -3,7 +3,7 @@
 use super::errors::{ErrorCode, HttpError};
 use super::request::{HttpRequest, decode};
 use super::response::{Handled, json_of};
-use crate::service::{Progress, Required, Service, TokenAction, UpdatedUser};
+use crate::service::{Required, Service, TokenAction, UpdatedUser, UserChangeOutcome};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use paxos_model::mvcc::{Access, Account, Grant, Permission};
@@ -114,9 +114,9 @@ pub(super) async fn set(service: &Service, request: &HttpRequest, name: &str) ->
     let mut answer = account.as_ref().map_or_else(|| json!({"user": name}), to_json);
     let Some(token) = token else { return Ok(json_of(200, &answer)) };
     match progress {
-        Progress::Done => {}
-        Progress::Pending => answer["pending"] = true.into(),
-        Progress::Unknown(error) => {
+        UserChangeOutcome::Done => {}
+        UserChangeOutcome::Pending => answer["pending"] = true.into(),
+        UserChangeOutcome::Unknown(error) => {
             let code = ErrorCode::OutcomeUnknown;
             let why = format!("{error}. If the change is made, the token is {token}");
             return Ok(json_of(code.status(), &json!({"error": why, "code": code.name(), "token": token})));

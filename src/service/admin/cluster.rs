@@ -1,7 +1,7 @@
 //! Reads and changes the cluster's settings, raises its feature level, and moves its leadership.
 
 use crate::service::auth::{Audit, Authorizer};
-use crate::service::level::{Gate, require_settings};
+use crate::service::level::{LevelGate, require_settings};
 use crate::service::node::Node;
 use crate::service::request::{Context, Error, Rejection, Unavailable, Unknown};
 use crate::service::store::{Store, settings_of};
@@ -36,7 +36,7 @@ pub(crate) struct ClusterSettings {
 pub(crate) struct Cluster {
     pub(super) node: Arc<Node>,
     pub(super) auth: Arc<Authorizer>,
-    pub(super) gate: Arc<Gate>,
+    pub(super) gate: Arc<LevelGate>,
     pub(super) audit: Arc<Audit>,
     pub(super) store: Arc<Store>,
 }
@@ -45,7 +45,7 @@ impl Cluster {
     pub(crate) fn new(
         node: Arc<Node>,
         auth: Arc<Authorizer>,
-        gate: Arc<Gate>,
+        gate: Arc<LevelGate>,
         audit: Arc<Audit>,
         store: Arc<Store>,
     ) -> Cluster {

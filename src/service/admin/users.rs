@@ -3,9 +3,9 @@
 //! Each change is a request to the state machine, and applies to every later request in the log.
 
 use crate::service::auth::{Audit, Authorizer, Passwords};
-use crate::service::level::Gate;
+use crate::service::level::LevelGate;
 use crate::service::node::{INTERNAL_TIMEOUT, Node};
-use crate::service::request::{Context, Error, Progress, Rejection, UsersChanged};
+use crate::service::request::{Context, Error, Rejection, UserChangeOutcome, UserChangeResult};
 use paxos_model::mvcc::{Account, Permission, Required, TokenChange, UserChange, Users};
 use paxos_runtime::machine::users::{check_name, hash, new_token};
 use paxos_runtime::node::Consistency;
@@ -25,7 +25,7 @@ pub(crate) struct UpdatedUser {
     pub(crate) token: Option<String>,
     /// How far the change has taken effect. Always `Done` if `token` is `None`. A token that may be
     /// valid must reach the caller even if the outcome is unknown.
-    pub(crate) progress: Progress,
+    pub(crate) progress: UserChangeOutcome,
 }
 
 /// What to do with a user's tokens: see [`TokenChange`].
@@ -70,12 +70,12 @@ pub(crate) struct UserAdmin {
     pub(super) node: Arc<Node>,
     pub(super) auth: Arc<Authorizer>,
     pub(super) passwords: Passwords,
-    pub(super) gate: Arc<Gate>,
+    pub(super) gate: Arc<LevelGate>,
     pub(super) audit: Arc<Audit>,
 }
 
 impl UserAdmin {
-    pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>, gate: Arc<Gate>, audit: Arc<Audit>) -> UserAdmin {
+    pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>, gate: Arc<LevelGate>, audit: Arc<Audit>) -> UserAdmin {
         UserAdmin { passwords: Passwords::new(node.deployment.serving.bcrypt_cost), node, auth, gate, audit }
     }
 
@@ -118,11 +118,11 @@ impl UserAdmin {
             TokenAction::None => (TokenChange::None, false),
         };
         let change = UserChange::Set { name: name.into(), permissions, token };
-        let UsersChanged { account, progress } = self.change_users(context, change).await?;
+        let UserChangeResult { account, progress } = self.change_users(context, change).await?;
         if account.as_ref().map_or(may_be_valid, |account| account.tokens.contains(&new_hash)) {
             return Ok(UpdatedUser { account, token: Some(generated_token), progress });
         }
-        progress.without_token().map(|()| UpdatedUser { account, token: None, progress: Progress::Done })
+        progress.without_token().map(|()| UpdatedUser { account, token: None, progress: UserChangeOutcome::Done })
     }
 
     /// Removes a user, which invalidates its tokens.
@@ -141,7 +141,7 @@ impl UserAdmin {
     }
 
     /// Applies a change of the users, and records it in the audit trail.
-    async fn change_users(&self, context: &Context<'_>, change: UserChange) -> Result<UsersChanged, Error> {
+    async fn change_users(&self, context: &Context<'_>, change: UserChange) -> Result<UserChangeResult, Error> {
         self.check_administrator(context).await?;
         let audited = self.audit.begin(context.caller, "change users", describe_for_audit(&change));
         let name = match &change {
@@ -149,7 +149,7 @@ impl UserAdmin {
             _ => Arc::default(),
         };
         match self.gate.change_users(context, change).await {
-            unknown @ Ok(UsersChanged { progress: Progress::Unknown(_), .. }) => unknown,
+            unknown @ Ok(UserChangeResult { progress: UserChangeOutcome::Unknown(_), .. }) => unknown,
             Err(Error::Rejected(Rejection::NoSuchUser, _)) => {
                 audited.end(Err(Rejection::NoSuchUser.because(format!("there is no user {name:?}"))))
             }

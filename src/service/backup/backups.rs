@@ -5,7 +5,7 @@ use super::etcd_snapshot::Export;
 use super::format::{PART_BYTES, Parts, check_format_1};
 use super::local::LocalBackups;
 use crate::service::auth::{Audit, Authorizer};
-use crate::service::level::{Gate, fits_format_1, require_revisions_in};
+use crate::service::level::{LevelGate, fits_format_1, require_revisions_in};
 use crate::service::node::Node;
 use crate::service::request::{Context, Error, Rejection, Unavailable};
 use crate::service::store::{Store, settings_of};
@@ -84,7 +84,7 @@ impl Write for ChannelWriter {
 pub(crate) struct Backups {
     pub(super) node: Arc<Node>,
     pub(super) auth: Arc<Authorizer>,
-    pub(super) gate: Arc<Gate>,
+    pub(super) gate: Arc<LevelGate>,
     pub(super) audit: Arc<Audit>,
     pub(super) store: Arc<Store>,
     /// One permit for each backup that may still begin.
@@ -96,7 +96,7 @@ impl Backups {
     pub(crate) fn new(
         node: Arc<Node>,
         auth: Arc<Authorizer>,
-        gate: Arc<Gate>,
+        gate: Arc<LevelGate>,
         audit: Arc<Audit>,
         store: Arc<Store>,
     ) -> Backups {

@@ -1,7 +1,7 @@
 //! Decides when this node may serve a backup of its local state. This module gathers the facts, and
 //! [`paxos_model::mvcc::local_backup`] has the rules.
 
-use crate::service::level::Gate;
+use crate::service::level::LevelGate;
 use crate::service::node::Node;
 use crate::service::request::{Error, Unavailable};
 use paxos_model::mvcc::local_backup::{Facts, Verdict};
@@ -16,12 +16,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) struct LocalBackups {
     node: Arc<Node>,
-    gate: Arc<Gate>,
+    gate: Arc<LevelGate>,
     started: Instant,
 }
 
 impl LocalBackups {
-    pub(super) fn new(node: Arc<Node>, gate: Arc<Gate>) -> LocalBackups {
+    pub(super) fn new(node: Arc<Node>, gate: Arc<LevelGate>) -> LocalBackups {
         LocalBackups { node, gate, started: Instant::now() }
     }
 

@@ -20,7 +20,7 @@
 use super::deduplication::{self, Row, TABLES, Table, WriteRecord};
 use super::reads::answer_of;
 use super::state::{Failure, FrozenHashes, Legacy, LegacyResult, unless_raised};
-use crate::service::request::{Answered, Context, Error, IdempotencyKey, Rejection, Unavailable, hash_of};
+use crate::service::request::{Context, Error, IdempotencyKey, Rejection, Unavailable, WriteResult, hash_of};
 use paxos_model::kv::Put;
 use paxos_model::mvcc::{self, KeyRange, Required, Users};
 use paxos_model::replica::ballot::Slot;
@@ -100,7 +100,7 @@ impl Legacy {
         context: &Context<'_>,
         key: &IdempotencyKey<'_>,
         write: &mvcc::Write,
-    ) -> Result<Option<Answered>, Error> {
+    ) -> Result<Option<WriteResult>, Error> {
         if self.tables_gone.iter().all(|is_gone| is_gone.load(Ordering::Relaxed)) {
             return Ok(None);
         }
@@ -148,7 +148,7 @@ impl HashedKey {
 
     /// Rebuilds the answer to a repeated `write` from its `record`. Fails if the record belongs to
     /// a different request.
-    fn answer(&self, record: &WriteRecord, write: &mvcc::Write) -> Result<Answered, Error> {
+    fn answer(&self, record: &WriteRecord, write: &mvcc::Write) -> Result<WriteResult, Error> {
         if record.request_checksum != self.request_checksum {
             let why = "another request had the same idempotency key; this one was not carried out";
             return Err(Rejection::IdempotencyKeyReused.because(why));
@@ -156,7 +156,7 @@ impl HashedKey {
         let key = write.key.clone();
         let value = write.value.clone();
         let record = mvcc::Record { key, value, ver: record.ver, ..mvcc::Record::default() };
-        Ok(Answered { record, is_conflict: false, repeated: true, revision: None })
+        Ok(WriteResult { record, is_conflict: false, repeated: true, revision: None })
     }
 }
 
@@ -181,7 +181,7 @@ impl Legacy {
         context: &Context<'_>,
         hashed_key: &HashedKey,
         write: &mvcc::Write,
-    ) -> LegacyResult<Option<Answered>> {
+    ) -> LegacyResult<Option<WriteResult>> {
         let Some(key_hash) = hashed_key.former_key_hash else { return Ok(None) };
         let former = HashedKey { key_hash, ..hashed_key.clone() };
         let frozen_hashes = || self.frozen_hashes[former.table()].lock().unwrap_or_else(PoisonError::into_inner);
@@ -217,7 +217,7 @@ impl Legacy {
         hashed_key: &HashedKey,
         write: &mvcc::Write,
         put: Put,
-    ) -> LegacyResult<Answered> {
+    ) -> LegacyResult<WriteResult> {
         let deadline = context.deadline;
         let mut cached_table = self.lock_table(deadline, hashed_key.table()).await?;
         loop {
@@ -258,7 +258,7 @@ impl Legacy {
         context: &Context<'_>,
         hashed_key: &HashedKey,
         write: &mvcc::Write,
-    ) -> LegacyResult<Option<Answered>> {
+    ) -> LegacyResult<Option<WriteResult>> {
         let mut cached_table = self.lock_table(context.deadline, hashed_key.table()).await?;
         let confirmed = self.node.barrier(context.deadline, Consistency::Linearizable).await?;
         self.read_table(context, hashed_key, &mut cached_table, confirmed).await?;

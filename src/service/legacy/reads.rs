@@ -2,7 +2,7 @@
 //! permission.
 
 use super::state::{Failure, Legacy, LegacyResult, reply_with};
-use crate::service::request::{Answered, Context, Error};
+use crate::service::request::{Context, Error, WriteResult};
 use paxos_model::kv::{Entry, Written};
 use paxos_model::mvcc::{Answer, KeyRange, Query, Read, Record, Required, Response, Returned};
 use paxos_model::replica::ballot::Slot;
@@ -16,10 +16,10 @@ pub(super) fn record_from(Entry { key, val, ver }: Entry) -> Record {
 }
 
 /// Converts the state machine's result of a write to the service's answer.
-pub(super) fn answer_of(written: Written) -> Answered {
+pub(super) fn answer_of(written: Written) -> WriteResult {
     let is_conflict = matches!(written, Written::Conflict(_));
     let (Written::Applied(entry) | Written::Conflict(entry)) = written;
-    Answered { record: record_from(entry), is_conflict, repeated: false, revision: None }
+    WriteResult { record: record_from(entry), is_conflict, repeated: false, revision: None }
 }
 
 impl Legacy {

@@ -2,7 +2,7 @@
 
 use super::reads::answer_of;
 use super::state::{Legacy, LegacyResult, reply_with};
-use crate::service::request::{Answered, Context, Error, IdempotencyKey};
+use crate::service::request::{Context, Error, IdempotencyKey, WriteResult};
 use paxos_model::mvcc::{KeyRange, Reply, Request, Required, Response, Restore, Returned, Revision, Write};
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ impl Legacy {
 /// The revision that the raise to level 2 gives to all earlier writes.
 const REVISION_AT_RAISE: Revision = 1;
 
-fn reply_to_write(Answered { record, is_conflict, repeated, .. }: Answered) -> Returned {
+fn reply_to_write(WriteResult { record, is_conflict, repeated, .. }: WriteResult) -> Returned {
     let response = if is_conflict { Response::Conflict(record) } else { Response::Written(record) };
     Returned { repeated, ..reply_with(response) }
 }

@@ -6,7 +6,7 @@
 
 use super::auth_cache::ALL_EXPIRED_AFTER;
 use super::state::{Legacy, LegacyResult, unless_raised};
-use crate::service::request::{Context, Error, Progress, Rejection, UsersChanged};
+use crate::service::request::{Context, Error, Rejection, UserChangeOutcome, UserChangeResult};
 use paxos_model::kv::{Entry, Put, Written};
 use paxos_model::mvcc::{self, Account, Command, FirstToken, Permission, Reply, Required, TokenChange, UserChange};
 use paxos_model::replica::message::{Act, Done};
@@ -60,7 +60,11 @@ impl Legacy {
     }
 
     /// Changes the users, and returns once no node trusts the old ones, or at the deadline.
-    pub(crate) async fn change_users(&self, context: &Context<'_>, change: &UserChange) -> LegacyResult<UsersChanged> {
+    pub(crate) async fn change_users(
+        &self,
+        context: &Context<'_>,
+        change: &UserChange,
+    ) -> LegacyResult<UserChangeResult> {
         let answer_by = context.deadline - ANSWER_TIME;
         loop {
             let (entry, _) = self.read(context.deadline, &USERS_KEY.into(), Consistency::Linearizable).await?;
@@ -91,9 +95,9 @@ impl Legacy {
                     let propagated_at = Instant::now() + self.propagation_time();
                     sleep_until(propagated_at.min(answer_by)).await;
                     let is_pending = revokes && propagated_at > Instant::now();
-                    return Ok(UsersChanged {
+                    return Ok(UserChangeResult {
                         account,
-                        progress: if is_pending { Progress::Pending } else { Progress::Done },
+                        progress: if is_pending { UserChangeOutcome::Pending } else { UserChangeOutcome::Done },
                     });
                 }
                 // The users were changed concurrently. Try again.
@@ -103,7 +107,7 @@ impl Legacy {
                 }
                 Ok(other) => return Err(Error::unexpected(&unless_raised(other)?).into()),
                 Err(error @ Error::Unknown(..)) => {
-                    return Ok(UsersChanged { account, progress: Progress::Unknown(error) });
+                    return Ok(UserChangeResult { account, progress: UserChangeOutcome::Unknown(error) });
                 }
                 Err(error) => return Err(error.into()),
             }

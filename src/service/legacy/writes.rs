@@ -12,7 +12,7 @@ use super::idempotency::HashedKey;
 use super::reads::answer_of;
 use super::state::{Failure, Legacy, LegacyResult};
 use crate::service::request::{
-    Answered, Context, Error, IdempotencyKey, Identity, condition_holds, has_condition, refuse_skipping,
+    Context, Error, IdempotencyKey, Identity, WriteResult, condition_holds, has_condition, refuse_skipping,
 };
 use paxos_model::kv::{Put, VERSION_MAX};
 use paxos_model::mvcc::{Command, KeyRange, Reply, Required, WithLease, Write};
@@ -34,7 +34,7 @@ impl Legacy {
         context: &Context<'_>,
         write: &Write,
         idempotency_key: Option<&IdempotencyKey<'_>>,
-    ) -> LegacyResult<Answered> {
+    ) -> LegacyResult<WriteResult> {
         let Some(put) = as_put(write) else { return Box::pin(self.unsupported(context)).await };
         let (users_before, _) = self.auth.published_permissions(context).await?;
         let answered = if idempotency_key.is_none() && !has_condition(write) {
@@ -59,8 +59,8 @@ impl Legacy {
         &self,
         context: &Context<'_>,
         users_before: u64,
-        answered: Answered,
-    ) -> Result<Answered, Error> {
+        answered: WriteResult,
+    ) -> Result<WriteResult, Error> {
         let required = Required::Read(KeyRange::one(answered.record.key.clone()));
         let permissions = self.auth.published_permissions(context).await?;
         let check = |identity: &Identity| identity.check(&required).and_then(|()| context.check_session(identity));
@@ -72,7 +72,7 @@ impl Legacy {
         // time of the conflict. Return the current record instead: versions only rise, so it
         // conflicts, too.
         let state = self.auth.authorized_state(context, &required, Consistency::Local).await?;
-        Ok(Answered { record: state.machine.get(&answered.record.key), ..answered })
+        Ok(WriteResult { record: state.machine.get(&answered.record.key), ..answered })
     }
 
     /// Executes `write` as `put` with an idempotency key, a condition, or both.
@@ -82,7 +82,7 @@ impl Legacy {
         key: Option<&IdempotencyKey<'_>>,
         write: &Write,
         put: Put,
-    ) -> LegacyResult<Answered> {
+    ) -> LegacyResult<WriteResult> {
         let mut hashed_key = None;
         if let Some(key) = key {
             let hashed_key = hashed_key.insert(self.hash_key(context, key, write).await?);
@@ -103,7 +103,7 @@ impl Legacy {
         hashed_key: Option<&HashedKey>,
         write: &Write,
         put: Put,
-    ) -> LegacyResult<Answered> {
+    ) -> LegacyResult<WriteResult> {
         if let Some(hashed_key) = hashed_key {
             return Box::pin(self.put_once(context, hashed_key, write, put)).await;
         }
@@ -123,7 +123,7 @@ impl Legacy {
         hashed_key: Option<&HashedKey>,
         write: &Write,
         put: &Put,
-    ) -> LegacyResult<Answered> {
+    ) -> LegacyResult<WriteResult> {
         let required = Required::Write(KeyRange::one(write.key.clone()));
         loop {
             let (current, _) = self.authorized_record(context, &required, &put.key, Consistency::Linearizable).await?;
@@ -137,7 +137,7 @@ impl Legacy {
                     return Ok(earlier);
                 }
                 return if holds {
-                    Ok(Answered { record: current, is_conflict: true, repeated: false, revision: None })
+                    Ok(WriteResult { record: current, is_conflict: true, repeated: false, revision: None })
                 } else {
                     Err(Error::condition_failed(&current).into())
                 };

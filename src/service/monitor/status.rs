@@ -5,7 +5,7 @@ use super::diagnosis::Diagnosis;
 use super::diagnosis::status::{Memory, Vitals};
 use super::sampler::Sampler;
 use crate::service::auth::Authorizer;
-use crate::service::level::Gate;
+use crate::service::level::LevelGate;
 use crate::service::node::{About, Node};
 use crate::service::request::{Context, Error, Unavailable};
 use crate::service::store::Store;
@@ -115,7 +115,7 @@ pub(super) struct CachedDiagnosis {
 pub(crate) struct Monitor {
     pub(super) node: Arc<Node>,
     pub(super) auth: Arc<Authorizer>,
-    pub(super) gate: Arc<Gate>,
+    pub(super) gate: Arc<LevelGate>,
     pub(super) store: Arc<Store>,
     watches: Watches,
     metrics: PrometheusHandle,
@@ -135,7 +135,7 @@ impl Monitor {
     pub(crate) fn new(
         node: Arc<Node>,
         auth: Arc<Authorizer>,
-        gate: Arc<Gate>,
+        gate: Arc<LevelGate>,
         store: Arc<Store>,
         watches: Watches,
         metrics: PrometheusHandle,
@@ -396,7 +396,7 @@ impl Monitor {
         self.gate.membership(settings).latest().members.get(&own) == Some(&Role::Learner)
     }
 
-    /// See [`Gate::cluster_id`].
+    /// See [`LevelGate::cluster_id`].
     pub(crate) fn cluster_id(&self) -> Option<u64> {
         self.gate.cluster_id()
     }

@@ -18,12 +18,12 @@ pub(crate) struct Context<'a> {
     pub(crate) waiter: Waiter,
     /// The caller's session, if any. A write in a session can be retried at any node, and is
     /// executed only once.
-    pub(crate) session: Option<InSession>,
+    pub(crate) session: Option<SessionPosition>,
 }
 
 /// The position of an operation in a session of the caller.
 #[derive(Clone, Debug)]
-pub(crate) struct InSession {
+pub(crate) struct SessionPosition {
     pub(crate) name: SessionName,
     /// The operation's sequence number, starting at 1. Sending it also acknowledges the responses
     /// to all operations with lower numbers.
@@ -48,7 +48,7 @@ impl Context<'_> {
     /// Returns the operation's ID, and the sequence number below which the caller has acknowledged
     /// all responses. Returns `None` without a session.
     pub(crate) fn operation(&self) -> Option<(OperationId, u64)> {
-        let InSession { name, sequence } = self.session.as_ref()?;
+        let SessionPosition { name, sequence } = self.session.as_ref()?;
         Some((OperationId { session: name.id, sequence: *sequence }, *sequence))
     }
 }

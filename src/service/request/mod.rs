@@ -12,10 +12,10 @@ mod write;
 
 pub(crate) use at_revision::AtRevision;
 pub(crate) use caller::{Caller, Credentials, Identity};
-pub(crate) use context::{Context, InSession};
+pub(crate) use context::{Context, SessionPosition};
 pub(crate) use error::{Error, Rejection, Unavailable, Unknown};
 pub(crate) use idempotency_key::{IdempotencyKey, hash_of};
 pub(crate) use key::Key;
 pub(crate) use session_name::SessionName;
-pub(crate) use user_change::{Progress, UsersChanged};
-pub(crate) use write::{Answered, Condition, Write, condition_holds, has_condition, refuse_skipping};
+pub(crate) use user_change::{UserChangeOutcome, UserChangeResult};
+pub(crate) use write::{Condition, Write, WriteResult, condition_holds, has_condition, refuse_skipping};

@@ -5,7 +5,7 @@ use paxos_model::mvcc::{Account, Response, Returned};
 use std::sync::Arc;
 
 /// The outcome of a proposed change to the user table.
-pub(crate) enum Progress {
+pub(crate) enum UserChangeOutcome {
     /// The change is applied, and no node accepts the revoked credentials or permissions any more.
     Done,
     /// The change is applied, but other nodes may accept the revoked credentials or permissions for
@@ -15,38 +15,38 @@ pub(crate) enum Progress {
     Unknown(Error),
 }
 
-impl Progress {
+impl UserChangeOutcome {
     /// Converts the outcome to a result, in which anything but `Done` is an error. Use this for
     /// changes that have no new token to return to the caller.
     pub(crate) fn without_token(self) -> Result<(), Error> {
         match self {
-            Progress::Done => Ok(()),
-            Progress::Pending => Err(Error::write_unknown(
+            UserChangeOutcome::Done => Ok(()),
+            UserChangeOutcome::Pending => Err(Error::write_unknown(
                 "the change was applied, but may take another second to reach the other nodes",
             )),
-            Progress::Unknown(error) => Err(error),
+            UserChangeOutcome::Unknown(error) => Err(error),
         }
     }
 }
 
 /// The result of a change to the user table that was not refused.
-pub(crate) struct UsersChanged {
+pub(crate) struct UserChangeResult {
     /// The user that the change created or updated, if known.
     pub(crate) account: Option<Account>,
-    pub(crate) progress: Progress,
+    pub(crate) progress: UserChangeOutcome,
 }
 
-impl UsersChanged {
+impl UserChangeResult {
     /// Interprets the state machine's reply to a change.
-    pub(crate) fn of(reply: Result<Arc<Returned>, Error>) -> Result<UsersChanged, Error> {
+    pub(crate) fn of(reply: Result<Arc<Returned>, Error>) -> Result<UserChangeResult, Error> {
         let (account, progress) = match reply {
             Ok(returned) => match &returned.result {
-                Ok(Response::User(account)) => (Some(account.clone()), Progress::Done),
-                _ => (None, Progress::Done),
+                Ok(Response::User(account)) => (Some(account.clone()), UserChangeOutcome::Done),
+                _ => (None, UserChangeOutcome::Done),
             },
-            Err(error @ Error::Unknown(..)) => (None, Progress::Unknown(error)),
+            Err(error @ Error::Unknown(..)) => (None, UserChangeOutcome::Unknown(error)),
             Err(error) => return Err(error),
         };
-        Ok(UsersChanged { account, progress })
+        Ok(UserChangeResult { account, progress })
     }
 }

@@ -29,7 +29,7 @@ pub(crate) struct Condition {
 
 /// The result of a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Answered {
+pub(crate) struct WriteResult {
     /// The new record or, after a conflict, the current one.
     pub(crate) record: Record,
     /// Whether the write was rejected because of the key's current version.

@@ -19,14 +19,14 @@ pub(super) const FEW_VISITS: usize = 1024;
 pub(crate) const PAGE_VISITS: usize = 128;
 
 /// The memory budget for sorting records.
-struct Sorting {
+struct SortMemory {
     free: Semaphore,
     /// Counts the requests that wait for this memory: each of them holds a receiver.
     waiting: watch::Sender<()>,
 }
 
-fn sorting(memory: Gauge) -> &'static Sorting {
-    memory.pool(|| Sorting { free: Semaphore::new(ALL_PERMITS), waiting: watch::Sender::default() })
+fn sort_memory(memory: Gauge) -> &'static SortMemory {
+    memory.pool(|| SortMemory { free: Semaphore::new(ALL_PERMITS), waiting: watch::Sender::default() })
 }
 
 /// Returns the maximum number of bytes that sorting the records of one response may use.
@@ -43,15 +43,15 @@ pub(crate) trait Paged: Clone + Send + Sync + 'static {
     fn next_page(&mut self) -> Option<Vec<Self::Item>>;
 
     /// Returns the resources that this sequence holds until it has been read.
-    fn pins(&self) -> Pins {
-        Pins::Nothing
+    fn pins(&self) -> PinnedResource {
+        PinnedResource::Nothing
     }
 }
 
 /// The resources, besides its own items, that a response holds until it has been read. Each variant
 /// includes the ones before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Pins {
+pub(crate) enum PinnedResource {
     #[default]
     Nothing,
     /// A whole applied state, which may be outdated by now.
@@ -59,10 +59,10 @@ pub(crate) enum Pins {
     SortingMemory,
 }
 
-impl Pins {
+impl PinnedResource {
     /// Whether another request is waiting for this resource.
     pub(crate) fn is_awaited(self, memory: Gauge) -> bool {
-        self == Pins::SortingMemory && sorting(memory).waiting.receiver_count() > 0
+        self == PinnedResource::SortingMemory && sort_memory(memory).waiting.receiver_count() > 0
     }
 }
 
@@ -70,7 +70,7 @@ impl Pins {
 #[derive(Clone, Default)]
 pub(crate) struct Records {
     listing: Listing,
-    pins: Pins,
+    pins: PinnedResource,
     _memory: Option<Arc<SemaphorePermit<'static>>>,
 }
 
@@ -87,26 +87,26 @@ impl Paged for Records {
         self.listing.next_page(PAGE_VISITS)
     }
 
-    fn pins(&self) -> Pins {
+    fn pins(&self) -> PinnedResource {
         self.pins
     }
 }
 
 /// A [`Paged`] sequence whose items are already in memory.
 #[derive(Clone)]
-pub(crate) struct Listed<T> {
+pub(crate) struct InMemoryPages<T> {
     items: Arc<Vec<T>>,
     /// The index of the first unread item.
     position: usize,
 }
 
-impl<T> From<Vec<T>> for Listed<T> {
-    fn from(items: Vec<T>) -> Listed<T> {
-        Listed { items: Arc::new(items), position: 0 }
+impl<T> From<Vec<T>> for InMemoryPages<T> {
+    fn from(items: Vec<T>) -> InMemoryPages<T> {
+        InMemoryPages { items: Arc::new(items), position: 0 }
     }
 }
 
-impl<T: Clone + Send + Sync + 'static> Paged for Listed<T> {
+impl<T: Clone + Send + Sync + 'static> Paged for InMemoryPages<T> {
     type Item = T;
 
     fn next_page(&mut self) -> Option<Vec<T>> {
@@ -118,9 +118,9 @@ impl<T: Clone + Send + Sync + 'static> Paged for Listed<T> {
 
 /// The lists of records that belong to a response but are still in the store: see [`Listing`].
 #[derive(Default)]
-pub(crate) struct Stored(std::vec::IntoIter<Records>);
+pub(crate) struct DeferredRecords(std::vec::IntoIter<Records>);
 
-impl Stored {
+impl DeferredRecords {
     /// Whether the response already contains all its records.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.len() == 0
@@ -133,10 +133,10 @@ impl Stored {
         self.0.next().unwrap_or_else(|| Records { listing: listed.into(), ..Records::default() })
     }
 
-    fn of(listings: Vec<Listing>, memory: Option<SemaphorePermit<'static>>) -> Stored {
-        let pins = if memory.is_some() { Pins::SortingMemory } else { Pins::State };
+    fn of(listings: Vec<Listing>, memory: Option<SemaphorePermit<'static>>) -> DeferredRecords {
+        let pins = if memory.is_some() { PinnedResource::SortingMemory } else { PinnedResource::State };
         let memory = memory.map(Arc::new);
-        Stored(
+        DeferredRecords(
             Vec::from_iter(listings.into_iter().map(|listing| Records { listing, pins, _memory: memory.clone() }))
                 .into_iter(),
         )
@@ -151,7 +151,7 @@ impl Store {
         context: &Context<'_>,
         read: Read,
         consistency: Consistency,
-    ) -> Result<(Arc<Returned>, Stored), Error> {
+    ) -> Result<(Arc<Returned>, DeferredRecords), Error> {
         self.gate.admit_to(context, consistency, || read.required()).await?;
         self.node.vitals().operations.add_read(&read);
         let is_point_read = match &read {
@@ -161,7 +161,7 @@ impl Store {
             _ => false,
         };
         if is_point_read {
-            return Ok((self.gate.query(context, read, consistency).await?.0, Stored::default()));
+            return Ok((self.gate.query(context, read, consistency).await?.0, DeferredRecords::default()));
         }
         Box::pin(self.ask_state(context, read, consistency)).await
     }
@@ -172,7 +172,7 @@ impl Store {
         context: &Context<'_>,
         read: Read,
         consistency: Consistency,
-    ) -> Result<(Arc<Returned>, Stored), Error> {
+    ) -> Result<(Arc<Returned>, DeferredRecords), Error> {
         self.gate.require_revisions(context).await?;
         self.gate.check_limits(context, |limits| read.validate_within(limits)).await?;
         let state = self.node.confirmed_state(context, consistency).await?;
@@ -181,7 +181,7 @@ impl Store {
         if matches!(read, Read::Range(_) | Read::Txn(_))
             && let Some(returned) = state.machine.read_bounded(&caller, &read, FEW_VISITS)
         {
-            return Ok((result_of_read(Arc::new(returned))?, Stored::default()));
+            return Ok((result_of_read(Arc::new(returned))?, DeferredRecords::default()));
         }
         drop(state);
         let (returned, listings) =
@@ -194,11 +194,16 @@ impl Store {
 
     /// Sorts the `listings` that need an order other than by key. Waits until memory for sorting is
     /// available, and fails if more than `bytes_max` is needed.
-    async fn sorted(&self, context: &Context<'_>, mut listings: Vec<Listing>, bytes_max: u64) -> Result<Stored, Error> {
-        let Sorting { free, waiting } = sorting(self.node.memory());
+    async fn sorted(
+        &self,
+        context: &Context<'_>,
+        mut listings: Vec<Listing>,
+        bytes_max: u64,
+    ) -> Result<DeferredRecords, Error> {
+        let SortMemory { free, waiting } = sort_memory(self.node.memory());
         let bytes = listings.iter().map(Listing::sort_bytes).sum::<usize>();
         if bytes == 0 {
-            return Ok(Stored::of(listings, None));
+            return Ok(DeferredRecords::of(listings, None));
         }
         if bytes as u64 > bytes_max {
             return Err(mvcc::Error::ReplyTooLarge(bytes_max).into());
@@ -219,7 +224,7 @@ impl Store {
         };
         let sort = move |_: &_, _: &_| {
             listings.iter_mut().for_each(Listing::sort);
-            Stored::of(listings, memory)
+            DeferredRecords::of(listings, memory)
         };
         self.scan(context, 0, sort).await
     }
@@ -230,7 +235,7 @@ impl Store {
         context: &Context<'_>,
         txn: Txn,
         abridged: AtRevision<TxnResponse>,
-    ) -> Result<AtRevision<(TxnResponse, Stored)>, Error> {
+    ) -> Result<AtRevision<(TxnResponse, DeferredRecords)>, Error> {
         let AtRevision { revision, repeated, value: mut response } = abridged;
         let expand = move |store: &mvcc::Mvcc, caller: &mvcc::Caller| {
             store.expand(caller, (&txn, revision), &mut response).map(|listings| (response, listings))
@@ -260,8 +265,8 @@ impl Store {
 /// Extracts the typed result from a reply, as [`AtRevision::of`] does, and pairs it with the
 /// records that are still in the store.
 pub(super) fn with_stored<T>(
-    (returned, stored): (Arc<Returned>, Stored),
+    (returned, stored): (Arc<Returned>, DeferredRecords),
     pick: impl FnOnce(Response) -> Result<T, Response>,
-) -> Result<AtRevision<(T, Stored)>, Error> {
+) -> Result<AtRevision<(T, DeferredRecords)>, Error> {
     AtRevision::of(returned, |response| pick(response).map(|value| (value, stored)))
 }

@@ -2,9 +2,9 @@
 //! state machine. Each request carries its caller, so the state machine authorizes it against the
 //! same state that executes it.
 
-use super::renewals::Renewals;
+use super::renewals::RenewalBatcher;
 use crate::service::auth::Authorizer;
-use crate::service::level::Gate;
+use crate::service::level::LevelGate;
 use crate::service::node::Node;
 use crate::service::request::{Context, Error, IdempotencyKey, Unavailable};
 use paxos_model::mvcc::{self, Mvcc, Request, Returned};
@@ -25,10 +25,10 @@ const SCANS_MAX: usize = 4;
 pub(crate) struct Store {
     pub(super) node: Arc<Node>,
     pub(super) auth: Arc<Authorizer>,
-    pub(super) gate: Arc<Gate>,
+    pub(super) gate: Arc<LevelGate>,
     /// How long each lease has left, by this node's clock.
     pub(super) lease_timers: Timers,
-    pub(super) renewals: Renewals,
+    pub(super) renewals: RenewalBatcher,
     /// The time until which the readiness probe waits to learn the ages of leases. The first probe
     /// that reaches a quorum sets it.
     pub(super) ages_awaited_until: OnceLock<Instant>,
@@ -40,13 +40,13 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>, gate: Arc<Gate>, lease_timers: Timers) -> Store {
+    pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>, gate: Arc<LevelGate>, lease_timers: Timers) -> Store {
         Store {
             node,
             auth,
             gate,
             lease_timers,
-            renewals: Renewals::default(),
+            renewals: RenewalBatcher::default(),
             ages_awaited_until: OnceLock::new(),
             scans: Arc::new(Semaphore::new(SCANS_MAX)),
             scanning: Mutex::default(),

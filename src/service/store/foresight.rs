@@ -10,7 +10,7 @@ use paxos_runtime::memory::{self, DELETION_BYTES};
 use paxos_runtime::telemetry::log_throttle;
 
 /// A function that counts the keys in a range.
-type Count<'a> = &'a dyn Fn(&KeyRange) -> u64;
+type KeyCounter<'a> = &'a dyn Fn(&KeyRange) -> u64;
 
 /// Returns the total `weight` of the operations of `txn`, taking the heavier branch at each level.
 fn heaviest(txn: &Txn, weight: &dyn Fn(&Operation) -> u64) -> u64 {
@@ -23,13 +23,13 @@ fn heaviest(txn: &Txn, weight: &dyn Fn(&Operation) -> u64) -> u64 {
 }
 
 /// Returns the maximum number of keys that `request` may delete.
-fn deleted_keys(request: &Request, count: Count<'_>) -> u64 {
+fn deleted_keys(request: &Request, count: KeyCounter<'_>) -> u64 {
     let Request::Txn(txn) = request else { return 0 };
     heaviest(txn, &|operation| if let Operation::Delete(delete) = operation { count(&delete.keys) } else { 0 })
 }
 
 /// Returns the maximum number of bytes needed to sort the ranges that `request` reads.
-fn sort_bytes(request: &Request, count: Count<'_>) -> u64 {
+fn sort_bytes(request: &Request, count: KeyCounter<'_>) -> u64 {
     let Request::Txn(txn) = request else { return 0 };
     let records = heaviest(txn, &|operation| match operation {
         Operation::Range(range) if !range.count_only && !range.is_in_key_order() => {
@@ -57,7 +57,7 @@ impl Store {
         let upper_bound = |keys: &KeyRange| if keys.is_one() { 1 } else { u64::MAX };
         let lacks_headroom = self.node.vitals().request_constraints().lacks_headroom;
         let sorted_max = sorted_bytes_max(self.node.memory());
-        let estimate = move |request: &Request, count: Count<'_>, as_short_keys: Count<'_>| {
+        let estimate = move |request: &Request, count: KeyCounter<'_>, as_short_keys: KeyCounter<'_>| {
             let deleted = if lacks_headroom { deleted_keys(request, as_short_keys) } else { 0 };
             MemoryEstimate {
                 sorts_too_much: sort_bytes(request, count) > sorted_max,

@@ -1,7 +1,7 @@
 //! Grants, renews, revokes and reads leases. `paxos-runtime` expires them.
 
 use super::calls::Store;
-use super::renewals::Delay;
+use super::renewals::RenewalDelay;
 use crate::service::request::{AtRevision, Context, Error, IdempotencyKey};
 use paxos_model::mvcc::{Bytes, LeaseId, Read, Request, Response};
 use paxos_runtime::node::Consistency;
@@ -59,7 +59,7 @@ impl Store {
     /// Adds a renewal to the current batch, so that it shares a disk sync with other renewals. Wait
     /// for the returned delay before calling [`Store::renew_leases`]. Returns `None` if the renewal
     /// should not wait.
-    pub(crate) fn delay_renewal(&self, id: LeaseId, deadline: Instant) -> Option<Delay<'_>> {
+    pub(crate) fn delay_renewal(&self, id: LeaseId, deadline: Instant) -> Option<RenewalDelay<'_>> {
         let (ttl, remaining) = self.lease_timers.ttl_and_remaining(id)?;
         // Do not delay a lease that is close to expiry, or one that still has its full TTL. The
         // latter was renewed within the last tick, so its client is renewing in a tight loop.

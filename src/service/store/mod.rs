@@ -14,7 +14,7 @@ mod transactions;
 mod usage;
 mod writes;
 
-pub(crate) use answers::{Listed, PAGE_VISITS, Paged, Pins, Records, Stored};
+pub(crate) use answers::{DeferredRecords, InMemoryPages, PAGE_VISITS, Paged, PinnedResource, Records};
 pub(crate) use calls::Store;
-pub(crate) use reads::Found;
+pub(crate) use reads::KeyState;
 pub(crate) use settings::settings_of;

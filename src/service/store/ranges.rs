@@ -1,6 +1,6 @@
 //! Reads ranges of keys at any revision, and compacts the history.
 
-use super::answers::{Stored, with_stored};
+use super::answers::{DeferredRecords, with_stored};
 use super::calls::Store;
 use crate::service::request::{AtRevision, Context, Error, IdempotencyKey};
 use paxos_model::mvcc::{Range, RangeResponse, Read, Request, Response, Revision};
@@ -13,7 +13,7 @@ impl Store {
         context: &Context<'_>,
         range: Range,
         consistency: Consistency,
-    ) -> Result<AtRevision<(RangeResponse, Stored)>, Error> {
+    ) -> Result<AtRevision<(RangeResponse, DeferredRecords)>, Error> {
         with_stored(self.ask(context, Read::Range(range), consistency).await?, |response| match response {
             Response::Range(range) => Ok(range),
             other => Err(other),

@@ -11,7 +11,7 @@ use paxos_runtime::node::Consistency;
 
 /// A sorted listing of the keys that have a value.
 #[derive(Clone)]
-pub(crate) struct Keys {
+pub(crate) struct KeyListing {
     state: State,
     /// The part of the range that has not been listed yet.
     rest: KeyRange,
@@ -19,7 +19,7 @@ pub(crate) struct Keys {
     limit: u64,
 }
 
-impl Paged for Keys {
+impl Paged for KeyListing {
     type Item = Bytes;
 
     fn next_page(&mut self) -> Option<Vec<Bytes>> {
@@ -43,7 +43,7 @@ impl Paged for Keys {
 
 /// A key's record in one applied state.
 #[derive(Clone)]
-pub(crate) struct Found {
+pub(crate) struct KeyState {
     pub(crate) record: Record,
     /// The revision of that state, if it has revisions.
     pub(crate) revision: Option<Revision>,
@@ -51,15 +51,20 @@ pub(crate) struct Found {
     pub(crate) applied: Slot,
 }
 
-impl Found {
-    pub(crate) fn within(machine: &Mvcc, applied: Slot, key: &Bytes) -> Found {
-        Found { record: machine.get(key), revision: revision_of(machine), applied }
+impl KeyState {
+    pub(crate) fn within(machine: &Mvcc, applied: Slot, key: &Bytes) -> KeyState {
+        KeyState { record: machine.get(key), revision: revision_of(machine), applied }
     }
 }
 
 impl Store {
     /// Authorizes the caller, and reads the record of a key.
-    pub(crate) async fn get(&self, context: &Context<'_>, key: &Key, consistency: Consistency) -> Result<Found, Error> {
+    pub(crate) async fn get(
+        &self,
+        context: &Context<'_>,
+        key: &Key,
+        consistency: Consistency,
+    ) -> Result<KeyState, Error> {
         self.gate.authorize(context, &Required::Read(key.range()), consistency).await?;
         self.find(context, key, consistency).await
     }
@@ -70,13 +75,13 @@ impl Store {
         context: &Context<'_>,
         key: &Key,
         consistency: Consistency,
-    ) -> Result<Found, Error> {
+    ) -> Result<KeyState, Error> {
         let read = Read::Get(key.bytes().clone());
         self.node.vitals().operations.add_read(&read);
         let (returned, applied) = self.gate.query(context, read, consistency).await?;
         match &returned.result {
             Ok(Response::Record(record)) => {
-                Ok(Found { record: record.clone(), revision: revision_in(&returned), applied })
+                Ok(KeyState { record: record.clone(), revision: revision_in(&returned), applied })
             }
             other => Err(Error::unexpected(other)),
         }
@@ -91,7 +96,7 @@ impl Store {
         start: &[u8],
         limit: u64,
         consistency: Consistency,
-    ) -> Result<(Keys, Option<Revision>), Error> {
+    ) -> Result<(KeyListing, Option<Revision>), Error> {
         let mut rest = KeyRange::prefix(prefix);
         let required = Required::Read(rest.clone());
         self.gate.authorize(context, &required, consistency).await?;
@@ -100,6 +105,6 @@ impl Store {
         state.machine.check_restored()?;
         rest.key = rest.key.max(start.into());
         let revision = revision_of(&state.machine);
-        Ok((Keys { state, rest, limit }, revision))
+        Ok((KeyListing { state, rest, limit }, revision))
     }
 }

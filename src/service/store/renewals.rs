@@ -18,7 +18,7 @@ const STREAK_MIN: u32 = 8;
 const PAUSES: [u32; 4] = [1, 4, 16, 32];
 
 #[derive(Default)]
-pub(super) struct Renewals(Mutex<Arrivals>);
+pub(super) struct RenewalBatcher(Mutex<Arrivals>);
 
 #[derive(Default)]
 struct Arrivals {
@@ -41,8 +41,8 @@ struct Batch {
 }
 
 /// A handle with which a renewal waits for its batch to be released.
-pub(crate) struct Delay<'a> {
-    renewals: &'a Renewals,
+pub(crate) struct RenewalDelay<'a> {
+    renewals: &'a RenewalBatcher,
     /// This channel closes when the batch is released.
     release: watch::Receiver<()>,
 }
@@ -64,14 +64,14 @@ impl Arrivals {
     }
 }
 
-impl Renewals {
+impl RenewalBatcher {
     fn lock(&self) -> MutexGuard<'_, Arrivals> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records a renewal that may wait for up to `wait_max`. Returns `None` if it should proceed at
     /// once.
-    pub(super) fn join(&self, id: LeaseId, wait_max: Duration, now: Instant) -> Option<Delay<'_>> {
+    pub(super) fn join(&self, id: LeaseId, wait_max: Duration, now: Instant) -> Option<RenewalDelay<'_>> {
         let mut arrivals = self.lock();
         arrivals.release_if_due(now);
         let (before, _) = arrivals.last.replace((now, id)).filter(|(_, other)| *other != id)?;
@@ -84,11 +84,11 @@ impl Renewals {
         let batch = arrivals.batch.as_mut()?;
         batch.last_joined = now;
         batch.end = batch.end.min(end);
-        Some(Delay { renewals: self, release: batch.release.subscribe() })
+        Some(RenewalDelay { renewals: self, release: batch.release.subscribe() })
     }
 }
 
-impl Delay<'_> {
+impl RenewalDelay<'_> {
     /// Waits until the batch is released. Cancel safe: the future may be dropped and created again.
     pub(crate) async fn wait(&mut self) {
         while self.release.has_changed().is_ok() {
@@ -107,7 +107,7 @@ mod tests {
     /// Simulates 10 s in which a renewal begins every `gap_ms`, unless all `clients` are waiting.
     /// Returns the number of renewals, the number of syncs, and the longest wait in milliseconds.
     fn simulate(gap_ms: u64, clients: usize, leases: i64) -> (i64, u32, u64) {
-        let renewals = Renewals::default();
+        let renewals = RenewalBatcher::default();
         let start = Instant::now();
         let mut waiting = Vec::new();
         let mut count = 0;

@@ -1,7 +1,7 @@
 //! Transactions and defragmentation. A transaction that may write goes through the log. A read-only
 //! transaction is served like any other read.
 
-use super::answers::{Stored, with_stored};
+use super::answers::{DeferredRecords, with_stored};
 use super::calls::Store;
 use crate::service::request::{AtRevision, Context, Error, IdempotencyKey};
 use paxos_model::mvcc::{Maintenance, Operation, Read, Request, Required, Response, Txn, TxnResponse};
@@ -18,7 +18,7 @@ impl Store {
         txn: Txn,
         consistency: Consistency,
         idempotency_key: Option<IdempotencyKey<'_>>,
-    ) -> Result<AtRevision<(TxnResponse, Stored)>, Error> {
+    ) -> Result<AtRevision<(TxnResponse, DeferredRecords)>, Error> {
         let answer = if txn.is_read_only() {
             self.ask(context, Read::Txn(txn), consistency).await?
         } else {
@@ -37,7 +37,7 @@ impl Store {
                 let value = response.clone();
                 return Box::pin(self.expand(context, txn, AtRevision { revision, repeated, value })).await;
             }
-            (returned, Stored::default())
+            (returned, DeferredRecords::default())
         };
         with_stored(answer, |response| match response {
             Response::Txn(txn) => Ok(txn),

@@ -18,12 +18,12 @@ pub(crate) struct Usage {
     pub(crate) keys: u64,
     pub(crate) bytes: u64,
     /// The largest folders and keys, in descending order of size.
-    pub(crate) largest: Vec<Part>,
+    pub(crate) largest: Vec<UsageEntry>,
 }
 
 /// The size of a folder, or of a key that is not in a folder. A folder's name ends at the first `/`
 /// after the prefix.
-pub(crate) struct Part {
+pub(crate) struct UsageEntry {
     pub(crate) name: Bytes,
     pub(crate) is_prefix: bool,
     pub(crate) keys: u64,
@@ -80,7 +80,7 @@ fn usage(store: &Mvcc, prefix: &[u8]) -> Usage {
                 if usage.largest.len() == 2 * LARGEST_MAX {
                     usage.keep_largest();
                 }
-                usage.largest.push(Part { name: name.into(), is_prefix: cut.is_some(), keys: 1, bytes });
+                usage.largest.push(UsageEntry { name: name.into(), is_prefix: cut.is_some(), keys: 1, bytes });
             }
         }
     }

@@ -2,7 +2,9 @@
 
 use super::calls::Store;
 use crate::service::level::revision_in;
-use crate::service::request::{Answered, Condition, Context, Error, Rejection, Write, has_condition, refuse_skipping};
+use crate::service::request::{
+    Condition, Context, Error, Rejection, Write, WriteResult, has_condition, refuse_skipping,
+};
 use paxos_model::kv::VERSION_MAX;
 use paxos_model::mvcc::{self, Request, Required, Response};
 use paxos_runtime::VALUE_MAX;
@@ -10,7 +12,7 @@ use paxos_runtime::node::Consistency;
 
 impl Store {
     /// Writes one key. Returns once a quorum has stored the write and this node has applied it.
-    pub(crate) async fn write(&self, context: &Context<'_>, write: Write<'_>) -> Result<Answered, Error> {
+    pub(crate) async fn write(&self, context: &Context<'_>, write: Write<'_>) -> Result<WriteResult, Error> {
         let Write { key, val, ver, lease, condition, idempotency_key } = write;
         self.gate.authorize(context, &Required::Write(key.range()), Consistency::Linearizable).await?;
         if val.len() > VALUE_MAX {
@@ -41,6 +43,6 @@ impl Store {
             Ok(_) => return Err(Error::number_reused()),
             Err(error) => return Err(error.clone().into()),
         };
-        Ok(Answered { record, is_conflict, repeated: returned.repeated, revision: revision_in(&returned) })
+        Ok(WriteResult { record, is_conflict, repeated: returned.repeated, revision: revision_in(&returned) })
     }
 }

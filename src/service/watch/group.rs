@@ -18,7 +18,7 @@ const EVENTS_MAX: usize = 4096;
 const SHARERS_MAX: usize = 128;
 
 /// A watch's number, with its next events or the error that ended it.
-pub(crate) type Polled = (u64, Result<Events, Error>);
+pub(crate) type PollResult = (u64, Result<Events, Error>);
 
 /// The watches of one client stream. Dropping the group ends them. The API layer limits their
 /// number.
@@ -36,7 +36,7 @@ impl Watches {
     }
 
     /// Performs one read barrier for all the watches that the caller has requested so far.
-    pub(crate) async fn confirm(&self, context: &Context<'_>) -> Result<Confirmed, Error> {
+    pub(crate) async fn confirm(&self, context: &Context<'_>) -> Result<BarrierPosition, Error> {
         self.auth.refuse_anonymous_if_removed(context, &self.auth.published_permissions(context).await?)?;
         let mut revision = Revision::MAX;
         // By the time a lagging member passes the barrier, it may have applied much later writes,
@@ -52,14 +52,14 @@ impl Watches {
             state = self.node.confirmed_state(context, Consistency::Linearizable) => state?,
             never = ask_leader => never,
         };
-        Ok(Confirmed { slot: state.applied, revision: revision.min(state.machine.revision()) })
+        Ok(BarrierPosition { slot: state.applied, revision: revision.min(state.machine.revision()) })
     }
 }
 
 /// The slot and the revision at which a read barrier has passed. It holds no applied state, because
 /// a stalled stream would keep that state in memory.
 #[derive(Clone, Copy)]
-pub(crate) struct Confirmed {
+pub(crate) struct BarrierPosition {
     slot: Slot,
     revision: Revision,
 }
@@ -70,7 +70,7 @@ impl WatchGroup {
     pub(crate) async fn add(
         &mut self,
         context: &Context<'_>,
-        confirmed: Confirmed,
+        confirmed: BarrierPosition,
         keys: KeyRange,
         start: Revision,
         wants_previous: bool,
@@ -136,7 +136,7 @@ impl WatchGroup {
 
     /// Polls all watches against the same state. Returns the non-empty batches and the errors, and
     /// the revision that can be reported as the progress of the whole stream, if there is one.
-    pub(crate) fn poll_all(&mut self) -> (Vec<Polled>, Option<Revision>) {
+    pub(crate) fn poll_all(&mut self) -> (Vec<PollResult>, Option<Revision>) {
         let resumed = self.watches.streams.resume_all(self.watchers.values_mut());
         let mut results = Vec::new();
         let mut events = 0;

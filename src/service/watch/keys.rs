@@ -5,7 +5,7 @@
 //! changes. Without watchers the diff is skipped.
 
 use crate::service::node::{Node, State};
-use crate::service::store::Found;
+use crate::service::store::KeyState;
 use futures_util::StreamExt;
 use paxos_model::mvcc::{Bytes, Item, ItemKey, Mvcc, TableItem};
 use paxos_model::replica::ballot::Slot;
@@ -22,8 +22,8 @@ const CHANGES_MAX: usize = 10_000;
 
 /// A key's record in one applied state.
 #[derive(Clone)]
-pub(super) struct Seen {
-    pub(super) found: Found,
+pub(super) struct KeyChange {
+    pub(super) found: KeyState,
     /// The permissions in that state, against which each waiting caller is authorized.
     pub(super) permissions: PermissionsRecord,
 }
@@ -39,7 +39,7 @@ pub(super) struct KeyWatches {
 #[derive(Default)]
 struct Registry {
     /// For each watched key, the channel that announces its changes.
-    keys: BTreeMap<Bytes, watch::Sender<Option<Seen>>>,
+    keys: BTreeMap<Bytes, watch::Sender<Option<KeyChange>>>,
     /// Keys that were added since the last diff.
     new: Vec<Bytes>,
 }
@@ -48,13 +48,13 @@ struct Registry {
 pub(super) struct KeyWatch {
     watches: Arc<KeyWatches>,
     key: Bytes,
-    changes: watch::Receiver<Option<Seen>>,
+    changes: watch::Receiver<Option<KeyChange>>,
 }
 
 impl KeyWatch {
     /// Waits for a notification about the key that is newer than slot `seen`.
-    pub(super) async fn changed_since(&mut self, seen: Slot) -> Seen {
-        let later = |change: &Option<Seen>| change.as_ref().is_some_and(|change| change.found.applied > seen);
+    pub(super) async fn changed_since(&mut self, seen: Slot) -> KeyChange {
+        let later = |change: &Option<KeyChange>| change.as_ref().is_some_and(|change| change.found.applied > seen);
         let change = match self.changes.wait_for(later).await {
             Ok(change) => change.clone(),
             Err(_) => None,
@@ -145,8 +145,8 @@ impl KeyWatches {
         }));
         for key in changed {
             if let Some(sender) = registry.keys.get(&key) {
-                sender.send_replace(Some(Seen {
-                    found: Found::within(machine, applied, &key),
+                sender.send_replace(Some(KeyChange {
+                    found: KeyState::within(machine, applied, &key),
                     permissions: machine.permissions(),
                 }));
             }

@@ -13,7 +13,7 @@
 
 use crate::service::node::State;
 use crate::service::request::{Caller, Error, Unavailable};
-use crate::service::store::{PAGE_VISITS, Paged, Pins};
+use crate::service::store::{PAGE_VISITS, Paged, PinnedResource};
 use paxos_model::mvcc::dispatcher::{Dispatcher, Poll};
 use paxos_model::mvcc::{self, Batch, Cursor, Event, Revision};
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,8 +48,8 @@ impl Paged for Events {
         Some(std::mem::take(&mut self.batch.events))
     }
 
-    fn pins(&self) -> Pins {
-        if self.state.is_some() { Pins::State } else { Pins::Nothing }
+    fn pins(&self) -> PinnedResource {
+        if self.state.is_some() { PinnedResource::State } else { PinnedResource::Nothing }
     }
 }
 

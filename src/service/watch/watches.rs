@@ -6,10 +6,10 @@ use super::expiry;
 use super::keys::KeyWatches;
 use super::streams::{Notifier, Streams, Watcher};
 use crate::service::auth::Authorizer;
-use crate::service::level::Gate;
+use crate::service::level::LevelGate;
 use crate::service::node::{Node, State};
 use crate::service::request::{AtRevision, Context, Error, Key, Rejection, Unavailable};
-use crate::service::store::{Found, Store};
+use crate::service::store::{KeyState, Store};
 use paxos_model::mvcc::{self, KeyRange, Range, Read, Required, Revision};
 use paxos_runtime::memory::connections::{ConnectionLimit, ConnectionPermits};
 use paxos_runtime::node::Consistency;
@@ -24,7 +24,7 @@ use tokio::time::timeout_at;
 pub(crate) struct Watches {
     pub(super) node: Arc<Node>,
     pub(super) auth: Arc<Authorizer>,
-    gate: Arc<Gate>,
+    gate: Arc<LevelGate>,
     pub(super) store: Arc<Store>,
     /// The watches of ranges.
     pub(super) streams: Arc<Streams>,
@@ -40,7 +40,7 @@ pub(crate) struct Watches {
 impl Watches {
     /// Creates the component. Requests cannot hold a connection open until
     /// [`Watches::limit_connections`] is called.
-    pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>, gate: Arc<Gate>, store: Arc<Store>) -> Watches {
+    pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>, gate: Arc<LevelGate>, store: Arc<Store>) -> Watches {
         Watches {
             node,
             auth,
@@ -92,7 +92,7 @@ impl Watches {
         key: &Key,
         above: u64,
         consistency: Consistency,
-    ) -> Result<Found, Error> {
+    ) -> Result<KeyState, Error> {
         let required = Required::Read(key.range());
         self.gate.authorize(context, &required, consistency).await?;
         // The watch begins before the first read, so that no change is missed in between.
