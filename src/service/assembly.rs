@@ -69,7 +69,7 @@ impl Service {
         stop: watch::Receiver<bool>,
     ) -> Service {
         let node = Node::new(node.into(), about, Deployment::default(), stop);
-        Service::of_node(
+        Service::from_node(
             node,
             Timers::default(),
             metrics,
@@ -94,7 +94,7 @@ impl Service {
         let lease_timers = Timers::default();
         running.spawn(link.machine.maintenance(lease_timers.clone(), config, about.node));
         let node = Node::new(link, about, Deployment::of(running, config, is_exposed), stop);
-        let service = Service::of_node(node, lease_timers, metrics, DefaultTimeout::from_options(config));
+        let service = Service::from_node(node, lease_timers, metrics, DefaultTimeout::from_options(config));
         running.spawn(first_token::run(service.users.clone()));
         if config.serving.root_password.is_some() {
             running.spawn(service.client_gate.clone().open_when_enabled(service.users.clone()));
@@ -105,7 +105,7 @@ impl Service {
     }
 
     /// Builds all components around `node`. Starts no tasks.
-    pub(super) fn of_node(
+    pub(super) fn from_node(
         node: Node,
         lease_timers: Timers,
         metrics: PrometheusHandle,
@@ -167,12 +167,12 @@ impl Service {
     }
 
     /// Returns the timeout of a request of `bytes` bytes whose caller sets no deadline.
-    pub(crate) fn request_time(&self, bytes: usize) -> Duration {
+    pub(crate) fn default_request_timeout(&self, bytes: usize) -> Duration {
         self.default_timeout.for_request(self.node.timeouts(), bytes)
     }
 
     /// Returns the default timeout for a change of members, users or settings.
-    pub(crate) fn admin_time(&self) -> Duration {
+    pub(crate) fn default_admin_timeout(&self) -> Duration {
         self.default_timeout.for_admin(self.node.timeouts())
     }
 
@@ -198,7 +198,7 @@ impl Service {
 
     /// Returns the revisions and the size of the store, or `None` if the node loop does not answer
     /// in time. This method authorizes no caller, so the result must not be sent to a client.
-    pub(crate) async fn extent(&self) -> Option<StoreExtent> {
+    pub(crate) async fn store_extent(&self) -> Option<StoreExtent> {
         let store = &self.node.applied_state(self.node.deadline_after(INTERNAL_TIMEOUT), 0).await.ok()?.machine;
         Some(StoreExtent {
             compacted: store.compacted(),

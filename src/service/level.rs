@@ -1,7 +1,7 @@
 //! The one place where the service depends on the cluster's feature level.
 //!
 //! The service is written for the newest level. Every permission check, request and read passes
-//! through the [`LevelGate`]. While this node is below level 2, [`LevelGate::enter`] forwards the operation
+//! through the [`LevelGate`]. While this node is below level 2, [`LevelGate::try_legacy`] forwards the operation
 //! to [`Legacy`], which executes it with the commands of levels 0 and 1, or refuses it. The other
 //! functions here substitute for what those levels lack: revisions and, at level 0, replicated
 //! settings.
@@ -9,7 +9,7 @@
 //! # Requests that race with an upgrade
 //!
 //! The cluster may already be at a higher level than this node has applied. The state machine then
-//! ignores the legacy command, and [`LevelGate::enter`] lets the request continue in the newest form.
+//! ignores the legacy command, and [`LevelGate::try_legacy`] lets the request continue in the newest form.
 //! The request is therefore executed only once, in one of the two forms.
 
 use super::auth::Authorizer;
@@ -32,7 +32,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long an oversized request waits for this node to learn whether the limits were raised.
-const CATCH_UP: Duration = Duration::from_millis(200);
+const LIMITS_CATCH_UP_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Routes permission checks, requests and reads to the state machine, in the form that the current
 /// feature level requires.
@@ -68,7 +68,7 @@ impl LevelGate {
 
     /// Executes the legacy `form` of an operation, if the cluster is below level 2. Returns `None`
     /// if nothing was executed. The caller must then execute the operation in the newest form.
-    async fn enter<'a, T>(
+    async fn try_legacy<'a, T>(
         &'a self,
         form: impl FnOnce(&'a Legacy) -> BoxFuture<'a, LegacyResult<T>>,
     ) -> Result<Option<T>, Error> {
@@ -94,7 +94,7 @@ impl LevelGate {
             return Ok(());
         }
         let record = self.auth.published_permissions(context).await?;
-        let confirmed = self.enter(|legacy| legacy.confirm_users(context, &record, consistency).boxed()).await?;
+        let confirmed = self.try_legacy(|legacy| legacy.confirm_users(context, &record, consistency).boxed()).await?;
         match confirmed {
             Some(record) => self.auth.check_caller(context, &record, check),
             None => self.auth.check_caller_or_catch_up(context, &record, consistency, check).await,
@@ -115,7 +115,7 @@ impl LevelGate {
     /// Checks the caller's permissions in advance, for a request that the state machine will
     /// authorize again. The permission for a lease depends on the lease's keys, so only the state
     /// machine checks it fully.
-    pub(crate) async fn admit_to(
+    pub(crate) async fn preauthorize(
         &self,
         context: &Context<'_>,
         consistency: Consistency,
@@ -143,7 +143,7 @@ impl LevelGate {
         key: Option<&IdempotencyKey<'_>>,
     ) -> Result<Arc<Returned>, Error> {
         self.check_session_origin(context).await?;
-        if let Some(returned) = self.enter(|legacy| legacy.submit(context, &request, key).boxed()).await? {
+        if let Some(returned) = self.try_legacy(|legacy| legacy.submit(context, &request, key).boxed()).await? {
             return Ok(returned);
         }
         // This may be the retry of a write that was executed before the upgrade to level 2.
@@ -168,7 +168,7 @@ impl LevelGate {
         self.require_revisions(context).await?;
         // The checksum omits the ID, because a retry picks a different ID, or reaches a node that
         // picks none.
-        let key = key.map(|key| key.of_request(context, &Request::Grant { id: 0, ttl })).transpose()?;
+        let key = key.map(|key| key.to_stored_key(context, &Request::Grant { id: 0, ttl })).transpose()?;
         let mut context = context.clone();
         loop {
             let (returned, is_from_other_attempt) =
@@ -188,7 +188,7 @@ impl LevelGate {
         request: Request,
         key: Option<&IdempotencyKey<'_>>,
     ) -> Result<Arc<Returned>, Error> {
-        let idempotency_key = key.map(|key| key.of_request(context, &request)).transpose()?;
+        let idempotency_key = key.map(|key| key.to_stored_key(context, &request)).transpose()?;
         succeeded(self.propose(context, request, idempotency_key).await?.0)
     }
 
@@ -209,7 +209,8 @@ impl LevelGate {
             state.machine.check_restored_for(&request)?;
         }
         let attempt = if context.session.is_some() { rand::random::<u64>().max(1) } else { 0 };
-        let command = Command::from(Call { caller: context.caller.for_store(), attempt, idempotency_key, request });
+        let command =
+            Command::from(Call { caller: context.caller.to_store_caller(), attempt, idempotency_key, request });
         let mut reply = self.node.apply(context, command.clone()).await?;
         // `Outdated` is the reply to a legacy command with the same sequence number, which reached
         // the log first. The new command may still be applied after it, so a refusal of the retry
@@ -237,7 +238,7 @@ impl LevelGate {
             // The limits may have been raised, and another node may have confirmed that to the
             // client already.
             Err(_) if validate(Some(RequestLimits::CEILING)).is_ok() => {
-                let end = context.deadline.min(self.node.deadline_after(CATCH_UP));
+                let end = context.deadline.min(self.node.deadline_after(LIMITS_CATCH_UP_TIMEOUT));
                 let _ = Box::pin(self.node.barrier(end, Consistency::Linearizable)).await;
                 Ok(validate(self.node.request_limits())?)
             }
@@ -254,7 +255,7 @@ impl LevelGate {
         read: Read,
         consistency: Consistency,
     ) -> Result<(Arc<Returned>, Slot), Error> {
-        if let Some(answer) = self.enter(|legacy| legacy.query(context, &read, consistency).boxed()).await? {
+        if let Some(answer) = self.try_legacy(|legacy| legacy.query(context, &read, consistency).boxed()).await? {
             return Ok(answer);
         }
         let state = self.node.confirmed_state(context, consistency).await?;
@@ -264,13 +265,13 @@ impl LevelGate {
 
     /// Refuses an operation unless the cluster has revisions.
     pub(crate) async fn require_revisions(&self, context: &Context<'_>) -> Result<(), Error> {
-        self.enter(|legacy| legacy.unsupported::<()>(context).boxed()).await.map(drop)
+        self.try_legacy(|legacy| legacy.unsupported::<()>(context).boxed()).await.map(drop)
     }
 
     /// Refuses to restore `count` entries in one request if that exceeds the limit of the legacy
     /// levels and the cluster is still at one of them.
     pub(crate) async fn check_restore_count(&self, context: &Context<'_>, count: usize) -> Result<(), Error> {
-        self.enter(|legacy| legacy.check_restore_count(context, count).boxed()).await.map(drop)
+        self.try_legacy(|legacy| legacy.check_restore_count(context, count).boxed()).await.map(drop)
     }
 
     /// Changes the user table for an authorized caller.
@@ -279,23 +280,23 @@ impl LevelGate {
         context: &Context<'_>,
         change: UserChange,
     ) -> Result<UserChangeResult, Error> {
-        if let Some(changed) = self.enter(|legacy| legacy.change_users(context, &change).boxed()).await? {
+        if let Some(changed) = self.try_legacy(|legacy| legacy.change_users(context, &change).boxed()).await? {
             return Ok(changed);
         }
         let request = Request::Users { change, takes_certificates: self.node.deployment.takes_certificates };
-        UserChangeResult::of(self.submit_call(context, request, None).await)
+        UserChangeResult::from_reply(self.submit_call(context, request, None).await)
     }
 
     /// Returns whether the cluster's feature level supports users. If not, works towards leaving
     /// level 0, and must be called again. An error says what the operator must do.
     pub(crate) async fn prepare_for_users(&self) -> Result<bool, Error> {
-        Ok(self.enter(|legacy| legacy.leave_level_0().boxed()).await?.unwrap_or(true))
+        Ok(self.try_legacy(|legacy| legacy.leave_level_0().boxed()).await?.unwrap_or(true))
     }
 
     /// Makes the user of `token` an administrator, unless this token has already been in the log.
     pub(crate) async fn add_first_token(&self, token: FirstToken) -> Result<(), Error> {
         let deadline = self.node.deadline_after(INTERNAL_TIMEOUT);
-        if self.enter(|legacy| legacy.add_first_token(deadline, &token).boxed()).await?.is_some() {
+        if self.try_legacy(|legacy| legacy.add_first_token(deadline, &token).boxed()).await?.is_some() {
             return Ok(());
         }
         match self.node.act(deadline, None, Act::Apply(Maintenance::FirstToken(token).into())).await? {
@@ -330,13 +331,13 @@ impl LevelGate {
     /// Whether `session` was issued by this cluster, and not by an earlier cluster that it
     /// replaced.
     pub(crate) async fn has_issued(&self, context: &Context<'_>, session: &SessionName) -> Result<bool, Error> {
-        let caller = context.caller.for_store();
-        if session.is_of_cluster(self.cluster_id(), &self.auth.local_users().unwrap_or_default(), &caller) {
+        let caller = context.caller.to_store_caller();
+        if session.may_be_issued_by(self.cluster_id(), &self.auth.local_users().unwrap_or_default(), &caller) {
             return Ok(true);
         }
         // This node may lag behind the one that opened the session.
         let state = Box::pin(self.node.confirmed_state(context, Consistency::Linearizable)).await?;
-        Ok(session.is_of_cluster(cluster_id_in(&state), &self.auth.users_of(&state.machine.permissions()), &caller))
+        Ok(session.may_be_issued_by(cluster_id_in(&state), &self.auth.users_of(&state.machine.permissions()), &caller))
     }
 
     /// Refuses a request whose session was issued by another cluster. In this cluster, the same

@@ -23,7 +23,7 @@ const READ_INTERVAL: Duration = Duration::from_millis(50);
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a member waits for its own labels to appear in the member list before it serves anyway.
 /// A full store may refuse the write that publishes them.
-const PUBLISH_TIME: Duration = Duration::from_secs(5);
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The stage that a member has reached in its lifecycle.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,7 +49,7 @@ async fn until_serving(node: &Arc<Node>) {
             && state.machine.check_restored().is_ok()
             && (state.machine.is_seeded() || node.deployment.serving.seed.is_none())
             && (own_labels.iter().all(|it| state.machine.label(it.node, it.kind).is_some_and(|text| *text == it.text))
-                || first_read.get_or_insert_with(Instant::now).elapsed() > node.timeouts().extend(PUBLISH_TIME))
+                || first_read.get_or_insert_with(Instant::now).elapsed() > node.timeouts().extend(PUBLISH_TIMEOUT))
         {
             return;
         }

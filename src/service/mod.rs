@@ -74,6 +74,6 @@ pub(crate) use request::{
     SessionPosition, Unavailable, Unknown, UserChangeOutcome, Write, WriteResult,
 };
 #[cfg(test)]
-pub(crate) use store::PAGE_VISITS;
+pub(crate) use store::KEYS_PER_PAGE;
 pub(crate) use store::{DeferredRecords, InMemoryPages, KeyState, Paged, PinnedResource, Records};
 pub(crate) use watch::{BarrierPosition, Events, PollResult, WatchGroup, Watcher};

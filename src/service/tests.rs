@@ -56,7 +56,7 @@ fn service_among(voters: usize, link: Link) -> (Service, watch::Sender<bool>) {
     let (stop, stopped) = watch::channel(false);
     let node = Node::new(link, about, Deployment { authorizes: true, ..Deployment::default() }, stopped);
     let timeout = DefaultTimeout::Fixed(Duration::from_secs(1));
-    (Service::of_node(node, Timers::default(), PrometheusBuilder::new().build_recorder().handle(), timeout), stop)
+    (Service::from_node(node, Timers::default(), PrometheusBuilder::new().build_recorder().handle(), timeout), stop)
 }
 
 fn context(caller: &Caller) -> Context<'_> {

@@ -138,7 +138,7 @@ impl Call {
             share: client.share.clone(),
             beyond: client.beyond.clone(),
             is_encrypted: client.is_encrypted,
-            caller: Caller::new(credentials).at(Some(client.address)),
+            caller: Caller::new(credentials).with_address(Some(client.address)),
             deadline: text("grpc-timeout").and_then(|text| Instant::now().checked_add(parse_timeout(&text)?)),
             work: Arc::default(),
             keeps_connection: false,
@@ -178,8 +178,8 @@ impl Call {
     /// up.
     pub(super) fn context_without_deadline(&self) -> Context<'_> {
         let time = match self.work.is_admin.load(Relaxed) {
-            true => self.service.admin_time(),
-            false => self.service.request_time(self.work.request_bytes.load(Relaxed)),
+            true => self.service.default_admin_timeout(),
+            false => self.service.default_request_timeout(self.work.request_bytes.load(Relaxed)),
         };
         Context {
             caller: &self.caller,
@@ -204,7 +204,7 @@ impl Call {
     /// Marks the call as long-lived (a watch, a lock or a lease stream) until the result is
     /// dropped.
     pub(super) fn lasting(&self) -> Result<Kept, Status> {
-        let permit = self.keeps_connection.then(|| self.service.watches.keep_connection()).transpose()?;
+        let permit = self.keeps_connection.then(|| self.service.watches.acquire_connection_permit()).transpose()?;
         Ok(Kept { _marker: self.activity.stalls.lasting(), _connection_permit: permit })
     }
 

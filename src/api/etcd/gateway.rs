@@ -129,7 +129,7 @@ pub(in crate::api) async fn answer(
     if is_long_lived {
         // Only check that a permit is available. The call takes one after it is authorized: see
         // `Call::lasting`.
-        if let Err(error) = service.watches.keep_connection() {
+        if let Err(error) = service.watches.acquire_connection_permit() {
             return failure(error.into(), is_stream);
         }
         // The call may send nothing for hours, so a half-close is the only sign that the client is

@@ -71,10 +71,10 @@ impl Chunks for Answer {
 /// Resolves once compaction may have discarded a significant part of the store's current version,
 /// or once `is_needed` returns true.
 pub(super) async fn until_outdated(service: &Service, is_needed: impl Fn() -> bool) {
-    let mut before = service.extent().await;
+    let mut before = service.store_extent().await;
     loop {
         sleep(PAUSE).await;
-        let pinned = service.extent().await.map_or(0, |now| {
+        let pinned = service.store_extent().await.map_or(0, |now| {
             let then = *before.get_or_insert(now);
             if now.compacted > then.revision {
                 then.history_bytes + then.key_bytes

@@ -132,7 +132,8 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
             let timeout = query.as_ref().map_err(Clone::clone).and_then(parse_timeout);
             let client_timeout = timeout.as_ref().ok().copied().flatten();
             let is_admin = method != Method::GET && ADMIN_PATHS.iter().any(|start| path.starts_with(start));
-            let default_timeout = |bytes| if is_admin { service.admin_time() } else { service.request_time(bytes) };
+            let default_timeout =
+                |bytes| if is_admin { service.default_admin_timeout() } else { service.default_request_timeout(bytes) };
             // The default timeout grows with the body's size, but only once the body has actually
             // arrived.
             let deadline = received + client_timeout.unwrap_or_else(|| default_timeout(0));
@@ -161,7 +162,7 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
                 waiter: service.waiter(client_timeout.is_some()),
                 names_key,
                 has_special_headers,
-                caller: Caller::new(credentials).at(from),
+                caller: Caller::new(credentials).with_address(from),
                 connection,
                 bad_credentials,
                 query,

@@ -149,7 +149,7 @@ async fn tombstone_collection_during_a_restore_does_not_stop_it() {
 /// longer than the other nodes wait.
 #[tokio::test]
 async fn a_long_listing_is_built_outside_the_node_loop_and_matches_the_state_machine() {
-    const PAGE: u64 = 10 * crate::service::PAGE_VISITS as u64;
+    const PAGE: u64 = 10 * crate::service::KEYS_PER_PAGE as u64;
     let mut machine = Kv::default();
     let keys = (0..5 * PAGE / 2).map(|number| format!("k{number}")).chain(["k1\0".into(), "j".into(), "l".into()]);
     let puts = keys.map(|key| Put { key: key.into(), val: "v".into(), ver: None }).collect();

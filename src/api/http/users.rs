@@ -67,7 +67,7 @@ pub(super) async fn whoami(service: &Service, request: &HttpRequest, _: &str) ->
     request.allow_parameters(&[])?;
     let context = request.context();
     let users = service.users.local_users(&context, &Required::User).await?;
-    let caller = context.caller.for_store();
+    let caller = context.caller.to_store_caller();
     let (name, permissions) = users.identify(&caller).ok().unzip();
     let holder = users.user_of(&caller).and_then(|user| users.roles().holder(&user.name));
     let roles = holder.map_or(&[][..], |holder| &holder.roles);

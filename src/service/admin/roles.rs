@@ -79,7 +79,7 @@ impl UserAdmin {
     ) -> Result<(Revision, T), Error> {
         self.gate.authorize(context, &Required::User, Consistency::Linearizable).await?;
         let store = &self.auth.authorized_state(context, &Required::User, Consistency::Linearizable).await?.machine;
-        Ok((store.revision(), inspect(&self.auth.users_of(&store.permissions()), &context.caller.for_store())?))
+        Ok((store.revision(), inspect(&self.auth.users_of(&store.permissions()), &context.caller.to_store_caller())?))
     }
 
     /// Checks the password of user `name`, and issues a login token. The credentials in `context`

@@ -115,7 +115,7 @@ impl Audit {
     }
 
     fn name_of(&self, caller: &Caller) -> Option<String> {
-        self.auth.local_users().and_then(|users| caller.name_among(&users))
+        self.auth.local_users().and_then(|users| caller.user_name(&users))
     }
 
     /// Starts the audit record of an authorized action. A `caller` of `None` means `node token`.

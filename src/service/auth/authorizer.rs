@@ -63,7 +63,7 @@ impl Authorizer {
     /// admission.
     pub(crate) fn caller_in(&self, context: &Context<'_>, state: &State) -> Caller {
         self.logins.recognise(&self.node, context.caller, state.machine.users());
-        context.caller.for_store()
+        context.caller.to_store_caller()
     }
 
     /// Counts a request on a stream as a use of the caller's login token, which can extend the
@@ -217,7 +217,7 @@ impl Authorizer {
     /// Checks that the caller may see a `reply` that its session cached from an earlier attempt.
     pub(crate) async fn authorize_cached_reply(&self, context: &Context<'_>, reply: &Returned) -> Result<(), Error> {
         let state = self.node.confirmed_state(context, Consistency::Linearizable).await;
-        Ok(state.map_err(Error::or_unknown)?.machine.may_show(&context.caller.for_store(), reply)?)
+        Ok(state.map_err(Error::or_unknown)?.machine.may_show(&context.caller.to_store_caller(), reply)?)
     }
 
     /// Runs a read barrier, and returns the applied state if the caller has the `required`

@@ -137,7 +137,7 @@ impl Backups {
         require_revisions_in(&state.machine)?;
         state.machine.check_restored()?;
         let is_open = self.node.deployment.serving.is_auth_open;
-        state.machine.users().authorize_password_hashes(&context.caller.for_store(), is_open)?;
+        state.machine.users().authorize_password_hashes(&context.caller.to_store_caller(), is_open)?;
         if consistency == Consistency::Local {
             let revision = state.machine.revision();
             tracing::warn!(
@@ -192,7 +192,7 @@ impl Backups {
             state.machine.check_restored()?;
         }
         let cluster = self.node.about.cluster.clone();
-        let caller = context.caller.for_store();
+        let caller = context.caller.to_store_caller();
         let stop = self.node.stop.clone();
         let slot = state.applied;
         // Use a blocking thread: before the first byte, format 1 scans every key, and format 2

@@ -98,7 +98,7 @@ impl Backups {
         entries: &[Entry],
     ) -> Result<RestoredBatch, Error> {
         let required = required_to_restore(entries.iter().map(|entry| entry.key.clone()).collect());
-        self.gate.admit_to(context, Consistency::Linearizable, || required.clone()).await?;
+        self.gate.preauthorize(context, Consistency::Linearizable, || required.clone()).await?;
         self.gate.check_restore_count(context, entries.len()).await?;
         if entries.len() > RESTORE_BATCH_MAX {
             return Err(Error::too_many_entries(RESTORE_BATCH_MAX));

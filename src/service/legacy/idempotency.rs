@@ -20,7 +20,9 @@
 use super::deduplication::{self, Row, TABLES, Table, WriteRecord};
 use super::reads::answer_of;
 use super::state::{Failure, FrozenHashes, Legacy, LegacyResult, unless_raised};
-use crate::service::request::{Context, Error, IdempotencyKey, Rejection, Unavailable, WriteResult, hash_of};
+use crate::service::request::{
+    Context, Error, IdempotencyKey, Rejection, Unavailable, WriteResult, hash_idempotency_key,
+};
 use paxos_model::kv::Put;
 use paxos_model::mvcc::{self, KeyRange, Required, Users};
 use paxos_model::replica::ballot::Slot;
@@ -51,7 +53,7 @@ pub(super) struct HashedKey {
 
 /// Hashes the idempotency key `text` together with its `owner`.
 fn hash_with_owner(owner: Option<&str>, text: &str) -> u128 {
-    owner.map_or_else(|| hash_of(text), |owner| hash_of(&format!("{owner}\n{text}")))
+    owner.map_or_else(|| hash_idempotency_key(text), |owner| hash_idempotency_key(&format!("{owner}\n{text}")))
 }
 
 /// Returns the owner of the idempotency keys of `caller`, or `None` if permissions are not
@@ -73,7 +75,7 @@ impl Legacy {
         let required = Required::Write(KeyRange::one(write.key.clone()));
         self.auth.authorize_against(context, &required, &record)?;
         let users = self.auth.users_of(&record);
-        let caller = context.caller.for_store();
+        let caller = context.caller.to_store_caller();
         let owner = owner_of(&users, &caller);
         let former_key_hash = match owner {
             Some(_) => Some(hash_with_owner(None, key.text)),
@@ -285,7 +287,7 @@ impl Legacy {
         }
         let permissions = executor.machine.permissions();
         self.auth.authorize_against(context, &hashed_key.required, &permissions)?;
-        if owner_of(&self.auth.users_of(&permissions), &context.caller.for_store()) != hashed_key.owner {
+        if owner_of(&self.auth.users_of(&permissions), &context.caller.to_store_caller()) != hashed_key.owner {
             return Err(Unavailable::Busy
                 .because("the users have just changed; the request was not carried out")
                 .into());

@@ -12,7 +12,7 @@ use super::idempotency::HashedKey;
 use super::reads::answer_of;
 use super::state::{Failure, Legacy, LegacyResult};
 use crate::service::request::{
-    Context, Error, IdempotencyKey, Identity, WriteResult, condition_holds, has_condition, refuse_skipping,
+    Context, Error, IdempotencyKey, Identity, WriteResult, condition_holds, has_condition, refuse_version_gap,
 };
 use paxos_model::kv::{Put, VERSION_MAX};
 use paxos_model::mvcc::{Command, KeyRange, Reply, Required, WithLease, Write};
@@ -142,7 +142,7 @@ impl Legacy {
                     Err(Error::condition_failed(&current).into())
                 };
             }
-            refuse_skipping(write, &current)?;
+            refuse_version_gap(write, &current)?;
             let answered = self.put(context, hashed_key, write, Put { ver: Some(next_version), ..put.clone() }).await?;
             if !answered.is_conflict {
                 return Ok(answered);

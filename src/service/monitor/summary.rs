@@ -69,7 +69,7 @@ impl Monitor {
     /// needs the role `root`.
     pub(crate) async fn authorize_hash(&self, context: &Context<'_>) -> Result<(), Error> {
         let store = &self.state_for_users(context, Consistency::Local).await?.machine;
-        Ok(self.auth.users_of(&store.permissions()).authorize_hash(&context.caller.for_store())?)
+        Ok(self.auth.users_of(&store.permissions()).authorize_hash(&context.caller.to_store_caller())?)
     }
 
     /// Returns whether authentication is enabled. Needs no credentials, but refuses an invalid

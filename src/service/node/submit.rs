@@ -130,7 +130,7 @@ impl Node {
     pub(crate) async fn apply(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
         if self.awaits_seed.load(Relaxed) {
             let state = Box::pin(self.applied_state(context.deadline, 0)).await?;
-            state.machine.check_seeding_begun(&context.caller.for_store())?;
+            state.machine.check_seeding_begun(&context.caller.to_store_caller())?;
             self.awaits_seed.fetch_and(!state.machine.is_seeded(), Relaxed);
         }
         let reply = if is_delegable(&command) {

@@ -17,12 +17,12 @@ impl<T> AtRevision<T> {
     /// Extracts the typed result from a reply. `pick` must return `Err` for a response of the wrong
     /// kind. A session replies with such a response if the caller reuses a sequence number for
     /// another request.
-    pub(crate) fn of(
+    pub(crate) fn from_reply(
         returned: Arc<Returned>,
         pick: impl FnOnce(Response) -> Result<T, Response>,
     ) -> Result<AtRevision<T>, Error> {
         let Returned { revision, repeated, result, .. } = Arc::unwrap_or_clone(returned);
-        let value = pick(result?).map_err(|_| Error::number_reused())?;
+        let value = pick(result?).map_err(|_| Error::sequence_number_reused())?;
         Ok(AtRevision { revision, repeated, value })
     }
 }
@@ -30,6 +30,6 @@ impl<T> AtRevision<T> {
 impl AtRevision<()> {
     /// Converts the reply to a request that returns no value.
     pub(crate) fn done(returned: Arc<Returned>) -> Result<AtRevision<()>, Error> {
-        AtRevision::of(returned, |response| if response == Response::Done { Ok(()) } else { Err(response) })
+        AtRevision::from_reply(returned, |response| if response == Response::Done { Ok(()) } else { Err(response) })
     }
 }

@@ -48,7 +48,7 @@ impl Caller {
         Caller { credentials, address: None, hash: OnceLock::new(), login: OnceLock::new(), cached: OnceLock::new() }
     }
 
-    pub(crate) fn at(self, address: Option<SocketAddr>) -> Caller {
+    pub(crate) fn with_address(self, address: Option<SocketAddr>) -> Caller {
         Caller { address, ..self }
     }
 
@@ -68,8 +68,8 @@ impl Caller {
 
     /// Returns the caller's user name. This also works if permissions are not enforced, or if the
     /// user was removed after the request was authorized.
-    pub(crate) fn name_among(&self, users: &Users) -> Option<String> {
-        match self.for_store() {
+    pub(crate) fn user_name(&self, users: &Users) -> Option<String> {
+        match self.to_store_caller() {
             mvcc::Caller::Certificate(name) => Some(name.to_string()),
             presented => users
                 .identify(&presented)
@@ -87,7 +87,7 @@ impl Caller {
 
     /// Returns the user name in the caller's certificate, or "a node" for a node's certificate.
     pub(crate) fn user_of_certificate(&self) -> Option<Arc<str>> {
-        match self.has_certificate().then(|| self.for_store())? {
+        match self.has_certificate().then(|| self.to_store_caller())? {
             mvcc::Caller::Certificate(name) => Some(name),
             mvcc::Caller::Node => Some("a node".into()),
             _ => None,
@@ -96,7 +96,7 @@ impl Caller {
 
     /// Returns this caller in the form that the state machine authorizes. A certificate is checked
     /// again on each call, since it may expire or be revoked while the request waits.
-    pub(crate) fn for_store(&self) -> mvcc::Caller {
+    pub(crate) fn to_store_caller(&self) -> mvcc::Caller {
         if let Some(login) = self.login.get() {
             return login.clone();
         }
@@ -124,7 +124,7 @@ impl Caller {
         if let Some(cached) = self.cached.get().filter(|cached| Arc::ptr_eq(&cached.users, users)) {
             return Ok(Some(cached.clone()));
         }
-        let mut caller = self.for_store();
+        let mut caller = self.to_store_caller();
         let (name, permissions) = match (users.identify(&caller), &caller) {
             (Ok(found), _) => found,
             // The token may be the one that nodes use among themselves. Hashes are compared, so
@@ -187,7 +187,7 @@ impl Identity {
     /// Refuses a session that this user has not opened. Pass `None` for a name that matches no
     /// session.
     pub(crate) fn check_session(&self, session: Option<&SessionName>) -> Result<(), Error> {
-        if session.zip(self.users.user_of(&self.caller)).is_some_and(|(it, user)| it.is_of_user(&self.users, user)) {
+        if session.zip(self.users.user_of(&self.caller)).is_some_and(|(it, user)| it.was_opened_by(&self.users, user)) {
             return Ok(());
         }
         // The caller may have opened the session before users existed. This error makes it open a

@@ -168,7 +168,7 @@ impl Error {
 
     /// Returns the error for a sequence number under which the session has cached the reply to a
     /// different kind of request.
-    pub(crate) fn number_reused() -> Error {
+    pub(crate) fn sequence_number_reused() -> Error {
         let why =
             "the session already used this sequence number for another kind of request; this one was not carried out";
         Rejection::IdempotencyKeyReused.because(why)

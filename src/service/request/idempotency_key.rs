@@ -20,7 +20,7 @@ pub(crate) struct IdempotencyKey<'a> {
 }
 
 /// Returns the hash under which the cluster stores the idempotency key `text`.
-pub(crate) fn hash_of(text: &str) -> u128 {
+pub(crate) fn hash_idempotency_key(text: &str) -> u128 {
     u128::from_be_bytes(*Sha256::digest(text).first_chunk().expect("a SHA-256 hash has more than 16 bytes"))
 }
 
@@ -54,13 +54,17 @@ impl IdempotencyKey<'_> {
 
     /// Validates this key, and converts it to the form that the state machine stores: its hash, and
     /// a checksum of `request`.
-    pub(crate) fn of_request(&self, context: &Context<'_>, request: &Request) -> Result<mvcc::IdempotencyKey, Error> {
+    pub(crate) fn to_stored_key(
+        &self,
+        context: &Context<'_>,
+        request: &Request,
+    ) -> Result<mvcc::IdempotencyKey, Error> {
         self.check(context)?;
         let checksum = match request {
             Request::Write(write) => self.checksum(write),
             _ => crc32fast::hash(&json_of(request)),
         };
-        let name = hash_of(self.text);
+        let name = hash_idempotency_key(self.text);
         Ok(mvcc::IdempotencyKey { name: ((name >> 64) as u64, name as u64), checksum })
     }
 }

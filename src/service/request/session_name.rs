@@ -36,13 +36,13 @@ impl SessionName {
     }
 
     /// Whether `user` has opened the session.
-    pub(super) fn is_of_user(&self, users: &Users, user: &User) -> bool {
+    pub(super) fn was_opened_by(&self, users: &Users, user: &User) -> bool {
         self.mark == Some(mark_of(self.id, users.secret(), &user.owner))
     }
 
     /// Whether the cluster with this ID and these `users` may have issued this name.
-    pub(crate) fn is_of_cluster(&self, cluster_id: Option<u64>, users: &Users, caller: &Caller) -> bool {
-        let is_owner = |user| self.is_of_user(users, user);
+    pub(crate) fn may_be_issued_by(&self, cluster_id: Option<u64>, users: &Users, caller: &Caller) -> bool {
+        let is_owner = |user| self.was_opened_by(users, user);
         self.mark.is_none()
             || users.user_of(caller).or(users.former_user_of(caller)).is_some_and(is_owner)
             || self.mark == mark_of_cluster(self.id, cluster_id)

@@ -38,7 +38,7 @@ pub(crate) struct UserChangeResult {
 
 impl UserChangeResult {
     /// Interprets the state machine's reply to a change.
-    pub(crate) fn of(reply: Result<Arc<Returned>, Error>) -> Result<UserChangeResult, Error> {
+    pub(crate) fn from_reply(reply: Result<Arc<Returned>, Error>) -> Result<UserChangeResult, Error> {
         let (account, progress) = match reply {
             Ok(returned) => match &returned.result {
                 Ok(Response::User(account)) => (Some(account.clone()), UserChangeOutcome::Done),

@@ -52,7 +52,7 @@ pub(crate) fn condition_holds(write: &mvcc::Write, current: &Record) -> bool {
 
 /// Rejects a conditional write whose `ver` skips a version, provided that its condition holds for
 /// the `current` record.
-pub(crate) fn refuse_skipping(write: &mvcc::Write, current: &Record) -> Result<(), Error> {
+pub(crate) fn refuse_version_gap(write: &mvcc::Write, current: &Record) -> Result<(), Error> {
     if condition_holds(write, current) && write.ver.is_some_and(|ver| ver > current.ver + 1) {
         let why = "with a condition, ver must be omitted or be the current version plus 1";
         return Err(Rejection::UnsupportedCondition.because(why));

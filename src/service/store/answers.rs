@@ -14,9 +14,9 @@ use tokio::time::timeout_at;
 
 /// A read that visits at most this many keys runs directly in the request's task, so it never waits
 /// behind a larger read.
-pub(super) const FEW_VISITS: usize = 1024;
+pub(super) const INLINE_READ_KEYS_MAX: usize = 1024;
 /// The number of keys or records visited for one page. A page takes a few microseconds.
-pub(crate) const PAGE_VISITS: usize = 128;
+pub(crate) const KEYS_PER_PAGE: usize = 128;
 
 /// The memory budget for sorting records.
 struct SortMemory {
@@ -84,7 +84,7 @@ impl Paged for Records {
     type Item = Record;
 
     fn next_page(&mut self) -> Option<Vec<Record>> {
-        self.listing.next_page(PAGE_VISITS)
+        self.listing.next_page(KEYS_PER_PAGE)
     }
 
     fn pins(&self) -> PinnedResource {
@@ -110,7 +110,7 @@ impl<T: Clone + Send + Sync + 'static> Paged for InMemoryPages<T> {
     type Item = T;
 
     fn next_page(&mut self) -> Option<Vec<T>> {
-        let page = self.items[self.position..].chunks(PAGE_VISITS).next()?;
+        let page = self.items[self.position..].chunks(KEYS_PER_PAGE).next()?;
         self.position += page.len();
         Some(page.to_vec())
     }
@@ -133,7 +133,7 @@ impl DeferredRecords {
         self.0.next().unwrap_or_else(|| Records { listing: listed.into(), ..Records::default() })
     }
 
-    fn of(listings: Vec<Listing>, memory: Option<SemaphorePermit<'static>>) -> DeferredRecords {
+    fn new(listings: Vec<Listing>, memory: Option<SemaphorePermit<'static>>) -> DeferredRecords {
         let pins = if memory.is_some() { PinnedResource::SortingMemory } else { PinnedResource::State };
         let memory = memory.map(Arc::new);
         DeferredRecords(
@@ -146,13 +146,13 @@ impl DeferredRecords {
 impl Store {
     /// Authorizes and executes `read`. A failure is returned as `Err`, so the `result` in the reply
     /// is always `Ok`.
-    pub(super) async fn ask(
+    pub(super) async fn execute_read(
         &self,
         context: &Context<'_>,
         read: Read,
         consistency: Consistency,
     ) -> Result<(Arc<Returned>, DeferredRecords), Error> {
-        self.gate.admit_to(context, consistency, || read.required()).await?;
+        self.gate.preauthorize(context, consistency, || read.required()).await?;
         self.node.vitals().operations.add_read(&read);
         let is_point_read = match &read {
             Read::Get(_) | Read::Lease { keys: false, .. } => true,
@@ -163,11 +163,11 @@ impl Store {
         if is_point_read {
             return Ok((self.gate.query(context, read, consistency).await?.0, DeferredRecords::default()));
         }
-        Box::pin(self.ask_state(context, read, consistency)).await
+        Box::pin(self.execute_scan(context, read, consistency)).await
     }
 
     /// Executes a read that may visit many keys, for a caller that is already authorized.
-    async fn ask_state(
+    async fn execute_scan(
         &self,
         context: &Context<'_>,
         read: Read,
@@ -179,7 +179,7 @@ impl Store {
         let slot = state.applied;
         let caller = self.auth.caller_in(context, &state);
         if matches!(read, Read::Range(_) | Read::Txn(_))
-            && let Some(returned) = state.machine.read_bounded(&caller, &read, FEW_VISITS)
+            && let Some(returned) = state.machine.read_bounded(&caller, &read, INLINE_READ_KEYS_MAX)
         {
             return Ok((result_of_read(Arc::new(returned))?, DeferredRecords::default()));
         }
@@ -203,14 +203,14 @@ impl Store {
         let SortMemory { free, waiting } = sort_memory(self.node.memory());
         let bytes = listings.iter().map(Listing::sort_bytes).sum::<usize>();
         if bytes == 0 {
-            return Ok(DeferredRecords::of(listings, None));
+            return Ok(DeferredRecords::new(listings, None));
         }
         if bytes as u64 > bytes_max {
             return Err(mvcc::Error::ReplyTooLarge(bytes_max).into());
         }
         // A small sort needs no permits, so a request for the first few keys does not wait behind a
         // request for all of them.
-        let is_small = bytes <= 2 * FEW_VISITS * size_of::<Record>();
+        let is_small = bytes <= 2 * INLINE_READ_KEYS_MAX * size_of::<Record>();
         let share = sorted_bytes_max(self.node.memory()) as usize / 2;
         let permits = if is_small { 0 } else { permits_for(bytes, share) };
         let timed_out =
@@ -224,7 +224,7 @@ impl Store {
         };
         let sort = move |_: &_, _: &_| {
             listings.iter_mut().for_each(Listing::sort);
-            DeferredRecords::of(listings, memory)
+            DeferredRecords::new(listings, memory)
         };
         self.scan(context, 0, sort).await
     }
@@ -262,11 +262,11 @@ impl Store {
     }
 }
 
-/// Extracts the typed result from a reply, as [`AtRevision::of`] does, and pairs it with the
+/// Extracts the typed result from a reply, as [`AtRevision::from_reply`] does, and pairs it with the
 /// records that are still in the store.
 pub(super) fn with_stored<T>(
     (returned, stored): (Arc<Returned>, DeferredRecords),
     pick: impl FnOnce(Response) -> Result<T, Response>,
 ) -> Result<AtRevision<(T, DeferredRecords)>, Error> {
-    AtRevision::of(returned, |response| pick(response).map(|value| (value, stored)))
+    AtRevision::from_reply(returned, |response| pick(response).map(|value| (value, stored)))
 }

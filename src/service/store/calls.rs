@@ -36,7 +36,7 @@ pub(crate) struct Store {
     scans: Arc<Semaphore>,
     /// Limits each connection to one scan at a time. An entry is used only while the connection has
     /// scans.
-    scanning: Mutex<BTreeMap<Option<SocketAddr>, Weak<Semaphore>>>,
+    scans_by_connection: Mutex<BTreeMap<Option<SocketAddr>, Weak<Semaphore>>>,
 }
 
 impl Store {
@@ -49,7 +49,7 @@ impl Store {
             renewals: RenewalBatcher::default(),
             ages_awaited_until: OnceLock::new(),
             scans: Arc::new(Semaphore::new(SCANS_MAX)),
-            scanning: Mutex::default(),
+            scans_by_connection: Mutex::default(),
         }
     }
 
@@ -62,8 +62,8 @@ impl Store {
         request: Request,
         idempotency_key: Option<IdempotencyKey<'_>>,
     ) -> Result<Arc<Returned>, Error> {
-        self.gate.admit_to(context, Consistency::Linearizable, || request.required()).await?;
-        let request = self.bearable(context, request).await?;
+        self.gate.preauthorize(context, Consistency::Linearizable, || request.required()).await?;
+        let request = self.check_memory_needs(context, request).await?;
         self.gate.submit(context, request, idempotency_key.as_ref()).await
     }
 
@@ -75,12 +75,12 @@ impl Store {
         slot: Slot,
         read: impl FnOnce(&Mvcc, &mvcc::Caller) -> T + Send + 'static,
     ) -> Result<T, Error> {
-        let semaphore = self.scans_of(context.caller.address);
+        let semaphore = self.scan_semaphore_for(context.caller.address);
         let permits = async { (semaphore.acquire_owned().await, self.scans.clone().acquire_owned().await) };
         let timed_out = |_| Error::read_failed("timed out waiting for other large reads to finish");
         let permit = timeout_at(context.limit(), permits).await.map_err(timed_out)?;
         let state = self.node.applied_state(context.limit(), slot).await?;
-        let caller = context.caller.for_store();
+        let caller = context.caller.to_store_caller();
         let scan = spawn_blocking(move || {
             let _permit = permit;
             read(&state.machine, &caller)
@@ -94,8 +94,8 @@ impl Store {
     }
 
     /// Returns the semaphore that serializes the scans of `connection`.
-    fn scans_of(&self, connection: Option<SocketAddr>) -> Arc<Semaphore> {
-        let mut all = self.scanning.lock().unwrap_or_else(PoisonError::into_inner);
+    fn scan_semaphore_for(&self, connection: Option<SocketAddr>) -> Arc<Semaphore> {
+        let mut all = self.scans_by_connection.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|_, semaphore| semaphore.strong_count() > 0);
         all.get(&connection).and_then(Weak::upgrade).unwrap_or_else(|| {
             let semaphore = Arc::new(Semaphore::new(1));

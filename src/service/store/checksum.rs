@@ -1,6 +1,6 @@
 //! A checksum of all keys at a revision, by which an operator compares nodes.
 
-use super::answers::PAGE_VISITS;
+use super::answers::KEYS_PER_PAGE;
 use super::calls::Store;
 use crate::service::request::{AtRevision, Context, Error};
 use paxos_model::mvcc::{Caller, KeyRange, Mvcc, Range, Read, Required, Revision};
@@ -31,7 +31,7 @@ fn checksum(store: &Mvcc, caller: &Caller, revision: Revision) -> Result<u32, Er
         store.read_lazily(caller, &Read::Range(Range { revision, ..Range::of(KeyRange::all()) }));
     returned.result?;
     for mut listing in listings {
-        for record in std::iter::from_fn(|| listing.next_page(PAGE_VISITS)).flatten() {
+        for record in std::iter::from_fn(|| listing.next_page(KEYS_PER_PAGE)).flatten() {
             let lengths = [record.key.len() as i64, record.value.len() as i64];
             let numbers = [record.create_revision, record.mod_revision, record.version, record.lease];
             lengths.iter().chain(&numbers).for_each(|number| sum.update(&number.to_be_bytes()));

@@ -10,11 +10,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long a request waits for this node's lease timers to catch up with those of its peers.
-const CATCH_UP: Duration = Duration::from_secs(3);
+const TIMER_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a batch of renewals stays open, per member of the cluster, up to [`BATCH_TIME_MAX`].
 /// The time grows with the cluster, because every member sends batches and every member syncs each
 /// of them.
-const BATCH_TIME: Duration = Duration::from_millis(100);
+const BATCH_TIME_PER_MEMBER: Duration = Duration::from_millis(100);
 /// The longest time that a batch stays open. etcd's Go client resends a renewal after this time
 /// without a response.
 const BATCH_TIME_MAX: Duration = Duration::from_millis(500);
@@ -45,12 +45,12 @@ impl Store {
     ) -> Result<AtRevision<(LeaseId, i64)>, Error> {
         let request = Request::Grant { id, ttl };
         let returned = if id == 0 {
-            self.gate.admit_to(context, Consistency::Linearizable, || request.required()).await?;
+            self.gate.preauthorize(context, Consistency::Linearizable, || request.required()).await?;
             self.gate.grant(context, ttl, idempotency_key.as_ref(), || rand::random_range(RANDOM_IDS)).await?
         } else {
             self.call(context, request, idempotency_key).await?
         };
-        AtRevision::of(returned, |response| match response {
+        AtRevision::from_reply(returned, |response| match response {
             Response::Granted { id, ttl } => Ok((id, ttl)),
             other => Err(other),
         })
@@ -69,7 +69,7 @@ impl Store {
         let members = self.node.members.all().len();
         let now = Instant::now();
         let delay_max = (ttl / 10).min(deadline.saturating_duration_since(now) / 4);
-        self.renewals.join(id, delay_max.min(BATCH_TIME * members as u32).min(BATCH_TIME_MAX), now)
+        self.renewals.join(id, delay_max.min(BATCH_TIME_PER_MEMBER * members as u32).min(BATCH_TIME_MAX), now)
     }
 
     /// Renews leases. Returns the TTL of each, or `None` if there is no such lease.
@@ -81,7 +81,7 @@ impl Store {
     ) -> Result<AtRevision<Vec<Option<i64>>>, Error> {
         let count = ids.len();
         let returned = self.call(context, Request::Renew(ids), idempotency_key).await?;
-        AtRevision::of(returned, |response| match response {
+        AtRevision::from_reply(returned, |response| match response {
             Response::Renewed(ttls) if ttls.len() == count => Ok(ttls),
             other => Err(other),
         })
@@ -106,17 +106,17 @@ impl Store {
         keys: bool,
         consistency: Consistency,
     ) -> Result<AtRevision<Option<LeaseState>>, Error> {
-        let read = || self.ask(context, Read::Lease { id, keys }, consistency);
+        let read = || self.execute_read(context, Read::Lease { id, keys }, consistency);
         let mut returned = read().await?.0;
         if consistency == Consistency::Linearizable && matches!(returned.result, Ok(Response::Lease(Some(_), _))) {
             // Half of the time is left for the second read.
             let half = context.deadline.saturating_duration_since(Instant::now()) / 2;
-            let wait = self.node.timeouts().extend(CATCH_UP).min(half);
+            let wait = self.node.timeouts().extend(TIMER_CATCH_UP_TIMEOUT).min(half);
             if self.gate.catch_up(&self.lease_timers, Instant::now() + wait).await {
                 returned = read().await?.0;
             }
         }
-        AtRevision::of(returned, |response| match response {
+        AtRevision::from_reply(returned, |response| match response {
             Response::Lease(lease, keys) => Ok(lease.map(|lease| {
                 let remaining = self.lease_timers.remaining_ms(id, lease) / 1000;
                 LeaseState { ttl: lease.ttl, remaining, keys }
@@ -129,7 +129,7 @@ impl Store {
     /// a restart. Returns true if it has learned them, does not need them, or has given up. A
     /// rolling restart must wait for this, or eventually no node would know the ages.
     pub(crate) async fn has_learned_lease_ages(&self, deadline: Instant) -> bool {
-        let give_up_at = *self.ages_awaited_until.get_or_init(|| self.node.deadline_after(CATCH_UP));
+        let give_up_at = *self.ages_awaited_until.get_or_init(|| self.node.deadline_after(TIMER_CATCH_UP_TIMEOUT));
         if Instant::now() >= give_up_at {
             return true;
         }
@@ -158,9 +158,12 @@ impl Store {
         context: &Context<'_>,
         consistency: Consistency,
     ) -> Result<AtRevision<Vec<LeaseId>>, Error> {
-        AtRevision::of(self.ask(context, Read::Leases, consistency).await?.0, |response| match response {
-            Response::Leases(ids) => Ok(ids),
-            other => Err(other),
-        })
+        AtRevision::from_reply(
+            self.execute_read(context, Read::Leases, consistency).await?.0,
+            |response| match response {
+                Response::Leases(ids) => Ok(ids),
+                other => Err(other),
+            },
+        )
     }
 }

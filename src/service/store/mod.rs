@@ -3,8 +3,8 @@
 mod answers;
 mod calls;
 mod checksum;
-mod foresight;
 mod leases;
+mod memory_check;
 mod ranges;
 mod reads;
 mod renewals;
@@ -14,7 +14,7 @@ mod transactions;
 mod usage;
 mod writes;
 
-pub(crate) use answers::{DeferredRecords, InMemoryPages, PAGE_VISITS, Paged, PinnedResource, Records};
+pub(crate) use answers::{DeferredRecords, InMemoryPages, KEYS_PER_PAGE, Paged, PinnedResource, Records};
 pub(crate) use calls::Store;
 pub(crate) use reads::KeyState;
 pub(crate) use settings::settings_of;

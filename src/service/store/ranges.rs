@@ -14,7 +14,7 @@ impl Store {
         range: Range,
         consistency: Consistency,
     ) -> Result<AtRevision<(RangeResponse, DeferredRecords)>, Error> {
-        with_stored(self.ask(context, Read::Range(range), consistency).await?, |response| match response {
+        with_stored(self.execute_read(context, Read::Range(range), consistency).await?, |response| match response {
             Response::Range(range) => Ok(range),
             other => Err(other),
         })

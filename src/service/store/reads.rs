@@ -1,6 +1,6 @@
 //! Reads a key, or lists keys.
 
-use super::answers::{PAGE_VISITS, Paged};
+use super::answers::{KEYS_PER_PAGE, Paged};
 use super::calls::Store;
 use crate::service::level::{revision_in, revision_of};
 use crate::service::node::State;
@@ -27,7 +27,7 @@ impl Paged for KeyListing {
         let rest = self.rest.clone();
         let mut page = Vec::new();
         for (visited, record) in self.state.machine.records(&rest).enumerate() {
-            if limit == 0 || visited == PAGE_VISITS {
+            if limit == 0 || visited == KEYS_PER_PAGE {
                 self.rest.key = record.key;
                 self.limit = limit;
                 break;
@@ -52,7 +52,7 @@ pub(crate) struct KeyState {
 }
 
 impl KeyState {
-    pub(crate) fn within(machine: &Mvcc, applied: Slot, key: &Bytes) -> KeyState {
+    pub(crate) fn read(machine: &Mvcc, applied: Slot, key: &Bytes) -> KeyState {
         KeyState { record: machine.get(key), revision: revision_of(machine), applied }
     }
 }

@@ -28,7 +28,7 @@ struct Arrivals {
     streak: u32,
     batch: Option<Batch>,
     /// How many batches in a row have ended early because no more renewals arrived.
-    dry_batches: usize,
+    early_endings: usize,
     paused_until: Option<Instant>,
 }
 
@@ -58,8 +58,8 @@ impl Arrivals {
         }
         self.batch = None;
         let ended_early = due < end;
-        self.paused_until = ended_early.then(|| due + idle_timeout * PAUSES[self.dry_batches.min(PAUSES.len() - 1)]);
-        self.dry_batches = if ended_early { self.dry_batches + 1 } else { 0 };
+        self.paused_until = ended_early.then(|| due + idle_timeout * PAUSES[self.early_endings.min(PAUSES.len() - 1)]);
+        self.early_endings = if ended_early { self.early_endings + 1 } else { 0 };
         None
     }
 }

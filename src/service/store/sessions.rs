@@ -13,7 +13,7 @@ impl Store {
     /// user opens a session before enforcement begins, the session stays valid afterwards.
     pub(crate) async fn open_session(&self, context: &Context<'_>) -> Result<SessionName, Error> {
         let users = self.auth.authorize_by_quorum(context, &Required::WriteAny).await?;
-        let caller = context.caller.for_store();
+        let caller = context.caller.to_store_caller();
         let cluster_id = match self.gate.cluster_id() {
             // This node's status may not reflect the cluster's first log entry yet, so read the
             // cluster ID from a confirmed state.

@@ -24,7 +24,7 @@ pub(crate) fn settings_of(store: &Mvcc) -> BTreeMap<&'static str, u64> {
 }
 
 /// Returns `value`, or an error that names the setting if `value` is outside `min..=max`.
-fn between(name: &str, value: u64, min: u64, max: u64) -> Result<u64, Error> {
+fn check_bounds(name: &str, value: u64, min: u64, max: u64) -> Result<u64, Error> {
     let why = || Error::invalid(format!("{name} is {value}, and must be between {min} and {max}"));
     if (min..=max).contains(&value) { Ok(value) } else { Err(why()) }
 }
@@ -48,13 +48,13 @@ impl Store {
             return Err(Error::invalid(format!("{names} cannot be set in the same request as other settings")));
         }
         if let Some(mib) = wanted.get(HISTORY_MIB) {
-            let mib = between(HISTORY_MIB, *mib, store.ceiling().map_or(1, |_| 0), HISTORY_MIB_MAX)?;
+            let mib = check_bounds(HISTORY_MIB, *mib, store.ceiling().map_or(1, |_| 0), HISTORY_MIB_MAX)?;
             return Ok(Some(Request::SetHistory(if mib == 0 { RETAIN_BY_AGE } else { mib << 20 })));
         }
         let current = require_request_limits(store, names)?;
         let max = RequestLimits::CEILING;
         let new = |name, value: Option<u64>, current: usize, max: usize| {
-            value.map_or(Ok(current), |value| between(name, value, 1, max as u64).map(|value| value as usize))
+            value.map_or(Ok(current), |value| check_bounds(name, value, 1, max as u64).map(|value| value as usize))
         };
         Ok(Some(Request::LimitRequests(RequestLimits {
             operations: new(MAX_TXN_OPS, limits[0], current.operations, max.operations)?,

@@ -20,7 +20,7 @@ impl Store {
         idempotency_key: Option<IdempotencyKey<'_>>,
     ) -> Result<AtRevision<(TxnResponse, DeferredRecords)>, Error> {
         let answer = if txn.is_read_only() {
-            self.ask(context, Read::Txn(txn), consistency).await?
+            self.execute_read(context, Read::Txn(txn), consistency).await?
         } else {
             let returns_records = txn.all_operations().any(|operation| match operation {
                 Operation::Put(put) => put.previous,

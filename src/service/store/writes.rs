@@ -3,7 +3,7 @@
 use super::calls::Store;
 use crate::service::level::revision_in;
 use crate::service::request::{
-    Condition, Context, Error, Rejection, Write, WriteResult, has_condition, refuse_skipping,
+    Condition, Context, Error, Rejection, Write, WriteResult, has_condition, refuse_version_gap,
 };
 use paxos_model::kv::VERSION_MAX;
 use paxos_model::mvcc::{self, Request, Required, Response};
@@ -33,14 +33,14 @@ impl Store {
             // Versions only increase, so if `ver` skips no version now, it skips none when the
             // write is applied. Boxing keeps the future of an unconditional write small.
             let current = Box::pin(self.find(context, &key, Consistency::Linearizable)).await?;
-            refuse_skipping(&write, &current.record)?;
+            refuse_version_gap(&write, &current.record)?;
         }
         let returned = self.gate.submit(context, Request::Write(write), idempotency_key.as_ref()).await?;
         let (record, is_conflict) = match &returned.result {
             Ok(Response::Written(record)) => (record.clone(), false),
             Ok(Response::Conflict(record)) => (record.clone(), true),
             Ok(Response::ConditionFailed(record)) => return Err(Error::condition_failed(record)),
-            Ok(_) => return Err(Error::number_reused()),
+            Ok(_) => return Err(Error::sequence_number_reused()),
             Err(error) => return Err(error.clone().into()),
         };
         Ok(WriteResult { record, is_conflict, repeated: returned.repeated, revision: revision_in(&returned) })

@@ -13,25 +13,25 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// How often a node with watchers confirms, by a read barrier, that it is up to date.
-const CONFIRM_EVERY: Duration = Duration::from_secs(1);
+const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
 /// Watches of the HTTP API end if that read barrier takes longer than this timeout, and longer than
 /// a failover.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(4);
 /// The pause before a failed read barrier is retried.
-const BUSY_PAUSE: Duration = Duration::from_millis(10);
+const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// Runs the dispatcher. It costs nothing while there is no watcher. Never returns.
 pub(super) async fn dispatch(node: Arc<Node>, streams: Arc<Streams>) {
-    let mut are_open = streams.are_open.subscribe();
+    let mut has_watchers = streams.has_watchers.subscribe();
     loop {
-        if *are_open.borrow_and_update() {
+        if *has_watchers.borrow_and_update() {
             tokio::select! {
-                _ = are_open.changed() => {}
+                _ = has_watchers.changed() => {}
                 () = follow_state(&node, &streams) => {}
-                why = lost_contact(&node, &streams) => streams.end_all(&why, node.check_serving().is_err()),
+                why = until_contact_lost(&node, &streams) => streams.end_all(&why, node.check_serving().is_err()),
             }
         } else {
-            let _ = are_open.changed().await;
+            let _ = has_watchers.changed().await;
         }
     }
 }
@@ -48,22 +48,22 @@ async fn follow_state(node: &Node, streams: &Streams) {
 
 /// Waits until a read barrier fails, and returns the reason: the node is fenced, removed, cut off
 /// or far behind. Without this check, clients could not distinguish such a node from an idle store.
-async fn lost_contact(node: &Node, streams: &Streams) -> Error {
+async fn until_contact_lost(node: &Node, streams: &Streams) -> Error {
     loop {
-        sleep(CONFIRM_EVERY).await;
+        sleep(CONFIRM_INTERVAL).await;
         if let Err(error) = node.check_serving() {
             return error;
         }
         let since = Instant::now();
         // The timeouts may grow during an election.
         let deadline = || since + node.timeouts().across_failover(CONFIRM_TIMEOUT);
-        while streams.has_lone_watchers()
+        while streams.has_ungrouped_watchers()
             && let Err(error) = node.barrier(deadline(), Consistency::Linearizable).await
         {
             if matches!(error, Error::Unavailable(Unavailable::Removed | Unavailable::NotReady, _)) {
                 return error;
             }
-            sleep(BUSY_PAUSE).await;
+            sleep(RETRY_PAUSE).await;
             if Instant::now() >= deadline() {
                 let seconds = since.elapsed().as_secs();
                 return Unavailable::NoLeader.because(format!(

@@ -17,9 +17,9 @@ use tokio::time::{Instant, sleep};
 
 /// The minimum time between two estimates. Unless memory is short, a revision is kept for at least
 /// a second.
-const PAUSE: Duration = Duration::from_millis(250);
+const ESTIMATE_INTERVAL: Duration = Duration::from_millis(250);
 /// Estimates may use at most 1/50 of a CPU. Each one visits up to half of the history.
-const CPU_SHARE: u32 = 50;
+const CPU_SHARE_DIVISOR: u32 = 50;
 /// How long a revision is kept if no retention is configured.
 const DEFAULT_AGE: Duration = Duration::from_secs(300);
 
@@ -84,8 +84,8 @@ pub(super) async fn announce(node: Arc<Node>, expiring: watch::Sender<Revision>)
             };
             let Ok((revision, time)) = spawn_blocking(work).await else { return };
             expiring.send_if_modified(|known| std::mem::replace(known, revision) < revision);
-            sleep((CPU_SHARE * time).saturating_sub(PAUSE)).await;
+            sleep((CPU_SHARE_DIVISOR * time).saturating_sub(ESTIMATE_INTERVAL)).await;
         }
-        sleep(PAUSE).await;
+        sleep(ESTIMATE_INTERVAL).await;
     }
 }

@@ -150,12 +150,12 @@ impl WatchGroup {
             let polled = poll.and_then(|poll| watcher.run(&poll));
             events += polled.as_ref().map_or(0, |it| it.batch.events.len());
             progress.push(polled.as_ref().ok().and_then(|it| it.batch.progress));
-            results.extend(has_news(&polled).then_some((*number, polled)));
+            results.extend(has_events_or_error(&polled).then_some((*number, polled)));
         }
         (results, stream_progress(progress))
     }
 }
 
-fn has_news(polled: &Result<Events, Error>) -> bool {
+fn has_events_or_error(polled: &Result<Events, Error>) -> bool {
     !polled.as_ref().is_ok_and(|it| it.batch.events.is_empty())
 }

@@ -146,7 +146,7 @@ impl KeyWatches {
         for key in changed {
             if let Some(sender) = registry.keys.get(&key) {
                 sender.send_replace(Some(KeyChange {
-                    found: KeyState::within(machine, applied, &key),
+                    found: KeyState::read(machine, applied, &key),
                     permissions: machine.permissions(),
                 }));
             }

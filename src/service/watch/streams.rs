@@ -13,7 +13,7 @@
 
 use crate::service::node::State;
 use crate::service::request::{Caller, Error, Unavailable};
-use crate::service::store::{PAGE_VISITS, Paged, PinnedResource};
+use crate::service::store::{KEYS_PER_PAGE, Paged, PinnedResource};
 use paxos_model::mvcc::dispatcher::{Dispatcher, Poll};
 use paxos_model::mvcc::{self, Batch, Cursor, Event, Revision};
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,7 +43,7 @@ impl Paged for Events {
     fn next_page(&mut self) -> Option<Vec<Event>> {
         if self.batch.events.is_empty() {
             self.batch.rest?;
-            self.state.as_ref()?.machine.next_events_page(&mut self.batch, PAGE_VISITS);
+            self.state.as_ref()?.machine.next_events_page(&mut self.batch, KEYS_PER_PAGE);
         }
         Some(std::mem::take(&mut self.batch.events))
     }
@@ -80,7 +80,7 @@ impl Events {
 pub(super) struct Streams {
     registry: Mutex<Registry>,
     /// Whether there is any watcher.
-    pub(super) are_open: watch::Sender<bool>,
+    pub(super) has_watchers: watch::Sender<bool>,
 }
 
 #[derive(Default)]
@@ -89,7 +89,7 @@ struct Registry {
     dispatcher: Dispatcher,
     watchers: BTreeMap<u64, Mailbox>,
     /// The numbers of the watchers that do not belong to a group.
-    lone: BTreeSet<u64>,
+    ungrouped: BTreeSet<u64>,
     last_number: u64,
 }
 
@@ -180,7 +180,7 @@ impl Streams {
         registry.watchers.insert(number, Mailbox { notifier, ..Mailbox::default() });
         let _dropped_after_unlock = registry.advance(&state);
         if registry.watchers.len() == 1 {
-            self.are_open.send_replace(true);
+            self.has_watchers.send_replace(true);
         }
         drop(registry);
         number
@@ -190,9 +190,9 @@ impl Streams {
         let mut registry = self.registry();
         registry.dispatcher.remove(number);
         registry.watchers.remove(&number);
-        registry.lone.remove(&number);
+        registry.ungrouped.remove(&number);
         if registry.watchers.is_empty() {
-            self.are_open.send_replace(false);
+            self.has_watchers.send_replace(false);
             // Keep the counter, so that numbers are not reused: a group may still hold the number
             // of a watch that has ended.
             let next = Registry { last_number: registry.last_number, ..Registry::default() };
@@ -209,7 +209,7 @@ impl Streams {
 
     /// Resumes several watchers at once, so that all get the same state.
     pub(super) fn resume_all<'a>(&self, all: impl Iterator<Item = &'a mut Watcher>) -> Vec<Result<Poll, Error>> {
-        let all: Vec<_> = all.map(|watcher| (watcher.caller.for_store(), watcher)).collect();
+        let all: Vec<_> = all.map(|watcher| (watcher.caller.to_store_caller(), watcher)).collect();
         let mut registry = self.registry();
         all.into_iter().map(|(caller, watcher)| registry.resume(watcher.number, caller, &mut watcher.cursor)).collect()
     }
@@ -223,15 +223,15 @@ impl Streams {
         !has_ended && registry.dispatcher.wait(number, poll, cursor)
     }
 
-    pub(super) fn has_lone_watchers(&self) -> bool {
-        !self.registry().lone.is_empty()
+    pub(super) fn has_ungrouped_watchers(&self) -> bool {
+        !self.registry().ungrouped.is_empty()
     }
 
     /// Ends all ungrouped watches with the error `why`. If `ends_groups` is true, also ends the
     /// watches in groups.
     pub(super) fn end_all(&self, why: &Error, ends_groups: bool) {
-        let Registry { watchers, lone, .. } = &mut *self.registry();
-        for (number, mailbox) in watchers.iter_mut().filter(|(number, _)| ends_groups || lone.contains(number)) {
+        let Registry { watchers, ungrouped, .. } = &mut *self.registry();
+        for (number, mailbox) in watchers.iter_mut().filter(|(number, _)| ends_groups || ungrouped.contains(number)) {
             mailbox.ended.get_or_insert_with(|| why.clone());
             mailbox.notifier.notify(*number);
         }
@@ -266,7 +266,7 @@ impl Watcher {
     ) -> Watcher {
         let number = streams.add(state, notifier.clone());
         if connection.is_some() {
-            streams.registry().lone.insert(number);
+            streams.registry().ungrouped.insert(number);
         }
         Watcher { streams, stop, caller, number, cursor, notifier, _connection: connection }
     }
@@ -314,14 +314,14 @@ impl Watcher {
 
     /// Prepares a poll of the newest state. Fails if the watch has ended.
     pub(super) fn resume(&mut self) -> Result<Poll, Error> {
-        let caller = self.caller.for_store();
+        let caller = self.caller.to_store_caller();
         self.streams.registry().resume(self.number, caller, &mut self.cursor)
     }
 
     /// Runs a poll that `resume` has prepared. The watcher is notified when there is more to poll.
     pub(super) fn run(&mut self, poll: &Poll) -> Result<Events, Error> {
         let batch = poll.run(BATCH_BYTES)?;
-        self.pass(poll, &batch);
+        self.advance_past(poll, &batch);
         Ok(Events { state: batch.rest.map(|_| poll.state.clone()), revision: poll.state.machine.revision(), batch })
     }
 
@@ -331,13 +331,13 @@ impl Watcher {
         let is_same = self.cursor.keys == poll.cursor.keys && self.resume().is_ok_and(|own| own.may_share(poll));
         if is_same {
             self.notifier.notified.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.number);
-            self.pass(poll, batch);
+            self.advance_past(poll, batch);
         }
         is_same
     }
 
     /// Moves the cursor past `batch`. Notifies the watcher at once if it must poll again.
-    fn pass(&mut self, poll: &Poll, batch: &Batch) {
+    fn advance_past(&mut self, poll: &Poll, batch: &Batch) {
         self.cursor.next = batch.cursor.next;
         if !self.streams.wait(self.number, poll, &self.cursor) {
             self.notifier.notify(self.number);

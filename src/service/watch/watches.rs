@@ -123,7 +123,7 @@ impl Watches {
         start: Revision,
     ) -> Result<AtRevision<Watcher>, Error> {
         self.gate
-            .admit_to(context, Consistency::Linearizable, || Read::Range(Range::of(keys.clone())).required())
+            .preauthorize(context, Consistency::Linearizable, || Read::Range(Range::of(keys.clone())).required())
             .await?;
         self.validate(&keys)?;
         let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
@@ -153,11 +153,11 @@ impl Watches {
         let cursor = state.machine.watch(keys, start);
         // A trial poll refuses a watch that would fail at once. In a group, a compacted start
         // revision is reported by the first real poll instead.
-        match state.machine.poll_page(&context.caller.for_store(), &cursor, 0, 0) {
+        match state.machine.poll_page(&context.caller.to_store_caller(), &cursor, 0, 0) {
             Err(mvcc::Error::Compacted(_)) if group_notifier.is_some() => {}
             polled => drop(polled?),
         }
-        let connection = group_notifier.is_none().then(|| self.keep_connection()).transpose()?;
+        let connection = group_notifier.is_none().then(|| self.acquire_connection_permit()).transpose()?;
         let streams = self.streams.clone();
         let stop = self.node.stop.clone();
         let caller = context.caller.clone();
@@ -168,7 +168,7 @@ impl Watches {
 
     /// Acquires a permit to hold a connection open indefinitely. Fails if too few connections would
     /// remain for other requests.
-    pub(crate) fn keep_connection(&self) -> Result<OwnedSemaphorePermit, Error> {
+    pub(crate) fn acquire_connection_permit(&self) -> Result<OwnedSemaphorePermit, Error> {
         let connections_max = self.connection_limit.current();
         let watches_max = connections_max - connections_max / 4;
         let why = || {

@@ -2,7 +2,7 @@
 //! proposed, since it cannot be refused afterwards. Keys are counted in the current state, so the
 //! result is only an estimate.
 
-use super::answers::{FEW_VISITS, sorted_bytes_max};
+use super::answers::{INLINE_READ_KEYS_MAX, sorted_bytes_max};
 use super::calls::Store;
 use crate::service::request::{Context, Error, Unavailable};
 use paxos_model::mvcc::{self, KeyRange, Mvcc, Operation, Record, Request, Txn};
@@ -13,9 +13,9 @@ use paxos_runtime::telemetry::log_throttle;
 type KeyCounter<'a> = &'a dyn Fn(&KeyRange) -> u64;
 
 /// Returns the total `weight` of the operations of `txn`, taking the heavier branch at each level.
-fn heaviest(txn: &Txn, weight: &dyn Fn(&Operation) -> u64) -> u64 {
+fn max_weight(txn: &Txn, weight: &dyn Fn(&Operation) -> u64) -> u64 {
     let weight_of = |operation: &Operation| match operation {
-        Operation::Txn(nested) => heaviest(nested, weight),
+        Operation::Txn(nested) => max_weight(nested, weight),
         other => weight(other),
     };
     let sum = |branch: &[Operation]| branch.iter().map(weight_of).fold(0, u64::saturating_add);
@@ -25,13 +25,13 @@ fn heaviest(txn: &Txn, weight: &dyn Fn(&Operation) -> u64) -> u64 {
 /// Returns the maximum number of keys that `request` may delete.
 fn deleted_keys(request: &Request, count: KeyCounter<'_>) -> u64 {
     let Request::Txn(txn) = request else { return 0 };
-    heaviest(txn, &|operation| if let Operation::Delete(delete) = operation { count(&delete.keys) } else { 0 })
+    max_weight(txn, &|operation| if let Operation::Delete(delete) = operation { count(&delete.keys) } else { 0 })
 }
 
 /// Returns the maximum number of bytes needed to sort the ranges that `request` reads.
 fn sort_bytes(request: &Request, count: KeyCounter<'_>) -> u64 {
     let Request::Txn(txn) = request else { return 0 };
-    let records = heaviest(txn, &|operation| match operation {
+    let records = max_weight(txn, &|operation| match operation {
         Operation::Range(range) if !range.count_only && !range.is_in_key_order() => {
             count(&range.keys).min(range.records_max() as u64)
         }
@@ -53,7 +53,7 @@ impl Store {
     /// Returns `request` unchanged, unless its response is too large to sort, or its deletions
     /// would run this node out of memory. Deletions can do that only if the store grew before it
     /// had a memory quota.
-    pub(super) async fn bearable(&self, context: &Context<'_>, request: Request) -> Result<Request, Error> {
+    pub(super) async fn check_memory_needs(&self, context: &Context<'_>, request: Request) -> Result<Request, Error> {
         let upper_bound = |keys: &KeyRange| if keys.is_one() { 1 } else { u64::MAX };
         let lacks_headroom = self.node.vitals().request_constraints().lacks_headroom;
         let sorted_max = sorted_bytes_max(self.node.memory());
@@ -61,7 +61,7 @@ impl Store {
             let deleted = if lacks_headroom { deleted_keys(request, as_short_keys) } else { 0 };
             MemoryEstimate {
                 sorts_too_much: sort_bytes(request, count) > sorted_max,
-                large_deletion: Some(deleted).filter(|keys| *keys > FEW_VISITS as u64),
+                large_deletion: Some(deleted).filter(|keys| *keys > INLINE_READ_KEYS_MAX as u64),
             }
         };
         // Assume first that every range has unlimited keys. Most requests pass even then, and need
@@ -81,7 +81,7 @@ impl Store {
         }
         let deletable = large_deletion.map_or(0, |_| self.node.memory().left() / DELETION_BYTES);
         let Some(keys) = large_deletion.filter(|keys| *keys > deletable) else { return Ok(request) };
-        let advised = (deletable / 2).max(FEW_VISITS as u64);
+        let advised = (deletable / 2).max(INLINE_READ_KEYS_MAX as u64);
         let why =
             format!("this node has too little memory to delete {keys} keys at once: delete up to {advised} at a time");
         let why = why + ", where a long key counts as several";
