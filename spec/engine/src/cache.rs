@@ -14,27 +14,27 @@ pub(crate) struct CachedStep {
     /// The number of the step.
     pub(crate) step: u32,
     /// If the step delivers a message, whether that delivery has any effect.
-    pub(crate) fate: Fate,
+    pub(crate) delivery_kind: DeliveryKind,
 }
 
 /// Whether delivering a message to a node in a given local state has any effect. A message is
 /// *live* if its delivery changes that state or breaks a rule; [`reduction`](crate::reduction) has
 /// the full definition.
 #[derive(Clone, Copy)]
-pub(crate) enum Fate {
+pub(crate) enum DeliveryKind {
     /// This thread has not classified the message yet.
     Unknown,
     /// The message is live.
     Live,
     /// The node ignores the message, now and later. Delivering it leaves the node unchanged and
-    /// sends nothing. Also, the [`graveyard`](crate::graveyard) module found no later local state
+    /// sends nothing. Also, the [`dropped_messages`](crate::dropped_messages) module found no later local state
     /// in which the node reacts to it.
     ///
     /// The delivery may still change the history that the checker records (`Ghost::Record`). In
     /// that case the field holds the number of the delivery's `Ghost::Effect`. The engine may then
     /// remove the message from the network only in states in which that effect leaves the history
     /// unchanged and breaks no rule.
-    Buried(Option<u32>),
+    Ignored(Option<u32>),
 }
 
 /// The result of the last evaluation of predicates.

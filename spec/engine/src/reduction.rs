@@ -26,9 +26,9 @@
 //! local states and records has the same verdict in both runs.
 //!
 //! *What is checked instead of proved.* D must still meet the conditions in all later states. Every
-//! scope checks this as the property `dead-stays-dead`: see [`graveyard`](crate::graveyard).
+//! scope checks this as the property `dead-stays-dead`: see [`dropped_messages`](crate::dropped_messages).
 
-use crate::cache::{self, CachedStep, Fate};
+use crate::cache::{self, CachedStep, DeliveryKind};
 use crate::state::State;
 use crate::step::Step;
 use crate::universe::{Numbers, RESTART, Universe};
@@ -37,7 +37,7 @@ use smallvec::SmallVec;
 use std::rc::Rc;
 
 /// The effect of delivering a message in a local state.
-pub(crate) enum Verdict {
+pub(crate) enum DeliveryEffect {
     /// The delivery changes the receiver or breaks a rule, now or after a restart.
     Live,
     /// The delivery leaves the receiver unchanged, and sends at most these messages. The list is
@@ -113,14 +113,14 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     #[inline]
     fn delivery(&self, local: u32, message: u32) -> (u32, Option<&Numbers>) {
         let cached = cache::with(self.number, |cache| cache.step(local, message));
-        if let Some(CachedStep { step, fate: Fate::Live }) = cached {
+        if let Some(CachedStep { step, delivery_kind: DeliveryKind::Live }) = cached {
             return (step, None);
         }
         let step = cached.map_or_else(|| self.step_of(local, message), |cached| cached.step);
-        match self.step(step).verdict.get_or_init(|| self.judge(local, message)) {
-            Verdict::Quiet(outputs) => (step, Some(outputs)),
-            Verdict::Live => {
-                self.remember_fate(local, message, step, Fate::Live);
+        match self.step(step).delivery_effect.get_or_init(|| self.classify_delivery(local, message)) {
+            DeliveryEffect::Quiet(outputs) => (step, Some(outputs)),
+            DeliveryEffect::Live => {
+                self.cache_delivery_kind(local, message, step, DeliveryKind::Live);
                 (step, None)
             }
         }
@@ -128,16 +128,16 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
 
     #[cold]
     #[inline]
-    fn remember_fate(&self, local: u32, message: u32, step: u32, fate: Fate) {
-        cache::with(self.number, |cache| cache.remember(local, message, CachedStep { step, fate }));
+    fn cache_delivery_kind(&self, local: u32, message: u32, step: u32, delivery_kind: DeliveryKind) {
+        cache::with(self.number, |cache| cache.remember(local, message, CachedStep { step, delivery_kind }));
     }
 
     /// Returns whether `message` is live or quiet in the local state `local`. The result is
     /// computed once and cached.
     #[inline]
-    pub(crate) fn verdict(&self, local: u32, message: u32) -> &Verdict {
+    pub(crate) fn delivery_effect(&self, local: u32, message: u32) -> &DeliveryEffect {
         let step = self.step(self.step_of(local, message));
-        step.verdict.get_or_init(|| self.judge(local, message))
+        step.delivery_effect.get_or_init(|| self.classify_delivery(local, message))
     }
 
     /// Finds out whether delivering `message` can change its receiver or break a rule. Runs the
@@ -148,7 +148,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// forgotten what it did not save may react to a message that it ignored before.
     #[cold]
     #[inline]
-    fn judge(&self, local: u32, message: u32) -> Verdict {
+    fn classify_delivery(&self, local: u32, message: u32) -> DeliveryEffect {
         let now = self.step(self.step_of(local, message));
         let envelope = self.envelope(message);
         let is_quiet = |step: &Step| {
@@ -158,20 +158,20 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
                 && self.other_ways(step).is_empty()
         };
         if !is_quiet(now) {
-            return Verdict::Live;
+            return DeliveryEffect::Live;
         }
         let mut outputs = now.sends.clone();
         if self.settings.may_restart(now.node) {
             let restart = self.step(self.step_of(local, RESTART));
             let after_restart = self.step(self.step_of(restart.next, message));
             if restart.panicked.is_some() || !is_quiet(after_restart) {
-                return Verdict::Live;
+                return DeliveryEffect::Live;
             }
             outputs.extend_from_slice(&after_restart.sends);
         }
         outputs.sort_unstable();
         outputs.dedup();
-        Verdict::Quiet(outputs)
+        DeliveryEffect::Quiet(outputs)
     }
 
     /// Whether `message` is dead in `state`: neither it nor any message that it triggers has an
@@ -229,18 +229,18 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
             }
             let local = state.locals[self.destination(*message)];
             let cached = cache::with(self.number, |cache| cache.step(local, *message));
-            match cached.map_or(Fate::Unknown, |cached| cached.fate) {
-                Fate::Live => kept.push(*message),
-                Fate::Buried(effect) if self.observe(state.ghost, effect) == (state.ghost, 0) => {}
-                Fate::Buried(_) => kept.push(*message),
-                Fate::Unknown if !self.is_dead(state, *message, &mut closure) => kept.push(*message),
-                Fate::Unknown => {
+            match cached.map_or(DeliveryKind::Unknown, |cached| cached.delivery_kind) {
+                DeliveryKind::Live => kept.push(*message),
+                DeliveryKind::Ignored(effect) if self.observe(state.ghost, effect) == (state.ghost, 0) => {}
+                DeliveryKind::Ignored(_) => kept.push(*message),
+                DeliveryKind::Unknown if !self.is_dead(state, *message, &mut closure) => kept.push(*message),
+                DeliveryKind::Unknown => {
                     for member in &closure {
-                        if self.bury(state.locals[self.destination(*member)], *member) {
+                        if self.record_dead(state.locals[self.destination(*member)], *member) {
                             broken |= properties::DEAD_BIT;
                         }
                     }
-                    self.note_buried(local, *message);
+                    self.cache_ignored(local, *message);
                 }
             }
         }
@@ -255,12 +255,12 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// other messages in flight. A cached answer could then be wrong in another state of the
     /// system.
     #[inline]
-    fn note_buried(&self, local: u32, message: u32) {
+    fn cache_ignored(&self, local: u32, message: u32) {
         if let (number, Some(outputs)) = self.delivery(local, message)
             && outputs.is_empty()
-            && !self.bury(local, message)
+            && !self.record_dead(local, message)
         {
-            self.remember_fate(local, message, number, Fate::Buried(self.step(number).effect));
+            self.cache_delivery_kind(local, message, number, DeliveryKind::Ignored(self.step(number).effect));
         }
     }
 }

@@ -44,11 +44,11 @@ pub(crate) struct Step {
     /// The text of the handler's panic, if it panicked.
     pub(crate) panicked: Option<String>,
     /// If the step delivers a message, whether that message is live or quiet in this local state.
-    pub(crate) verdict: OnceLock<crate::reduction::Verdict>,
+    pub(crate) delivery_effect: OnceLock<crate::reduction::DeliveryEffect>,
     /// Whether the check of `dead-stays-dead` found a violation when it first examined this step:
-    /// see [`graveyard`](crate::graveyard). It examines steps that change their node and steps that
+    /// see [`dropped_messages`](crate::dropped_messages). It examines steps that change their node and steps that
     /// deliver a dead message. No step does both, so one field serves for both cases.
-    pub(crate) revives: OnceLock<bool>,
+    pub(crate) violates_dead_stays_dead: OnceLock<bool>,
     /// See [`Universe::other_ways`].
     pub(crate) other_ways: OnceLock<Box<[InputNumber]>>,
 }

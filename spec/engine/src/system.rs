@@ -390,7 +390,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             insert(universe, &mut next.network, *send);
         }
         if let Some(expansion) = expansion {
-            if changes_node && universe.note_step(number) {
+            if changes_node && universe.record_step(number) {
                 broken |= DEAD_BIT;
             }
             broken |=

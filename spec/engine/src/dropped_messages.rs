@@ -21,7 +21,7 @@
 //! steps that occurs in no real run. The property may therefore reject a harmless reduction, but it
 //! never accepts a harmful one.
 
-use crate::reduction::Verdict;
+use crate::reduction::DeliveryEffect;
 use crate::text::who;
 use crate::universe::{Numbers, Universe};
 use crate::{Ghost, Subject};
@@ -33,13 +33,13 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 const DESCRIBED_MAX: usize = 16;
 
 /// The dropped messages and the local steps that a check has found so far, shared by all threads.
-pub(crate) type Graveyard = Mutex<Burials>;
+pub(crate) type DroppedMessages = Mutex<DroppedMessageTables>;
 
 #[derive(Default)]
-pub(crate) struct Burials {
+pub(crate) struct DroppedMessageTables {
     /// Maps a local state to the messages that are dead in it. Each message maps to the sorted list
     /// of replies that its delivery may send without harm (its known outputs).
-    graves: FxHashMap<u32, FxHashMap<u32, Numbers>>,
+    dead_messages: FxHashMap<u32, FxHashMap<u32, Numbers>>,
     /// For each local state, the steps that lead from it to another one.
     edges: FxHashMap<u32, Vec<u32>>,
     violations: Vec<String>,
@@ -53,11 +53,13 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// Later calls with the same arguments return the first call's result, even if more steps have
     /// been explored since. So replaying a path finds the same violation at the same step.
     #[inline]
-    pub(crate) fn bury(&self, local: u32, message: u32) -> bool {
-        *self.step(self.step_of(local, message)).revives.get_or_init(|| {
-            let Verdict::Quiet(outputs) = self.verdict(local, message) else { unreachable!("a dead message is quiet") };
-            let tables = &mut *self.burials();
-            lay(tables, local, message, outputs) && self.follow(tables, vec![(local, message)])
+    pub(crate) fn record_dead(&self, local: u32, message: u32) -> bool {
+        *self.step(self.step_of(local, message)).violates_dead_stays_dead.get_or_init(|| {
+            let DeliveryEffect::Quiet(outputs) = self.delivery_effect(local, message) else {
+                unreachable!("a dead message is quiet")
+            };
+            let tables = &mut *self.lock_dropped_messages();
+            insert_dead(tables, local, message, outputs) && self.propagate(tables, vec![(local, message)])
         })
     }
 
@@ -65,37 +67,40 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// message that was dead before the step has an effect after it, or after further steps that
     /// are already known.
     #[inline]
-    pub(crate) fn note_step(&self, step: u32) -> bool {
-        *self.step(step).revives.get_or_init(|| {
-            let tables = &mut *self.burials();
+    pub(crate) fn record_step(&self, step: u32) -> bool {
+        *self.step(step).violates_dead_stays_dead.get_or_init(|| {
+            let tables = &mut *self.lock_dropped_messages();
             let local = self.step(step).local;
             tables.edges.entry(local).or_default().push(step);
-            let dead: Vec<u32> =
-                tables.graves.get(&local).map(|graves| graves.keys().copied().collect()).unwrap_or_default();
+            let dead: Vec<u32> = tables
+                .dead_messages
+                .get(&local)
+                .map(|dead_messages| dead_messages.keys().copied().collect())
+                .unwrap_or_default();
             let mut is_violated = false;
             let mut work = Vec::new();
             for message in dead {
-                is_violated |= self.carry(tables, step, message, &mut work);
+                is_violated |= self.propagate_over_step(tables, step, message, &mut work);
             }
-            self.follow(tables, work) || is_violated
+            self.propagate(tables, work) || is_violated
         })
     }
 
-    fn burials(&self) -> MutexGuard<'_, Burials> {
-        self.graveyard.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_dropped_messages(&self) -> MutexGuard<'_, DroppedMessageTables> {
+        self.dropped_messages.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Propagates dead messages along all known steps. `work` lists pairs of a local state and a
     /// message that is dead in it. Returns true if one of the messages has an effect in a later
     /// local state.
     #[inline]
-    fn follow(&self, tables: &mut Burials, mut work: Vec<(u32, u32)>) -> bool {
+    fn propagate(&self, tables: &mut DroppedMessageTables, mut work: Vec<(u32, u32)>) -> bool {
         let mut is_violated = false;
         while let Some((local, message)) = work.pop() {
             let count = tables.edges.get(&local).map_or(0, Vec::len);
             for index in 0..count {
                 let step = tables.edges[&local][index];
-                is_violated |= self.carry(tables, step, message, &mut work);
+                is_violated |= self.propagate_over_step(tables, step, message, &mut work);
             }
         }
         is_violated
@@ -106,25 +111,31 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// effect in that state. Otherwise, if its entry for that state is new or changed, adds it to
     /// `work`: that state's successors must be checked again.
     #[inline]
-    fn carry(&self, tables: &mut Burials, step: u32, message: u32, work: &mut Vec<(u32, u32)>) -> bool {
+    fn propagate_over_step(
+        &self,
+        tables: &mut DroppedMessageTables,
+        step: u32,
+        message: u32,
+        work: &mut Vec<(u32, u32)>,
+    ) -> bool {
         let taken = self.step(step);
-        let verdict = self.verdict(taken.next, message);
-        let mut outputs = tables.graves[&taken.local][&message].clone();
+        let delivery_effect = self.delivery_effect(taken.next, message);
+        let mut outputs = tables.dead_messages[&taken.local][&message].clone();
         outputs.extend(taken.sends.iter().copied().filter(|send| !self.envelope(*send).once));
         outputs.sort_unstable();
         outputs.dedup();
-        let new_output = match verdict {
-            Verdict::Live => None,
-            Verdict::Quiet(now) => match now.iter().find(|output| outputs.binary_search(output).is_err()) {
+        let new_output = match delivery_effect {
+            DeliveryEffect::Live => None,
+            DeliveryEffect::Quiet(now) => match now.iter().find(|output| outputs.binary_search(output).is_err()) {
                 None => {
-                    work.extend(lay(tables, taken.next, message, &outputs).then_some((taken.next, message)));
+                    work.extend(insert_dead(tables, taken.next, message, &outputs).then_some((taken.next, message)));
                     return false;
                 }
                 Some(new) => Some(*new),
             },
         };
         if tables.violations.len() < DESCRIBED_MAX {
-            tables.violations.push(self.revival_in_words(step, message, new_output));
+            tables.violations.push(self.describe_violation(step, message, new_output));
         }
         true
     }
@@ -133,7 +144,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// effect after it. `new_output` is the new reply that its delivery sends. It is `None` if the
     /// delivery changes the receiver, breaks a rule or panics.
     #[cold]
-    fn revival_in_words(&self, step: u32, message: u32, new_output: Option<u32>) -> String {
+    fn describe_violation(&self, step: u32, message: u32, new_output: Option<u32>) -> String {
         let describe = |message: &A::Msg| self.ghost.tell_message(message);
         let cause = match self.input(self.step(step).input) {
             Input::Start => "restarts".to_string(),
@@ -156,7 +167,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// Returns descriptions of the first violations of `dead-stays-dead`.
     #[inline]
     pub fn revived(&self) -> Vec<String> {
-        self.burials().violations.clone()
+        self.lock_dropped_messages().violations.clone()
     }
 }
 
@@ -164,11 +175,11 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
 /// without harm. If the message already has an entry, the stored list is intersected with
 /// `outputs`. Returns whether the entry is new or changed.
 #[inline]
-fn lay(tables: &mut Burials, local: u32, message: u32, outputs: &Numbers) -> bool {
-    let graves = tables.graves.entry(local).or_default();
-    match graves.get_mut(&message) {
+fn insert_dead(tables: &mut DroppedMessageTables, local: u32, message: u32, outputs: &Numbers) -> bool {
+    let dead_messages = tables.dead_messages.entry(local).or_default();
+    match dead_messages.get_mut(&message) {
         None => {
-            graves.insert(message, outputs.clone());
+            dead_messages.insert(message, outputs.clone());
             true
         }
         Some(present) => {
