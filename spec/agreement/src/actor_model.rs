@@ -33,21 +33,21 @@ pub struct Bounds {
     pub crashes: usize,
     /// Whether votes are delivered to the leader, so that it can decide. Values are chosen either
     /// way.
-    pub decides: bool,
+    pub delivers_votes: bool,
     /// The followers that receive the leader's heartbeats and the leader's own vote, and can
     /// therefore decide as well.
     pub followers: &'static [usize],
 }
 
 /// Builds the model and its properties.
-pub fn model(bounds: Bounds) -> ActorModel<Bounded, Bounds, History> {
+pub fn model(bounds: Bounds) -> ActorModel<BoundedReplica, Bounds, History> {
     let options = Options { pre_vote: false, pipeline: bounds.slots, ..Options::default() };
     let replica = Replica::new(Configuration::of_voters(bounds.elections.len()), options).in_mode(Mode::CURRENT);
     let model = ActorModel::new(bounds, History::default())
-        .actors(bounds.elections.iter().map(|_| Bounded { replica: replica.clone(), bounds }))
+        .actors(bounds.elections.iter().map(|_| BoundedReplica { replica: replica.clone(), bounds }))
         .init_network(Network::new_unordered_nonduplicating([]))
         .max_crashes(bounds.crashes)
-        .record_msg_out(|_, history, sent| history.after(sent))
+        .record_msg_out(|_, history, sent| history.with_message(sent))
         .within_boundary(|bounds, state| {
             let ballots_begun =
                 |node| state.history.ballots.iter().filter(|ballot| ballot.node == Id::from(node)).count();
@@ -102,7 +102,7 @@ pub struct History {
 impl History {
     /// Returns the history with the message `sent` added, or `None` if that kind of message is not
     /// recorded.
-    fn after(&self, sent: Envelope<&Msg>) -> Option<History> {
+    fn with_message(&self, sent: Envelope<&Msg>) -> Option<History> {
         let mut next = self.clone();
         match sent.msg.0.clone() {
             Message::Prepare { ballot } => next.ballots.insert(ballot),
@@ -128,12 +128,12 @@ pub struct Msg(pub MessageOf<Kv>);
 
 /// The replica, with resends disabled and with a built-in client that always has a value to
 /// propose.
-pub struct Bounded {
+pub struct BoundedReplica {
     replica: Replica<Kv>,
     bounds: Bounds,
 }
 
-impl Actor for Bounded {
+impl Actor for BoundedReplica {
     type Msg = Msg;
     type Timer = Timer;
     type State = State<Kv>;
@@ -144,12 +144,12 @@ impl Actor for Bounded {
         if self.bounds.elections[usize::from(id)] > 0 {
             out.set_timer(Timer::Election, model_timeout());
         }
-        self.filtered(id, out, |out| self.replica.on_start(id, saved, out))
+        self.run_filtered(id, out, |out| self.replica.on_start(id, saved, out))
     }
 
     fn on_msg(&self, id: Id, state: &mut Cow<'_, State<Kv>>, src: Id, Msg(message): Msg, out: &mut Out<Self>) {
-        if self.bounds.decides || !matches!(message, Message::Accepted { .. }) {
-            self.filtered(id, out, |out| self.replica.on_msg(id, state, src, message, out));
+        if self.bounds.delivers_votes || !matches!(message, Message::Accepted { .. }) {
+            self.run_filtered(id, out, |out| self.replica.on_msg(id, state, src, message, out));
             self.offer_values(id, state, out);
         }
     }
@@ -161,12 +161,12 @@ impl Actor for Bounded {
         if matches!(state.role, Role::Leading(_)) {
             return;
         }
-        self.filtered(id, out, |out| self.replica.on_timeout(id, state, timer, out));
+        self.run_filtered(id, out, |out| self.replica.on_timeout(id, state, timer, out));
         self.offer_values(id, state, out);
     }
 }
 
-impl Bounded {
+impl BoundedReplica {
     /// Gives a leader a value to propose in each slot that it considers free: A at node 0, B at
     /// node 1, and so on.
     fn offer_values(&self, id: Id, state: &mut Cow<'_, State<Kv>>, out: &mut Out<Self>) {
@@ -181,14 +181,14 @@ impl Bounded {
                 act: Act::Apply(Command::Write { puts: vec![put], atomic: false }),
             };
             let request = Message::Forward { operations: [operation].into(), relayed: true };
-            self.filtered(id, out, |out| self.replica.on_msg(id, state, id, request, out));
-            self.filtered(id, out, |out| self.replica.on_timeout(id, state, &Timer::Flush, out));
+            self.run_filtered(id, out, |out| self.replica.on_msg(id, state, id, request, out));
+            self.run_filtered(id, out, |out| self.replica.on_timeout(id, state, &Timer::Flush, out));
         }
     }
 
     /// Runs a handler, and forwards its saves and the messages that the bounds allow. Its timers
     /// are dropped, since an election may begin at any time anyway.
-    fn filtered<T>(&self, id: Id, out: &mut Out<Self>, handler: impl FnOnce(&mut Out<Replica<Kv>>) -> T) -> T {
+    fn run_filtered<T>(&self, id: Id, out: &mut Out<Self>, handler: impl FnOnce(&mut Out<Replica<Kv>>) -> T) -> T {
         let mut all = Out::new();
         let result = handler(&mut all);
         let is_excluded = |dst: Id| dst != id && !self.bounds.followers.contains(&dst.into());

@@ -38,7 +38,7 @@ pub struct Bounds {
     /// The number of clients.
     pub clients: usize,
     /// Two replicas that cannot reach each other, if any. The lower ID comes first.
-    pub apart: Option<[usize; 2]>,
+    pub partition: Option<[usize; 2]>,
 }
 
 pub type Cluster = ActorModel<RegisterActor<Server>, (), LinearizabilityTester<Id, Register<char>>>;
@@ -115,21 +115,21 @@ impl Actor for Server {
         };
         let mut outputs = Out::new();
         self.replica.on_msg(id, state, src, message, &mut outputs);
-        self.carry_out(id, state, outputs, out);
+        self.send_outputs(id, state, outputs, out);
     }
 
     fn on_timeout(&self, id: Id, state: &mut Cow<'_, State<Kv>>, timer: &Timer, out: &mut Out<Self>) {
         let mut outputs = Out::new();
         self.replica.on_timeout(id, state, timer, &mut outputs);
-        self.carry_out(id, state, outputs, out);
+        self.send_outputs(id, state, outputs, out);
     }
 }
 
 impl Server {
     /// Sends the messages of a step. A flush timer fires immediately, and all other timers are
     /// ignored.
-    fn carry_out(&self, id: Id, state: &mut Cow<'_, State<Kv>>, outputs: Out<Replica<Kv>>, out: &mut Out<Self>) {
-        let is_unreachable = |dst: Id| self.bounds.apart == Some([id.min(dst), id.max(dst)].map(usize::from));
+    fn send_outputs(&self, id: Id, state: &mut Cow<'_, State<Kv>>, outputs: Out<Replica<Kv>>, out: &mut Out<Self>) {
+        let is_unreachable = |dst: Id| self.bounds.partition == Some([id.min(dst), id.max(dst)].map(usize::from));
         for output in outputs {
             match output {
                 Output::Send(dst, Message::Reply { number, outcome }) => match outcome {

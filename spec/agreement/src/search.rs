@@ -2,7 +2,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "a search has a time limit; the model has no clock")]
 
-use crate::actor_model::{AGREEMENT, Bounded, Bounds, DECIDED_IS_CHOSEN, History, Msg, model};
+use crate::actor_model::{AGREEMENT, BoundedReplica, Bounds, DECIDED_IS_CHOSEN, History, Msg, model};
 use crate::display;
 use crate::linearizable::{self, LINEARIZABLE};
 use stateright::actor::register::RegisterMsg;
@@ -14,7 +14,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-type Cluster = ActorModel<Bounded, Bounds, History>;
+type Cluster = ActorModel<BoundedReplica, Bounds, History>;
 type Path = stateright::Path<<Cluster as Model>::State, <Cluster as Model>::Action>;
 
 /// Options for a search.
@@ -78,7 +78,7 @@ pub fn search(bounds: Bounds, options: &Options) -> Outcome {
     } else if time_left() == Some(Duration::ZERO) {
         Verdict::OutOfTime
     } else {
-        witnessed(&checker)
+        check_witnesses(&checker)
     };
     outcome(&checker, verdict)
 }
@@ -102,14 +102,16 @@ pub fn search_with_clients(bounds: linearizable::Bounds, options: &Options) -> O
             Verdict::Violated { steps, reason: "no sequential order of the operations explains these answers".into() }
         }
         None if options.time_limit.is_some_and(|limit| began.elapsed() >= limit) => Verdict::OutOfTime,
-        None => witnessed(&checker),
+        None => check_witnesses(&checker),
     };
     outcome(&checker, verdict)
 }
 
 /// Returns the verdict of a search that found no violation: it passes only if every witness was
 /// reached.
-fn witnessed<M: Model<State: Clone + PartialEq, Action: Clone + PartialEq>>(checker: &impl Checker<M>) -> Verdict {
+fn check_witnesses<M: Model<State: Clone + PartialEq, Action: Clone + PartialEq>>(
+    checker: &impl Checker<M>,
+) -> Verdict {
     let found = checker.discoveries();
     let properties = checker.model().properties();
     let missing = properties.iter().find(|it| it.expectation == Expectation::Sometimes && !found.contains_key(it.name));

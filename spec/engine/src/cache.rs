@@ -2,7 +2,7 @@
 //! repeats a lookup finds the result here, without taking a lock.
 
 use crate::reduction::Expansion;
-use crate::state::Key;
+use crate::state::ComponentKey;
 use crate::universe::InputNumber;
 use rustc_hash::FxHashMap;
 use std::cell::RefCell;
@@ -40,9 +40,9 @@ pub(crate) enum DeliveryKind {
 /// The result of the last evaluation of predicates.
 pub(crate) struct CachedPredicates {
     /// The local states and the record that they were evaluated on.
-    pub(crate) key: Key,
+    pub(crate) key: ComponentKey,
     /// A bit mask of the predicates that were evaluated.
-    pub(crate) asked: u64,
+    pub(crate) wanted: u64,
     /// A bit mask of the evaluated predicates that hold.
     pub(crate) truth: u64,
 }
@@ -63,7 +63,7 @@ pub(crate) struct Cache {
     /// For each local state, a bit mask of the single-node predicates that hold in it.
     pub(crate) truths: FxHashMap<u32, u64>,
     /// The last evaluation of the predicates that depend on local states and record.
-    pub(crate) judged: Option<CachedPredicates>,
+    pub(crate) last_evaluation: Option<CachedPredicates>,
     /// The data shared by the successors of the most recently expanded state.
     pub(crate) expansion: Option<Rc<Expansion>>,
 }

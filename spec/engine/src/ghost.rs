@@ -74,7 +74,7 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
     /// Returns the suffix for the description of a step of `node`, which says which variant took
     /// it.
     #[doc(hidden)]
-    fn tell_variant(&self, node: usize, variant: Option<usize>) -> String {
+    fn describe_variant(&self, node: usize, variant: Option<usize>) -> String {
         String::new()
     }
 

@@ -26,7 +26,7 @@
 mod arena;
 mod beginning;
 mod cache;
-mod deep;
+mod depth_first;
 mod dropped_messages;
 mod facts;
 mod ghost;

@@ -117,7 +117,7 @@ pub fn encode<A: Subject, G: Ghost<A>>(system: &System<A, G>, actions: &[Action]
     let states = walk(system, actions);
     for (state, action) in states.iter().zip(actions) {
         let mut possible = Vec::new();
-        system.list(state, &mut possible);
+        system.list_actions(state, &mut possible);
         let index = possible.iter().position(|other| other == action).expect("the action is possible in its state");
         indexes.push(index.to_string());
     }

@@ -5,7 +5,7 @@
 //! is instantiated once for each index.
 
 use crate::cache::{self, CachedPredicates};
-use crate::state::{Key, State};
+use crate::state::{ComponentKey, State};
 use crate::system::System;
 use crate::{Depends, Ghost, Subject, View};
 use smallvec::SmallVec;
@@ -32,14 +32,14 @@ pub(crate) const PANIC_BIT: u32 = 1 << 30;
 /// A bit in `State::broken`, set if the step into the state exceeded the bounds of the search. The
 /// search takes such a step only to report a rule that the step breaks, so the state has no
 /// successors.
-pub(crate) const BEYOND_BIT: u32 = 1 << 29;
+pub(crate) const OUT_OF_BOUNDS_BIT: u32 = 1 << 29;
 
 type Condition<A, G> = fn(&System<A, G>, &State) -> bool;
 
 impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// Returns all properties, each under its own name, for the Explorer.
     #[inline]
-    pub(crate) fn properties_named(&self) -> Vec<Property<Self>> {
+    pub(crate) fn named_properties(&self) -> Vec<Property<Self>> {
         let rules = rule_conditions::<A, G>();
         let mut properties: Vec<_> = self
             .rules()
@@ -68,7 +68,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// in every state, and store a witness again each time they meet one. The checkers call this
     /// function before each block of states, so the list can shrink during the run.
     #[inline]
-    pub(crate) fn properties_lean(&self) -> Vec<Property<Self>> {
+    pub(crate) fn combined_properties(&self) -> Vec<Property<Self>> {
         let mut properties = vec![Property::always(EVERY_RULE, every_rule)];
         let conditions = witness_conditions::<A, G>();
         let found = self.control.found.load(Ordering::Relaxed);
@@ -85,18 +85,18 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// nothing, or if a violation was already found. The names are those of the `Sometimes`
     /// predicates that hold in `state` and in no state visited earlier.
     #[inline]
-    pub(crate) fn judge(&self, state: &State) -> (bool, impl Iterator<Item = &'static str>) {
-        let truth = self.truth(state, asked(self));
+    pub(crate) fn check_state(&self, state: &State) -> (bool, impl Iterator<Item = &'static str>) {
+        let truth = self.truth(state, wanted(self));
         let found = &self.control.found;
         let witnessed = truth & !self.shared.always & !found.load(Ordering::Relaxed);
         let new_witnesses = if witnessed == 0 { 0 } else { witnessed & !found.fetch_or(witnessed, Ordering::Relaxed) };
-        (self.keeps_every_rule(state, truth), bits(new_witnesses).map(|index| self.predicates()[index].name))
+        (self.check_invariants(state, truth), bits(new_witnesses).map(|index| self.predicates()[index].name))
     }
 
     /// Returns false if `state` is the first violation that this run finds. `truth` is a bit mask
     /// of the predicates that hold in `state`.
     #[inline]
-    fn keeps_every_rule(&self, state: &State, truth: u64) -> bool {
+    fn check_invariants(&self, state: &State, truth: u64) -> bool {
         let control = &self.control;
         let holds = match &control.focus {
             None => state.broken == 0 && truth & self.shared.always == self.shared.always,
@@ -109,15 +109,15 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         holds || control.violated.swap(true, Ordering::Relaxed)
     }
 
-    /// Evaluates the predicates in the bit mask `asked`, and returns a mask of those that hold in
+    /// Evaluates the predicates in the bit mask `wanted`, and returns a mask of those that hold in
     /// `state`.
     #[inline]
-    pub(crate) fn truth(&self, state: &State, asked: u64) -> u64 {
+    pub(crate) fn truth(&self, state: &State, wanted: u64) -> u64 {
         let masks = &self.shared.masks;
-        let asked_with = |depends: Depends| masks[depends as usize] & asked;
+        let asked_with = |depends: Depends| masks[depends as usize] & wanted;
         let mut truth = if asked_with(Depends::Each) == 0 { 0 } else { self.truth_of_each(state) };
         if asked_with(Depends::Record) | asked_with(Depends::Locals) | asked_with(Depends::Both) != 0 {
-            truth |= self.truth_of_components(state, asked);
+            truth |= self.truth_of_components(state, wanted);
         }
         if asked_with(Depends::Facts) != 0 {
             truth |= self.truth_of_facts(state);
@@ -125,7 +125,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         if asked_with(Depends::All) != 0 {
             truth |= self.evaluate(state, Depends::All);
         }
-        truth & asked
+        truth & wanted
     }
 
     /// Returns a bit mask of the single-node predicates that hold at every node.
@@ -181,17 +181,23 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// Returns a bit mask of the predicates that hold among those that depend on the local states,
     /// the record or both. Reuses this thread's last result if it applies.
     #[inline]
-    fn truth_of_components(&self, state: &State, asked: u64) -> u64 {
-        let matches_state = |((locals, ghost), known): (&Key, u64)| {
-            *ghost == state.ghost && locals[..] == state.locals[..] && asked & !known == 0
+    fn truth_of_components(&self, state: &State, wanted: u64) -> u64 {
+        let matches_state = |((locals, ghost), known): (&ComponentKey, u64)| {
+            *ghost == state.ghost && locals[..] == state.locals[..] && wanted & !known == 0
         };
         let last_result = cache::with(self.universe.number, |cache| {
-            cache.judged.as_ref().filter(|judged| matches_state((&judged.key, judged.asked))).map(|judged| judged.truth)
+            cache
+                .last_evaluation
+                .as_ref()
+                .filter(|last_evaluation| matches_state((&last_evaluation.key, last_evaluation.wanted)))
+                .map(|last_evaluation| last_evaluation.truth)
         });
         last_result.unwrap_or_else(|| {
-            let key: Key = (SmallVec::from_slice(&state.locals), state.ghost);
-            let truth = self.look_up(state, &key, asked);
-            cache::with(self.universe.number, |cache| cache.judged = Some(CachedPredicates { key, asked, truth }));
+            let key: ComponentKey = (SmallVec::from_slice(&state.locals), state.ghost);
+            let truth = self.look_up(state, &key, wanted);
+            cache::with(self.universe.number, |cache| {
+                cache.last_evaluation = Some(CachedPredicates { key, wanted, truth })
+            });
             truth
         })
     }
@@ -199,13 +205,13 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// The slow path of `truth_of_components`: looks in the caches that all threads share, and
     /// evaluates the predicates on a miss.
     #[inline]
-    fn look_up(&self, state: &State, key: &Key, asked: u64) -> u64 {
+    fn look_up(&self, state: &State, key: &ComponentKey, wanted: u64) -> u64 {
         let mut truth = 0;
         for depends in [Depends::Record, Depends::Locals, Depends::Both] {
-            if self.shared.masks[depends as usize] & asked == 0 {
+            if self.shared.masks[depends as usize] & wanted == 0 {
                 continue;
             }
-            let part: Key = match depends {
+            let part: ComponentKey = match depends {
                 Depends::Record => (SmallVec::new(), key.1),
                 Depends::Locals => (SmallVec::from_slice(&key.0), u32::MAX),
                 _ => (SmallVec::from_slice(&key.0), key.1),
@@ -254,7 +260,7 @@ fn bits(mask: u64) -> impl Iterator<Item = usize> {
 /// is dropped once some state has satisfied it. If the search targets a single property, the mask
 /// holds no predicate other than that property.
 #[inline]
-fn asked<A: Subject, G: Ghost<A>>(system: &System<A, G>) -> u64 {
+fn wanted<A: Subject, G: Ghost<A>>(system: &System<A, G>) -> u64 {
     let control = &system.control;
     match &control.focus {
         None => system.shared.always | !control.found.load(Ordering::Relaxed),
@@ -264,7 +270,7 @@ fn asked<A: Subject, G: Ghost<A>>(system: &System<A, G>) -> u64 {
 
 #[inline]
 fn every_rule<A: Subject, G: Ghost<A>>(system: &System<A, G>, state: &State) -> bool {
-    system.keeps_every_rule(state, system.truth(state, asked(system)))
+    system.check_invariants(state, system.truth(state, wanted(system)))
 }
 
 #[inline]

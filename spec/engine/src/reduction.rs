@@ -30,7 +30,7 @@
 
 use crate::cache::{self, CachedStep, DeliveryKind};
 use crate::state::State;
-use crate::step::Step;
+use crate::step::LocalStep;
 use crate::universe::{Numbers, RESTART, Universe};
 use crate::{Ghost, Subject, properties};
 use smallvec::SmallVec;
@@ -57,7 +57,7 @@ pub(crate) struct Expansion {
 
 impl Expansion {
     #[inline]
-    fn is_of(&self, state: &State) -> bool {
+    fn matches(&self, state: &State) -> bool {
         self.locals[..] == state.locals[..] && self.network[..] == state.network[..]
     }
 
@@ -83,7 +83,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     #[inline]
     pub(crate) fn expand(&self, state: &State) -> Rc<Expansion> {
         let cached = cache::with(self.number, |cache| {
-            cache.expansion.as_ref().filter(|expansion| expansion.is_of(state)).map(Rc::clone)
+            cache.expansion.as_ref().filter(|expansion| expansion.matches(state)).map(Rc::clone)
         });
         cached.unwrap_or_else(|| {
             let mut expansion = Expansion {
@@ -151,11 +151,11 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     fn classify_delivery(&self, local: u32, message: u32) -> DeliveryEffect {
         let now = self.step(self.step_of(local, message));
         let envelope = self.envelope(message);
-        let is_quiet = |step: &Step| {
+        let is_quiet = |step: &LocalStep| {
             (step.next, step.breaks) == (step.local, 0)
                 && step.panicked.is_none()
                 && self.ghost.may_remove(self.local(step.local), &envelope.msg, envelope.reducible)
-                && self.other_ways(step).is_empty()
+                && self.distinct_variants(step).is_empty()
         };
         if !is_quiet(now) {
             return DeliveryEffect::Live;

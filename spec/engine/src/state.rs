@@ -7,7 +7,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::{Arc, RwLock, Weak};
 
 /// A cache key for predicates: the numbers of the local states, and the number of the record.
-pub(crate) type Key = (SmallVec<[u32; 8]>, u32);
+pub(crate) type ComponentKey = (SmallVec<[u32; 8]>, u32);
 
 /// A state of the whole system.
 ///

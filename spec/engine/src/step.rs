@@ -3,7 +3,7 @@
 
 use crate::arena::number;
 use crate::universe::{InputNumber, Numbers, RESTART, TIMER, Universe};
-use crate::variants::{VARIANT, variant_of};
+use crate::variants::{VARIANT_MASK, variant_of};
 use crate::{Cost, Ghost, StepView, Subject};
 use actor_step::OutputOf;
 use smallvec::SmallVec;
@@ -13,7 +13,7 @@ use std::sync::OnceLock;
 
 /// A node's reaction to one input in one local state.
 #[derive(Default)]
-pub(crate) struct Step {
+pub(crate) struct LocalStep {
     pub(crate) node: usize,
     /// The number of the node's local state before the step. A node has no state before its first
     /// start, so for that step this field equals `next`.
@@ -49,15 +49,15 @@ pub(crate) struct Step {
     /// see [`dropped_messages`](crate::dropped_messages). It examines steps that change their node and steps that
     /// deliver a dead message. No step does both, so one field serves for both cases.
     pub(crate) violates_dead_stays_dead: OnceLock<bool>,
-    /// See [`Universe::other_ways`].
-    pub(crate) other_ways: OnceLock<Box<[InputNumber]>>,
+    /// See [`Universe::distinct_variants`].
+    pub(crate) distinct_variants: OnceLock<Box<[InputNumber]>>,
 }
 
 impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// Starts a node for the first time, and returns the number of that step.
     #[inline]
     pub(crate) fn first_start(&self, node: usize) -> u32 {
-        let step = self.take(node, None, RESTART);
+        let step = self.run_handler(node, None, RESTART);
         if let Some(message) = &step.panicked {
             panic!("node {node} panics at its first start: {message}");
         }
@@ -66,7 +66,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
 
     /// Runs the handler for an input. `local` is `None` at the node's first start.
     #[inline(never)]
-    pub(crate) fn take(&self, node: usize, local: Option<u32>, input: InputNumber) -> Step {
+    pub(crate) fn run_handler(&self, node: usize, local: Option<u32>, input: InputNumber) -> LocalStep {
         let before = local.map(|local| self.local(local));
         let restart = input == RESTART;
         // A restart loses the actor's state and its timers.
@@ -74,19 +74,20 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         let stored = before.map_or(&None, |before| &before.stored);
         let state = running.map(|running| &running.state);
         let decoded_input = self.input(input);
-        let mut step = Step { node, input, local: local.unwrap_or_default(), touched: restart, ..Step::default() };
+        let mut step =
+            LocalStep { node, input, local: local.unwrap_or_default(), touched: restart, ..LocalStep::default() };
         let variant = variant_of(input);
         let actor = variant.map_or(&self.actors[node], |variant| &self.ghost.variants(node)[variant]);
         let run = || actor_step::step(actor, Id::from(node), state, stored, &decoded_input);
         let result = match catch_unwind(AssertUnwindSafe(run)) {
             Ok(result) => result,
-            Err(payload) => return Step { next: step.local, panicked: Some(panic_text(&*payload)), ..step },
+            Err(payload) => return LocalStep { next: step.local, panicked: Some(panic_text(&*payload)), ..step },
         };
         let timers_before = running.map_or(&[][..], |running| &running.timer_numbers);
         // A timer that has just fired is no longer set.
         let mut timers: Numbers =
-            timers_before.iter().copied().filter(|timer| TIMER | timer != input & !VARIANT).collect();
-        let saved = self.sort_outputs(&mut step, &mut timers, result.outputs);
+            timers_before.iter().copied().filter(|timer| TIMER | timer != input & !VARIANT_MASK).collect();
+        let saved = self.record_outputs(&mut step, &mut timers, result.outputs);
         step.touched = result.state.is_some();
         step.saved = saved.is_some();
         step.next = if !step.touched && !step.saved && timers[..] == *timers_before {
@@ -112,13 +113,18 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
             first: local.is_none(),
         };
         let effect = self.ghost.effect(&view).map(|effect| self.effects.intern(effect));
-        Step { effect, breaks: self.ghost.breaks_as(variant, &view), cost: self.ghost.cost(&view), ..step }
+        LocalStep { effect, breaks: self.ghost.breaks_as(variant, &view), cost: self.ghost.cost(&view), ..step }
     }
 
     /// Records a handler's outputs in `step`, and applies its timer commands to `timers`. Returns
     /// the storage that the handler saved, if any.
     #[inline]
-    fn sort_outputs(&self, step: &mut Step, timers: &mut Numbers, outputs: Vec<OutputOf<A>>) -> Option<A::Storage> {
+    fn record_outputs(
+        &self,
+        step: &mut LocalStep,
+        timers: &mut Numbers,
+        outputs: Vec<OutputOf<A>>,
+    ) -> Option<A::Storage> {
         let node = step.node;
         let mut saved = None;
         for output in outputs {
@@ -138,13 +144,13 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
                 Command::SetTimer(timer, _) => {
                     if (self.settings.timers)(node, &timer) {
                         let timer = self.timers.intern(timer);
-                        push_new(&mut step.timers_set, timer);
-                        push_new(timers, timer);
+                        push_if_absent(&mut step.timers_set, timer);
+                        push_if_absent(timers, timer);
                     }
                 }
                 Command::CancelTimer(timer) => {
                     let timer = self.timers.intern(timer);
-                    push_new(&mut step.timers_cancelled, timer);
+                    push_if_absent(&mut step.timers_cancelled, timer);
                     timers.retain(|set| *set != timer);
                 }
                 Command::Save(storage) => saved = Some(storage),
@@ -159,7 +165,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
 }
 
 #[inline]
-fn push_new(list: &mut Numbers, item: u32) {
+fn push_if_absent(list: &mut Numbers, item: u32) {
     if !list.contains(&item) {
         list.push(item);
     }

@@ -3,11 +3,11 @@
 
 use crate::arena::SharedMap;
 use crate::path::StepRecord;
-use crate::properties::{BEYOND_BIT, DEAD_BIT, DEAD_STAYS_DEAD, NO_PANIC, PANIC_BIT, PREDICATES_MAX, RULES_MAX};
+use crate::properties::{DEAD_BIT, DEAD_STAYS_DEAD, NO_PANIC, OUT_OF_BOUNDS_BIT, PANIC_BIT, PREDICATES_MAX, RULES_MAX};
 use crate::reduction::Expansion;
-use crate::state::{Action, Key, State};
+use crate::state::{Action, ComponentKey, State};
 use crate::universe::{RESTART, TIMER, Universe};
-use crate::variants::VARIANT;
+use crate::variants::VARIANT_MASK;
 use crate::{Cost, Ghost, Predicate, Rule, Settings, Subject, path, text};
 use smallvec::SmallVec;
 use stateright::{Expectation, Model, Path, Property};
@@ -24,8 +24,8 @@ pub type Svg<A, G> = fn(&System<A, G>, &[StepRecord<A>]) -> Option<String>;
 /// Clones share their caches, such as the results of handlers and predicates.
 pub struct System<A: Subject, G: Ghost<A>> {
     pub(crate) universe: Arc<Universe<A, G>>,
-    pub(crate) shared: Arc<Shared>,
-    pub(crate) control: Arc<Control>,
+    pub(crate) shared: Arc<PropertyTables>,
+    pub(crate) control: Arc<SearchControl>,
     pub(crate) initial: Arc<State>,
     prefix: Arc<Vec<Action>>,
     pub(crate) start: Arc<State>,
@@ -34,7 +34,7 @@ pub struct System<A: Subject, G: Ghost<A>> {
 
 /// The properties of a system and the caches of their results. All clones of the system share them.
 #[derive(Default)]
-pub(crate) struct Shared {
+pub(crate) struct PropertyTables {
     rules: Vec<Rule>,
     predicates: Vec<Predicate>,
     /// A bit mask of the invariants, the predicates that must hold in every state.
@@ -46,7 +46,7 @@ pub(crate) struct Shared {
     /// that read the recorded history, the nodes' local states, or both: `Record`, `Locals` and
     /// `Both` of [`Depends`](crate::Depends). A key holds the parts of a state that those
     /// predicates read.
-    pub(crate) truths: [SharedMap<Key, u64>; 3],
+    pub(crate) truths: [SharedMap<ComponentKey, u64>; 3],
     /// Caches the results of the predicates that read only *facts*, such as the votes in a state
     /// (see `facts.rs`). The key lists the facts of each item of a state (its history, nodes and
     /// messages), as [`Universe::facts_of_state`] returns them. The value has a bit set for each
@@ -61,16 +61,16 @@ pub(crate) struct Shared {
 
 /// The options and flags of one search, shared by all its threads.
 #[derive(Default)]
-pub(crate) struct Control {
+pub(crate) struct SearchControl {
     /// Whether all invariants are combined into one property, which makes a search faster. If
     /// false, each property is listed under its own name, as stateright's web interface (the
     /// Explorer) needs.
-    pub(crate) lean: bool,
+    pub(crate) combines_invariants: bool,
     /// Set to end the search. From then on, states get no successors.
     pub(crate) stop: AtomicBool,
     /// Whether `stop` has kept some state from getting its successors. If so, the search is not
     /// exhaustive.
-    pub(crate) cut: AtomicBool,
+    pub(crate) is_truncated: AtomicBool,
     /// A bit mask of the `Sometimes` predicates for which a witness was found.
     pub(crate) found: AtomicU64,
     /// Whether a violation was found.
@@ -131,7 +131,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             assert!(is_valid_bit && used & rule.bit == 0, "the bit of rule {} is invalid or already in use", rule.name);
             used | rule.bit
         });
-        assert!(used & (DEAD_BIT | PANIC_BIT | BEYOND_BIT) == 0);
+        assert!(used & (DEAD_BIT | PANIC_BIT | OUT_OF_BOUNDS_BIT) == 0);
         rules.push(Rule { name: NO_PANIC, bit: PANIC_BIT });
         if settings.reduce {
             rules.push(Rule { name: DEAD_STAYS_DEAD, bit: DEAD_BIT });
@@ -156,7 +156,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         let initial = Arc::new(first_state(&universe));
         System {
             universe,
-            shared: Arc::new(Shared { rules, predicates, always, masks, ..Shared::default() }),
+            shared: Arc::new(PropertyTables { rules, predicates, always, masks, ..PropertyTables::default() }),
             control: Arc::default(),
             start: Arc::clone(&initial),
             initial,
@@ -196,7 +196,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
 
     /// Returns a clone of this system that uses `control` for one search.
     #[inline]
-    pub(crate) fn controlled(&self, control: Control) -> Self {
+    pub(crate) fn with_control(&self, control: SearchControl) -> Self {
         System { control: Arc::new(control), ..self.clone() }
     }
 
@@ -204,7 +204,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// counterexample needs this, because the path may violate other properties on the way.
     #[inline]
     pub fn past_violations(&self) -> Self {
-        self.controlled(Control { focus: Some(Focus::NOTHING), ..Control::default() })
+        self.with_control(SearchControl { focus: Some(Focus::NOTHING), ..SearchControl::default() })
     }
 
     /// Returns the interner that holds the components of all states.
@@ -272,7 +272,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     #[inline]
     pub(crate) fn step_number(&self, state: &State, action: Action) -> u32 {
         let (node, input) = match action {
-            Action::Deliver(message) => (self.universe.destination(message & !VARIANT), message),
+            Action::Deliver(message) => (self.universe.destination(message & !VARIANT_MASK), message),
             Action::Timeout(node, timer) => (node as usize, TIMER | timer),
             Action::Restart(node) => (node as usize, RESTART),
         };
@@ -282,7 +282,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// Adds the actions that are possible in a state to `actions`. Their order is the same in every
     /// process.
     #[inline]
-    pub(crate) fn list(&self, state: &State, actions: &mut Vec<Action>) {
+    pub(crate) fn list_actions(&self, state: &State, actions: &mut Vec<Action>) {
         let first = actions.len();
         actions.extend(state.network.iter().map(|message| Action::Deliver(*message)));
         for (node, local) in state.locals.iter().enumerate() {
@@ -299,17 +299,17 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         }
     }
 
-    /// Whether `action` is possible in `state`, that is, whether [`System::list`] would list it.
+    /// Whether `action` is possible in `state`, that is, whether [`System::list_actions`] would list it.
     #[inline]
     pub(crate) fn possible(&self, state: &State, action: Action) -> bool {
         match action {
-            Action::Deliver(message) if message & VARIANT == 0 => state.network.contains(&message),
-            Action::Timeout(node, timer) if timer & VARIANT == 0 => {
+            Action::Deliver(message) if message & VARIANT_MASK == 0 => state.network.contains(&message),
+            Action::Timeout(node, timer) if timer & VARIANT_MASK == 0 => {
                 self.universe.local(state.locals[node as usize]).timer_numbers.contains(&timer)
             }
             _ => {
                 let mut actions = Vec::new();
-                self.list(state, &mut actions);
+                self.list_actions(state, &mut actions);
                 actions.contains(&action)
             }
         }
@@ -335,7 +335,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// is out of bounds and breaks no rule.
     #[inline]
     fn successor(&self, state: &State, expansion: Option<&Expansion>, action: Action) -> Option<State> {
-        if state.broken & BEYOND_BIT != 0 {
+        if state.broken & OUT_OF_BOUNDS_BIT != 0 {
             return None;
         }
         let universe = &*self.universe;
@@ -379,7 +379,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             if broken == 0 {
                 return None;
             }
-            broken |= BEYOND_BIT;
+            broken |= OUT_OF_BOUNDS_BIT;
         }
         next.locals[step.node] = step.next;
         next.ghost = ghost;
@@ -465,10 +465,10 @@ impl<A: Subject, G: Ghost<A>> Model for System<A, G> {
             return;
         }
         if self.control.stop.load(Ordering::Relaxed) {
-            self.control.cut.store(true, Ordering::Relaxed);
+            self.control.is_truncated.store(true, Ordering::Relaxed);
             return;
         }
-        self.list(state, actions);
+        self.list_actions(state, actions);
     }
 
     #[inline]
@@ -479,7 +479,7 @@ impl<A: Subject, G: Ghost<A>> Model for System<A, G> {
 
     #[inline]
     fn properties(&self) -> Vec<Property<Self>> {
-        if self.control.lean { self.properties_lean() } else { self.properties_named() }
+        if self.control.combines_invariants { self.combined_properties() } else { self.named_properties() }
     }
 
     #[inline]

@@ -26,7 +26,7 @@ pub(crate) fn state<A: Subject, G: Ghost<A>>(
     }
     writeln!(f, "in flight")?;
     for message in &state.network {
-        writeln!(f, "  {}", flight(universe, *message))?;
+        writeln!(f, "  {}", describe_message(universe, *message))?;
     }
     writeln!(f, "record")?;
     fields(f, &universe.ghost.tell_record(universe.record(state.ghost)))?;
@@ -52,7 +52,7 @@ pub(crate) fn who<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>, node: usiz
 }
 
 /// Describes a message in flight, with its source and its destination.
-fn flight<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>, message: u32) -> String {
+fn describe_message<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>, message: u32) -> String {
     let envelope = universe.envelope(message);
     let src = who(universe, envelope.src.into());
     let dst = who(universe, envelope.dst.into());
@@ -61,9 +61,9 @@ fn flight<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>, message: u32) -> S
 
 /// Describes an action in one line.
 pub(crate) fn action<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>, action: &Action) -> String {
-    let variant = |node: usize| universe.ghost.tell_variant(node, action.variant());
+    let variant = |node: usize| universe.ghost.describe_variant(node, action.variant());
     match action.plain() {
-        Action::Deliver(message) => flight(universe, message) + &variant(universe.destination(message)),
+        Action::Deliver(message) => describe_message(universe, message) + &variant(universe.destination(message)),
         Action::Timeout(node, timer) => {
             format!("{}: {} timer", who(universe, node as usize), universe.ghost.tell_timer(universe.timer(timer)))
                 + &variant(node as usize)

@@ -3,19 +3,19 @@
 //! timer, without adding that input to the state.
 
 use crate::state::{Action, State};
-use crate::step::Step;
+use crate::step::LocalStep;
 use crate::universe::{InputNumber, RESTART, Universe};
 use crate::{Ghost, Subject, System};
 
 /// The bits of a message or timer number that select the variant. The value 0 selects the node's
 /// own actor.
-pub(crate) const VARIANT: InputNumber = 0xf << SHIFT;
-const SHIFT: u32 = 27;
+pub(crate) const VARIANT_MASK: InputNumber = 0xf << VARIANT_SHIFT;
+const VARIANT_SHIFT: u32 = 27;
 
 /// Returns the index in [`Ghost::variants`] that `input` selects, or `None` for the node's own
 /// actor.
 pub(crate) fn variant_of(input: InputNumber) -> Option<usize> {
-    if input == RESTART { None } else { (((input & VARIANT) >> SHIFT) as usize).checked_sub(1) }
+    if input == RESTART { None } else { (((input & VARIANT_MASK) >> VARIANT_SHIFT) as usize).checked_sub(1) }
 }
 
 impl Action {
@@ -33,21 +33,21 @@ impl Action {
     #[doc(hidden)]
     #[inline]
     pub fn plain(self) -> Action {
-        self.with(0)
+        self.with_variant_bits(0)
     }
 
     #[inline]
-    fn with(self, bits: InputNumber) -> Action {
+    fn with_variant_bits(self, bits: InputNumber) -> Action {
         match self {
-            Action::Deliver(message) => Action::Deliver(message & !VARIANT | bits),
-            Action::Timeout(node, timer) => Action::Timeout(node, timer & !VARIANT | bits),
+            Action::Deliver(message) => Action::Deliver(message & !VARIANT_MASK | bits),
+            Action::Timeout(node, timer) => Action::Timeout(node, timer & !VARIANT_MASK | bits),
             Action::Restart(_) => self,
         }
     }
 }
 
-impl Step {
-    fn is_like(&self, other: &Step) -> bool {
+impl LocalStep {
+    fn has_same_result(&self, other: &LocalStep) -> bool {
         (self.next, self.effect, self.breaks) == (other.next, other.effect, other.breaks)
             && self.sends_all == other.sends_all
             && self.panicked == other.panicked
@@ -56,14 +56,15 @@ impl Step {
 
 impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// Returns the variants that produce a result for `step` which differs from that of the node's
-    /// own actor and of all earlier variants. Each is returned as its `VARIANT` bits.
-    pub(crate) fn other_ways<'a>(&'a self, step: &'a Step) -> &'a [InputNumber] {
+    /// own actor and of all earlier variants. Each is returned as its `VARIANT_MASK` bits.
+    pub(crate) fn distinct_variants<'a>(&'a self, step: &'a LocalStep) -> &'a [InputNumber] {
         let count = if step.input == RESTART { 0 } else { self.ghost.variants(step.node).len() as u32 };
-        assert!(count <= VARIANT >> SHIFT, "a node has at most 15 variants");
-        step.other_ways.get_or_init(|| {
-            let step_by = |variant: u32| self.step(self.step_of(step.local, step.input | variant << SHIFT));
-            let is_new = |variant: &u32| (0..*variant).all(|earlier| !step_by(earlier).is_like(step_by(*variant)));
-            (1..=count).filter(is_new).map(|variant| variant << SHIFT).collect()
+        assert!(count <= VARIANT_MASK >> VARIANT_SHIFT, "a node has at most 15 variants");
+        step.distinct_variants.get_or_init(|| {
+            let step_by = |variant: u32| self.step(self.step_of(step.local, step.input | variant << VARIANT_SHIFT));
+            let is_new =
+                |variant: &u32| (0..*variant).all(|earlier| !step_by(earlier).has_same_result(step_by(*variant)));
+            (1..=count).filter(is_new).map(|variant| variant << VARIANT_SHIFT).collect()
         })
     }
 }
@@ -74,8 +75,8 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     pub(crate) fn list_variants(&self, state: &State, actions: &mut Vec<Action>, first: usize) {
         for index in first..actions.len() {
             let action = actions[index];
-            for bits in self.universe.other_ways(self.universe.step(self.step_number(state, action))) {
-                actions.push(action.with(*bits));
+            for bits in self.universe.distinct_variants(self.universe.step(self.step_number(state, action))) {
+                actions.push(action.with_variant_bits(*bits));
             }
         }
     }

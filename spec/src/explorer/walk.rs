@@ -184,7 +184,7 @@ impl<M: Specified> Walk<M> {
                     let Some(message) = view.messages().nth(plain) else { return Value::Null };
                     let src = usize::from(message.src);
                     let dst = usize::from(message.dst);
-                    let measured = self.system.universe().ghost().tell_variant(dst, action.variant());
+                    let measured = self.system.universe().ghost().describe_variant(dst, action.variant());
                     let label = words.message(message.dst, &message.msg) + &measured;
                     let detail = display::message::<AuditOf<M>>(&message.msg);
                     let input = Input::Deliver { src: message.src, msg: message.msg.clone() };

@@ -342,7 +342,7 @@ impl<M: Specified> Ghost<ParticipantOf<M>> for Referee<M> {
         self.variants.get(node).map_or(&[], Vec::as_slice)
     }
 
-    fn tell_variant(&self, node: usize, variant: Option<usize>) -> String {
+    fn describe_variant(&self, node: usize, variant: Option<usize>) -> String {
         variant.map_or_else(String::new, |variant| inputs::in_words(&self.scope.measured[node][variant + 1]))
     }
 

@@ -51,7 +51,7 @@ pub fn step<M: Specified>(system: &SystemOf<M>, number: usize, record: &StepReco
         sends: record.sends.iter().filter(|(_, _, new)| *new).map(|(dst, message, _)| (*dst, message)).collect(),
     };
     let mut step = described.step(number, |node| system.who(node));
-    step.what += &engine::Ghost::tell_variant(system.universe().ghost(), record.node, record.action.variant());
+    step.what += &engine::Ghost::describe_variant(system.universe().ghost(), record.node, record.action.variant());
     step
 }
 

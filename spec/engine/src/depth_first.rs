@@ -47,15 +47,15 @@ struct Search<A: Subject, G: Ghost<A>> {
     /// Signals that the pool has new work, or that the search has ended.
     changed: Condvar,
     /// Whether some thread is waiting for work that the pool does not have yet.
-    wanted: AtomicBool,
+    needs_work: AtomicBool,
     /// Whether the search has ended: every state is visited, or a rule is broken, or a thread
     /// panicked.
-    over: AtomicBool,
+    has_ended: AtomicBool,
 }
 
 /// The work that busy threads have given away and idle threads have not taken yet.
 struct WorkPool {
-    handed: Vec<Work>,
+    donated: Vec<PendingWork>,
     /// The number of threads that have not exited, including idle ones.
     working: usize,
     /// The number of threads that are waiting for work.
@@ -65,13 +65,13 @@ struct WorkPool {
 /// The states that a thread has yet to visit, the deepest last. Each is a successor of a state on
 /// the thread's path.
 #[derive(Default)]
-struct Work {
+struct PendingWork {
     path: Vec<Action>,
-    pending: Vec<Pending>,
+    pending: Vec<PendingState>,
 }
 
 /// A state that has been reached but not yet visited.
-struct Pending {
+struct PendingState {
     state: State,
     /// How many actions of the path lead to the predecessor of this state.
     depth: usize,
@@ -80,9 +80,9 @@ struct Pending {
 }
 
 /// Ends the whole search when a thread ends, even if it ends by a panic.
-struct End<'a, A: Subject, G: Ghost<A>>(&'a Search<A, G>);
+struct EndSearchGuard<'a, A: Subject, G: Ghost<A>>(&'a Search<A, G>);
 
-impl<A: Subject, G: Ghost<A>> Drop for End<'_, A, G> {
+impl<A: Subject, G: Ghost<A>> Drop for EndSearchGuard<'_, A, G> {
     fn drop(&mut self) {
         self.0.end();
         self.0.pool().working -= 1;
@@ -98,10 +98,10 @@ impl<A: Subject, G: Ghost<A>> DepthFirst<A, G> {
             generated: AtomicUsize::new(1),
             depth: AtomicUsize::new(0),
             discoveries: Mutex::default(),
-            pool: Mutex::new(WorkPool { handed: Vec::new(), working: threads, waiting: 0 }),
+            pool: Mutex::new(WorkPool { donated: Vec::new(), working: threads, waiting: 0 }),
             changed: Condvar::new(),
-            wanted: AtomicBool::new(false),
-            over: AtomicBool::new(false),
+            needs_work: AtomicBool::new(false),
+            has_ended: AtomicBool::new(false),
         });
         let begin = |is_first| {
             let search = Arc::clone(&search);
@@ -113,9 +113,9 @@ impl<A: Subject, G: Ghost<A>> DepthFirst<A, G> {
 }
 
 /// The number of recent random runs on which a progress estimate is based.
-const RUNS: usize = 32;
+const SAMPLED_RUNS: usize = 32;
 /// The number of states sampled from each of those runs.
-const STATES: usize = 100;
+const STATES_PER_SAMPLE: usize = 100;
 
 impl<A: Subject, G: Ghost<A>> DepthFirst<A, G> {
     /// Returns a function that estimates the fraction of all states that the search has reached.
@@ -126,18 +126,18 @@ impl<A: Subject, G: Ghost<A>> DepthFirst<A, G> {
         let mut runs: VecDeque<(usize, usize)> = VecDeque::new();
         move || {
             // Ignore a panic in the `Ghost` here. The search itself reports it.
-            let run = || random_run(&search.system, 0, number).take(STATES).collect::<Vec<_>>();
+            let run = || random_run(&search.system, 0, number).take(STATES_PER_SAMPLE).collect::<Vec<_>>();
             let states = catch_unwind(AssertUnwindSafe(run)).ok()?;
             number += 1;
             let known = states.iter().filter(|(_, state)| search.reached.contains(&fingerprint(state))).count();
             runs.push_back((known, states.len()));
             // Drop old samples, since they reflect the search's progress at an earlier time.
-            if runs.len() > RUNS {
+            if runs.len() > SAMPLED_RUNS {
                 runs.pop_front();
             }
             let known: usize = runs.iter().map(|(known, _)| *known).sum();
             let sampled: usize = runs.iter().map(|(_, sampled)| *sampled).sum();
-            (runs.len() == RUNS && sampled > 0).then(|| known as f64 / sampled as f64)
+            (runs.len() == SAMPLED_RUNS && sampled > 0).then(|| known as f64 / sampled as f64)
         }
     }
 }
@@ -146,11 +146,11 @@ impl<A: Subject, G: Ghost<A>> Search<A, G> {
     /// Searches until no work is left. The thread for which `is_first` is true begins at the scope's
     /// start state. The others wait until a busy thread hands them pending states.
     fn work(&self, is_first: bool) {
-        let _end = End(self);
+        let _end = EndSearchGuard(self);
         let mut actions = Vec::new();
         if is_first {
             let start = self.system.start();
-            let mut work = Work::default();
+            let mut work = PendingWork::default();
             self.reached.insert(fingerprint(start));
             self.visit(start, &mut work, &mut actions);
             self.finish(work, &mut actions);
@@ -162,27 +162,27 @@ impl<A: Subject, G: Ghost<A>> Search<A, G> {
 
     /// Visits the pending states of `work` and all their descendants, except those handed to other
     /// threads.
-    fn finish(&self, mut work: Work, actions: &mut Vec<Action>) {
-        while !self.over.load(Ordering::Relaxed)
-            && let Some(Pending { state, depth, action }) = work.pending.pop()
+    fn finish(&self, mut work: PendingWork, actions: &mut Vec<Action>) {
+        while !self.has_ended.load(Ordering::Relaxed)
+            && let Some(PendingState { state, depth, action }) = work.pending.pop()
         {
             work.path.truncate(depth);
             work.path.push(action);
             self.visit(&state, &mut work, actions);
-            if self.wanted.load(Ordering::Relaxed) && work.pending.len() > 1 {
-                self.hand_over(&mut work);
+            if self.needs_work.load(Ordering::Relaxed) && work.pending.len() > 1 {
+                self.donate_work(&mut work);
             }
         }
     }
 
     /// Checks the properties in the state at the end of the path, and adds its new successors to
     /// the pending states.
-    fn visit(&self, state: &State, work: &mut Work, actions: &mut Vec<Action>) {
+    fn visit(&self, state: &State, work: &mut PendingWork, actions: &mut Vec<Action>) {
         let depth = work.path.len();
         if depth >= self.depth.load(Ordering::Relaxed) {
             self.depth.fetch_max(depth + 1, Ordering::Relaxed);
         }
-        let (holds, witnessed) = self.system.judge(state);
+        let (holds, witnessed) = self.system.check_state(state);
         witnessed.for_each(|name| self.discover(name, &work.path));
         if !holds {
             self.discover(EVERY_RULE, &work.path);
@@ -193,7 +193,7 @@ impl<A: Subject, G: Ghost<A>> Search<A, G> {
         self.system.successors(state, actions.drain(..), |action, next| {
             generated += 1;
             if self.reached.insert(fingerprint(&next)) {
-                work.pending.push(Pending { state: next, depth, action });
+                work.pending.push(PendingState { state: next, depth, action });
             }
         });
         self.generated.fetch_add(generated, Ordering::Relaxed);
@@ -209,48 +209,48 @@ impl<A: Subject, G: Ghost<A>> Search<A, G> {
     }
 
     /// Waits for work. Returns `None` once the search has ended.
-    fn take(&self) -> Option<Work> {
+    fn take(&self) -> Option<PendingWork> {
         let mut pool = self.pool();
         pool.waiting += 1;
         // If every thread is idle and the pool is empty, all states have been visited.
-        if pool.waiting == pool.working && pool.handed.is_empty() {
+        if pool.waiting == pool.working && pool.donated.is_empty() {
             drop(pool);
             self.end();
             return None;
         }
         loop {
-            if self.over.load(Ordering::Relaxed) {
+            if self.has_ended.load(Ordering::Relaxed) {
                 return None;
             }
-            if let Some(work) = pool.handed.pop() {
+            if let Some(work) = pool.donated.pop() {
                 pool.waiting -= 1;
                 return Some(work);
             }
-            self.wanted.store(true, Ordering::Relaxed);
+            self.needs_work.store(true, Ordering::Relaxed);
             pool = self.changed.wait(pool).unwrap_or_else(|e| e.into_inner());
         }
     }
 
     /// Gives half of the pending states to a waiting thread, by taking every second one.
-    fn hand_over(&self, work: &mut Work) {
+    fn donate_work(&self, work: &mut PendingWork) {
         let mut pool = self.pool();
-        if pool.waiting > pool.handed.len() {
+        if pool.waiting > pool.donated.len() {
             let mut is_taken = false;
-            let handed = work.pending.extract_if(.., |_| {
+            let donated = work.pending.extract_if(.., |_| {
                 is_taken = !is_taken;
                 is_taken
             });
-            let handed = handed.collect();
-            pool.handed.push(Work { path: work.path.clone(), pending: handed });
+            let donated = donated.collect();
+            pool.donated.push(PendingWork { path: work.path.clone(), pending: donated });
             self.changed.notify_one();
         }
-        self.wanted.store(pool.waiting > pool.handed.len(), Ordering::Relaxed);
+        self.needs_work.store(pool.waiting > pool.donated.len(), Ordering::Relaxed);
     }
 
     fn end(&self) {
         // The lock is needed: a thread that is just about to wait would otherwise miss the signal.
         let _pool = self.pool();
-        self.over.store(true, Ordering::Relaxed);
+        self.has_ended.store(true, Ordering::Relaxed);
         self.changed.notify_all();
     }
 }
