@@ -4,7 +4,7 @@
 //! directly from the store's memory. A response therefore needs memory for only one chunk, whatever
 //! its size, and other clients are served between chunks.
 
-use super::shares::Pending;
+use super::shares::PendingMessage;
 use crate::service::{Paged, PinnedResource};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -28,45 +28,45 @@ pub(super) const CHUNK_BYTES: usize = 32 << 10;
 const PART_BYTES: usize = 12 << 10;
 /// Maximum number of parts or list items processed for one chunk. This bounds the work even if they
 /// produce no output.
-const STEPS_MAX: usize = 256;
+const PARTS_PER_CHUNK_MAX: usize = 256;
 /// [`total_bytes`] yields to other tasks each time it has scanned this many bytes.
-const TURN_BYTES: usize = 1 << 20;
+const YIELD_AFTER_BYTES: usize = 1 << 20;
 /// An unsent response keeps alive the version of the store that it is generated from. When memory
 /// is short, the node aborts a response that has taken longer than this, unless the response is
 /// [`Body::pending`] and its connection is within its memory share.
-const SLOW: Duration = Duration::from_secs(10);
+const SLOW_RESPONSE_TIME: Duration = Duration::from_secs(10);
 
 /// A closure that appends the next piece of a body on each call, and returns whether more follows.
-trait Later: FnMut(&mut Body) -> bool + Send + Sync {
-    fn boxed(&self) -> Box<dyn Later>;
+trait LazyWriter: FnMut(&mut Body) -> bool + Send + Sync {
+    fn boxed(&self) -> Box<dyn LazyWriter>;
 }
 
-impl<F: FnMut(&mut Body) -> bool + Clone + Send + Sync + 'static> Later for F {
-    fn boxed(&self) -> Box<dyn Later> {
+impl<F: FnMut(&mut Body) -> bool + Clone + Send + Sync + 'static> LazyWriter for F {
+    fn boxed(&self) -> Box<dyn LazyWriter> {
         Box::new(self.clone())
     }
 }
 
 enum Part {
     Ready(Bytes),
-    Lazy(Box<dyn Later>),
-    External(Arc<dyn Chunks>),
+    Lazy(Box<dyn LazyWriter>),
+    External(Arc<dyn ChunkSource>),
 }
 
 /// A part of a body that another task may change while the client is not reading.
-pub(super) trait Chunks: Send + Sync {
+pub(super) trait ChunkSource: Send + Sync {
     /// Returns the next chunk, like [`Body::next_chunk`], and whether more chunks follow.
     fn next_chunk(&self, bytes: usize) -> (Bytes, bool);
 
     /// Whether the remaining chunks were discarded, so that the response must be aborted.
-    fn is_given_up(&self) -> bool;
+    fn is_aborted(&self) -> bool;
 }
 
 impl Clone for Part {
     fn clone(&self) -> Part {
         match self {
             Part::Ready(bytes) => Part::Ready(bytes.clone()),
-            Part::Lazy(write) => Part::Lazy(Later::boxed(&**write)),
+            Part::Lazy(write) => Part::Lazy(LazyWriter::boxed(&**write)),
             Part::External(chunks) => Part::External(chunks.clone()),
         }
     }
@@ -88,11 +88,11 @@ pub(super) struct Body {
     /// The node's memory gauge. It is set when sending begins.
     pub(super) memory: Option<Gauge>,
     /// Accounts the body to its connection until it is sent.
-    pub(super) pending: Option<Arc<Pending>>,
+    pub(super) pending: Option<Arc<PendingMessage>>,
 }
 
 /// Converts the store's `bytes` to [`Bytes`] without copying them.
-pub(super) fn shared(bytes: mvcc::Bytes) -> Bytes {
+pub(super) fn to_shared_bytes(bytes: mvcc::Bytes) -> Bytes {
     struct Owner(mvcc::Bytes);
 
     impl AsRef<[u8]> for Owner {
@@ -106,7 +106,7 @@ pub(super) fn shared(bytes: mvcc::Bytes) -> Bytes {
 
 /// Attaches `guard` to `bytes`, so that it is dropped only when the bytes are, after they have been
 /// written to the socket.
-pub(super) fn guarded(bytes: Bytes, guard: impl Send + 'static) -> Bytes {
+pub(super) fn with_guard(bytes: Bytes, guard: impl Send + 'static) -> Bytes {
     struct Owner<G>(Bytes, #[allow(dead_code, reason = "it is only dropped")] G);
 
     impl<G> AsRef<[u8]> for Owner<G> {
@@ -125,9 +125,9 @@ pub(super) async fn total_bytes<P: Paged>(items: &P, mut bytes: impl FnMut(&P::I
     let mut work = 0;
     while let Some(page) = items.next_page() {
         // Fetching a page counts as work, even if the page is empty.
-        work += TURN_BYTES / 16;
+        work += YIELD_AFTER_BYTES / 16;
         for item in page.iter().map(Some).chain([None]) {
-            if work >= TURN_BYTES {
+            if work >= YIELD_AFTER_BYTES {
                 work = 0;
                 yield_now().await;
             }
@@ -152,7 +152,7 @@ impl Body {
     }
 
     /// Creates a body that reads its bytes from `chunks`. Its length is unknown.
-    pub(super) fn external(chunks: Arc<dyn Chunks>) -> Body {
+    pub(super) fn external(chunks: Arc<dyn ChunkSource>) -> Body {
         Body { parts: [Part::External(chunks)].into(), ..Body::default() }
     }
 
@@ -163,11 +163,11 @@ impl Body {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.is_written() && self.tail.is_empty()
+        self.is_fully_buffered() && self.tail.is_empty()
     }
 
     /// Whether the whole body is in `tail`, with no queued parts.
-    pub(super) fn is_written(&self) -> bool {
+    pub(super) fn is_fully_buffered(&self) -> bool {
         self.parts.is_empty()
     }
 
@@ -185,7 +185,7 @@ impl Body {
     }
 
     pub(super) fn append(&mut self, mut other: Body) {
-        if !other.is_written() {
+        if !other.is_fully_buffered() {
             self.queue_part(other.length, None);
             self.parts.append(&mut other.parts);
             self.pins = self.pins.max(other.pins);
@@ -197,7 +197,7 @@ impl Body {
     pub(super) fn push_bytes(&mut self, bytes: &mvcc::Bytes) {
         match bytes.len() {
             ..=PART_BYTES => self.tail.extend_from_slice(bytes),
-            length => self.queue_part(length, Some(Part::Ready(shared(bytes.clone())))),
+            length => self.queue_part(length, Some(Part::Ready(to_shared_bytes(bytes.clone())))),
         }
     }
 
@@ -263,12 +263,12 @@ impl Body {
     /// Removes and returns the next chunk, of about `bytes` bytes. An empty chunk does not mean
     /// that the body has ended.
     pub(super) fn next_chunk(&mut self, bytes: usize) -> Bytes {
-        if self.is_written() {
+        if self.is_fully_buffered() {
             return std::mem::take(&mut self.tail).into();
         }
         self.queue_part(0, None);
         let mut chunk = Vec::new();
-        for _ in 0..STEPS_MAX {
+        for _ in 0..PARTS_PER_CHUNK_MAX {
             match self.parts.pop_front() {
                 None => break,
                 Some(Part::Ready(ready)) if ready.len() <= PART_BYTES => chunk.extend_from_slice(&ready),
@@ -289,7 +289,7 @@ impl Body {
                     if write(&mut next) {
                         self.parts.push_front(Part::Lazy(write));
                     }
-                    if next.is_written() {
+                    if next.is_fully_buffered() {
                         chunk = next.tail;
                     } else {
                         next.queue_part(0, None);
@@ -307,7 +307,7 @@ impl Body {
     /// Encodes the whole body into one buffer. Use this only for bodies that are known to be small.
     pub(super) fn into_vec(mut self) -> Vec<u8> {
         let mut all = Vec::new();
-        while !self.is_written() {
+        while !self.is_fully_buffered() {
             all.extend_from_slice(&self.next_chunk(usize::MAX));
         }
         if all.is_empty() { self.tail } else { all }
@@ -315,26 +315,26 @@ impl Body {
 
     /// Determines the length by encoding the whole body and discarding the output. Returns `None`
     /// if the length exceeds `max`, or if the response is aborted.
-    pub(super) async fn measure(mut self, max: usize) -> Option<usize> {
+    pub(super) async fn measure_length(mut self, max: usize) -> Option<usize> {
         let mut length = 0;
         while !self.is_empty() && length <= max {
             length += self.next_chunk(CHUNK_BYTES).len();
-            self.pause().await.ok()?;
+            self.yield_or_abort().await.ok()?;
         }
         (length <= max).then_some(length)
     }
 
     /// Yields to other tasks between two chunks. Returns an error with the reason if the response
     /// must be aborted.
-    pub(super) async fn pause(&mut self) -> Result<(), String> {
+    pub(super) async fn yield_or_abort(&mut self) -> Result<(), String> {
         if self.is_empty() {
             self.pending = None;
             return Ok(());
         }
-        let is_too_slow = self.started_at.get_or_insert_with(Instant::now).elapsed() > SLOW
+        let is_too_slow = self.started_at.get_or_insert_with(Instant::now).elapsed() > SLOW_RESPONSE_TIME
             && self.memory.is_some_and(|memory| memory.pressure() >= Pressure::Short)
             && self.pending.as_ref().is_none_or(|pending| pending.share.excess() > 0);
-        if is_too_slow || matches!(self.parts.front(), Some(Part::External(chunks)) if chunks.is_given_up()) {
+        if is_too_slow || matches!(self.parts.front(), Some(Part::External(chunks)) if chunks.is_aborted()) {
             return Err("the client reads slowly, and the node is short of memory".into());
         }
         yield_now().await;
@@ -351,7 +351,7 @@ pub(super) fn chunks(
     unfold(state, |(mut bodies, mut body, chunk_permits)| async move {
         let permit = chunk_permits.clone().acquire_owned().await.ok()?;
         loop {
-            if let Err(why) = body.pause().await {
+            if let Err(why) = body.yield_or_abort().await {
                 return Some((Err(why), (bodies, Body::default(), chunk_permits)));
             }
             if body.is_empty() {
@@ -361,7 +361,7 @@ pub(super) fn chunks(
             let chunk = body.next_chunk(if is_tight { CHUNK_BYTES / 4 } else { CHUNK_BYTES });
             if !chunk.is_empty() {
                 metrics::counter!("paxos_http_sent_bytes_total").increment(chunk.len() as u64);
-                return Some((Ok(guarded(chunk, permit)), (bodies, body, chunk_permits)));
+                return Some((Ok(with_guard(chunk, permit)), (bodies, body, chunk_permits)));
             }
         }
     })
@@ -369,7 +369,7 @@ pub(super) fn chunks(
 
 /// Caches the encodings of the most recent batches of events, so that a batch is encoded once for
 /// all its watchers.
-pub(super) struct Encoded(Mutex<VecDeque<CachedBatch>>);
+pub(super) struct EventEncodingCache(Mutex<VecDeque<CachedBatch>>);
 
 /// The cache key of an event.
 struct EventId {
@@ -403,14 +403,14 @@ struct CachedBatch {
     encoded: Bytes,
 }
 
-impl Encoded {
+impl EventEncodingCache {
     /// Maximum total size of the records in one cached batch, in bytes.
     pub(super) const BYTES_MAX: usize = 2 * CHUNK_BYTES;
     /// The number of batches in the cache.
-    const KEPT: usize = 16;
+    const CAPACITY: usize = 16;
 
-    pub(super) const fn new() -> Encoded {
-        Encoded(Mutex::new(VecDeque::new()))
+    pub(super) const fn new() -> EventEncodingCache {
+        EventEncodingCache(Mutex::new(VecDeque::new()))
     }
 
     /// Returns the cached encoding of `events`, or encodes them with `write`, separated by
@@ -429,7 +429,7 @@ impl Encoded {
             return Some(batch.encoded.clone());
         }
         let records = events.iter().flat_map(|event| [&event.record].into_iter().chain(&event.previous));
-        if records.map(mvcc::Record::size).sum::<usize>() > Encoded::BYTES_MAX {
+        if records.map(mvcc::Record::size).sum::<usize>() > EventEncodingCache::BYTES_MAX {
             return None;
         }
         let mut body = Body::default();
@@ -439,7 +439,7 @@ impl Encoded {
             write(event, &mut body);
         }
         let bytes = Bytes::from(body.into_vec());
-        batches.truncate(Encoded::KEPT - 1);
+        batches.truncate(EventEncodingCache::CAPACITY - 1);
         batches.push_front(CachedBatch { ids: events.iter().map(EventId::new).collect(), encoded: bytes.clone() });
         Some(bytes)
     }

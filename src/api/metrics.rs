@@ -177,7 +177,7 @@ pub const METRICS: &[Metric] = &[
 const BUCKETS: [f64; 14] = [0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0];
 /// How often recorded samples are merged into the histograms. Each sample occupies memory until it
 /// is merged.
-const UPKEEP: Duration = Duration::from_secs(5);
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Installs the metrics recorder for this process. Must be called within a tokio runtime.
 pub fn install() -> Result<PrometheusHandle, String> {
@@ -191,10 +191,10 @@ pub fn install() -> Result<PrometheusHandle, String> {
             Kind::Histogram => describe_histogram!(*name, *help),
         }
     }
-    begin_at_zero();
+    register_series();
     let kept = handle.clone();
     tokio::spawn(async move {
-        let mut ticks = tokio::time::interval(UPKEEP);
+        let mut ticks = tokio::time::interval(UPKEEP_INTERVAL);
         loop {
             ticks.tick().await;
             kept.run_upkeep();
@@ -205,7 +205,7 @@ pub fn install() -> Result<PrometheusHandle, String> {
 
 /// Initializes all series with known labels to 0. Otherwise Prometheus would miss a counter's first
 /// increase, and alerts would fire late.
-fn begin_at_zero() {
+fn register_series() {
     for Metric { name, kind, labels, .. } in METRICS {
         match kind {
             Kind::Counter if labels.is_empty() => counter!(*name).absolute(0),
@@ -215,7 +215,7 @@ fn begin_at_zero() {
     }
     // Register this histogram now, because the first checkpoint may not happen for a long time.
     let _ = metrics::histogram!("paxos_checkpoint_seconds");
-    super::etcd::metrics::begin_at_zero();
+    super::etcd::metrics::register_series();
     for (kind, outcome) in http::counted() {
         counter!("paxos_http_requests_total", "kind" => kind, "outcome" => outcome).absolute(0);
     }

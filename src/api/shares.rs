@@ -21,20 +21,20 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 /// The capacity of a semaphore that limits concurrent calls. To allow n calls, each call takes 1/n
 /// of it, so the limit can change without resizing the semaphore.
-const ALL_TURNS: usize = 1 << 28;
+const ALL_CALL_PERMITS: usize = 1 << 28;
 /// Every connection may reserve this many bytes, regardless of what the others have reserved.
-const HELD_MIN: usize = 32 << 10;
+const GUARANTEED_BYTES: usize = 32 << 10;
 /// A request of up to this many bytes needs no [`Upload`] reservation.
-pub(super) const SMALL_BYTES: usize = 16 << 10;
+pub(super) const SMALL_REQUEST_BYTES: usize = 16 << 10;
 /// Requests of up to this many bytes have their own queue, so that they never wait behind larger
 /// requests of other connections.
-const MEDIUM_BYTES: usize = 256 << 10;
-/// While other requests wait for upload memory, an upload may take this long, plus [`BYTE_TIME`]
+const MEDIUM_REQUEST_BYTES: usize = 256 << 10;
+/// While other requests wait for upload memory, an upload may take this long, plus [`UPLOAD_TIME_PER_BYTE`]
 /// for each byte received.
 const UPLOAD_TIME: Duration = Duration::from_secs(2);
-const BYTE_TIME: Duration = Duration::from_micros(4);
+const UPLOAD_TIME_PER_BYTE: Duration = Duration::from_micros(4);
 /// A request that has waited this long for upload memory may be demoted: see
-/// [`Pools::wait_for_upload`].
+/// [`MemoryPools::wait_for_upload`].
 const LONG_WAIT: Duration = Duration::from_secs(5);
 /// This many of the most recent waiters are exempt from demotion.
 const NEWEST_WAITERS: usize = 8;
@@ -43,21 +43,21 @@ const LAG_SAMPLE_TIME: Duration = Duration::from_millis(50);
 
 /// The memory pools that all client connections share, across all nodes in this process.
 #[derive(Debug)]
-pub(super) struct Pools {
+pub(super) struct MemoryPools {
     pub(super) memory: Gauge,
-    held: AtomicUsize,
+    reserved: AtomicUsize,
     connections: AtomicUsize,
-    /// The queue for requests of up to [`MEDIUM_BYTES`].
+    /// The queue for requests of up to [`MEDIUM_REQUEST_BYTES`].
     medium_uploads: UploadQueue,
     /// The queue for larger requests.
     large_uploads: UploadQueue,
     /// Each request that waits for upload memory holds a receiver, so the number of receivers is
     /// the number of waiters.
     waiting: watch::Sender<()>,
-    begins_to_wait: Notify,
+    waiter_added: Notify,
     waits_begun: AtomicUsize,
     /// Notified when an upload is aborted for being too slow.
-    was_in_the_way: Notify,
+    slow_upload_aborted: Notify,
     /// The HTTP/2 bytes that wait to be written to sockets, beyond each connection's own allotment.
     unsent: AtomicUsize,
     /// The memory for wide receive windows.
@@ -78,26 +78,26 @@ impl UploadQueue {
     }
 }
 
-impl Pools {
+impl MemoryPools {
     /// Returns the pools that belong to the `memory` gauge, and creates them on first use.
-    pub(super) fn for_gauge(memory: Gauge) -> &'static Pools {
-        memory.pool(|| Pools {
+    pub(super) fn for_gauge(memory: Gauge) -> &'static MemoryPools {
+        memory.pool(|| MemoryPools {
             memory,
-            held: 0.into(),
+            reserved: 0.into(),
             connections: 0.into(),
             medium_uploads: UploadQueue::new(),
             large_uploads: UploadQueue::new(),
             waiting: watch::Sender::default(),
-            begins_to_wait: Notify::new(),
+            waiter_added: Notify::new(),
             waits_begun: 0.into(),
-            was_in_the_way: Notify::new(),
+            slow_upload_aborted: Notify::new(),
             unsent: 0.into(),
             wide_windows: Semaphore::new(ALL_PERMITS),
         })
     }
 
     /// Returns the number of bytes that all connections together may reserve.
-    pub(super) fn held_max(&self) -> usize {
+    pub(super) fn reservable_bytes(&self) -> usize {
         self.memory.share(shares::STREAMS, 1 << 30)
     }
 
@@ -109,7 +109,7 @@ impl Pools {
 
     /// Returns the number of `wide_windows` permits needed for a window of `bytes`.
     pub(super) fn window_permits(&self, bytes: u32) -> u32 {
-        permits_for(bytes as usize, self.held_max() / 2)
+        permits_for(bytes as usize, self.reservable_bytes() / 2)
     }
 
     /// Reserves `bytes` from the shared budget for unsent data. Returns false if the budget is
@@ -129,8 +129,8 @@ impl Pools {
 
     /// Whether more than three quarters of the pool are reserved, which leaves little for a new
     /// connection.
-    pub(super) fn are_nearly_used(&self) -> bool {
-        self.held.load(Relaxed) > self.held_max() / 4 * 3
+    pub(super) fn are_nearly_full(&self) -> bool {
+        self.reserved.load(Relaxed) > self.reservable_bytes() / 4 * 3
     }
 
     /// Waits for `count` permits of `queue`.
@@ -141,13 +141,13 @@ impl Pools {
     /// ones. All demoted requests share a single place in the queue.
     async fn wait_for_upload<'a>(&self, queue: &'a UploadQueue, count: u32) -> Option<SemaphorePermit<'a>> {
         let _waits = self.waiting.subscribe();
-        self.begins_to_wait.notify_waiters();
+        self.waiter_added.notify_waiters();
         let number = self.waits_begun.fetch_add(1, Relaxed);
         let demoted = async {
             sleep(LONG_WAIT).await;
-            self.was_in_the_way.notified().await;
+            self.slow_upload_aborted.notified().await;
             while self.waits_begun.load(Relaxed) - number <= NEWEST_WAITERS {
-                self.was_in_the_way.notified().await;
+                self.slow_upload_aborted.notified().await;
             }
         };
         tokio::select! {
@@ -161,9 +161,9 @@ impl Pools {
 
 /// The memory accounting and concurrency limits of one connection.
 #[derive(Debug)]
-pub(super) struct Share {
-    pub(super) pools: &'static Pools,
-    held: AtomicUsize,
+pub(super) struct ConnectionShare {
+    pub(super) pools: &'static MemoryPools,
+    reserved: AtomicUsize,
     pending: AtomicUsize,
     /// The bytes that the connection's HTTP/2 streams have received, but not yet returned to the
     /// client's flow-control window.
@@ -176,43 +176,43 @@ pub(super) struct Share {
     uploads: Arc<Semaphore>,
 }
 
-impl Share {
-    pub(super) fn new(pools: &'static Pools) -> Share {
+impl ConnectionShare {
+    pub(super) fn new(pools: &'static MemoryPools) -> ConnectionShare {
         pools.connections.fetch_add(1, Relaxed);
-        Share {
+        ConnectionShare {
             pools,
-            held: 0.into(),
+            reserved: 0.into(),
             pending: 0.into(),
             unread: 0.into(),
             largest_upload: 0.into(),
-            read_permits: Semaphore::new(ALL_TURNS),
-            write_permits: Semaphore::new(ALL_TURNS),
+            read_permits: Semaphore::new(ALL_CALL_PERMITS),
+            write_permits: Semaphore::new(ALL_CALL_PERMITS),
             uploads: Arc::new(Semaphore::new(ALL_PERMITS)),
         }
     }
 }
 
-impl Drop for Share {
+impl Drop for ConnectionShare {
     fn drop(&mut self) {
         self.pools.connections.fetch_sub(1, Relaxed);
     }
 }
 
 /// Counts the bytes of a pending message towards its connection, until this guard is dropped.
-pub(super) struct Pending {
-    pub(super) share: Arc<Share>,
+pub(super) struct PendingMessage {
+    pub(super) share: Arc<ConnectionShare>,
     bytes: usize,
 }
 
-impl Drop for Pending {
+impl Drop for PendingMessage {
     fn drop(&mut self) {
         self.share.pending.fetch_sub(self.bytes, Relaxed);
     }
 }
 
 /// Memory reserved by a connection. It is released when this guard is dropped.
-pub(super) struct Held {
-    share: Arc<Share>,
+pub(super) struct Reservation {
+    share: Arc<ConnectionShare>,
     bytes: usize,
     unread: usize,
 }
@@ -220,7 +220,7 @@ pub(super) struct Held {
 /// The memory reserved for one large request. It is released when this guard is dropped.
 #[derive(Debug)]
 pub(super) struct Upload {
-    pools: &'static Pools,
+    pools: &'static MemoryPools,
     pub(super) bytes: usize,
     since: Instant,
     received: AtomicUsize,
@@ -230,24 +230,24 @@ pub(super) struct Upload {
     _permits: Option<(OwnedSemaphorePermit, SemaphorePermit<'static>)>,
 }
 
-impl Share {
+impl ConnectionShare {
     /// Reserves `bytes`. Returns `None` if the connection would exceed its share.
-    pub(super) fn hold(self: &Arc<Self>, bytes: usize) -> Option<Held> {
-        let mut held = Held { share: self.clone(), bytes: 0, unread: 0 };
-        held.grow(bytes).then_some(held)
+    pub(super) fn reserve(self: &Arc<Self>, bytes: usize) -> Option<Reservation> {
+        let mut reserved = Reservation { share: self.clone(), bytes: 0, unread: 0 };
+        reserved.grow(bytes).then_some(reserved)
     }
 
     /// Counts `bytes` as pending until the result is dropped.
-    pub(super) fn pending(self: &Arc<Self>, bytes: usize) -> Pending {
+    pub(super) fn pending(self: &Arc<Self>, bytes: usize) -> PendingMessage {
         self.pending.fetch_add(bytes, Relaxed);
-        Pending { share: self.clone(), bytes }
+        PendingMessage { share: self.clone(), bytes }
     }
 
     /// Returns the number of reserved and pending bytes above this connection's fair share, which
     /// is the pool divided equally among all connections.
     pub(super) fn excess(&self) -> usize {
-        let fair = HELD_MIN.max(self.pools.held_max() / self.pools.connections.load(Relaxed).max(1));
-        (self.held.load(Relaxed) + self.pending.load(Relaxed)).saturating_sub(fair)
+        let fair = GUARANTEED_BYTES.max(self.pools.reservable_bytes() / self.pools.connections.load(Relaxed).max(1));
+        (self.reserved.load(Relaxed) + self.pending.load(Relaxed)).saturating_sub(fair)
     }
 
     pub(super) fn unread(&self) -> usize {
@@ -265,8 +265,8 @@ impl Share {
     pub(super) async fn acquire_call_permit(&self, is_write: bool, max_calls: usize) -> Option<SemaphorePermit<'_>> {
         // Each call may buffer a chunk of its response, so the available memory also limits their
         // number.
-        let calls_allowed = (self.pools.held_max() / (64 << 10)).clamp(1, max_calls);
-        let part = (ALL_TURNS / calls_allowed) as u32;
+        let calls_allowed = (self.pools.reservable_bytes() / (64 << 10)).clamp(1, max_calls);
+        let part = (ALL_CALL_PERMITS / calls_allowed) as u32;
         let semaphore = if is_write { &self.write_permits } else { &self.read_permits };
         match semaphore.try_acquire_many(part) {
             Ok(permit) => Some(permit),
@@ -278,9 +278,9 @@ impl Share {
     /// requests with partial reservations could deadlock.
     pub(super) async fn upload(&self, bytes: usize) -> Upload {
         let own = self.uploads.clone().acquire_many_owned(permits_for(bytes, self.pools.upload_bytes() / 2)).await;
-        let pools: &'static Pools = self.pools;
+        let pools: &'static MemoryPools = self.pools;
         let (queue, count) = match bytes {
-            ..=MEDIUM_BYTES => {
+            ..=MEDIUM_REQUEST_BYTES => {
                 (&pools.medium_uploads, permits_for(bytes, pools.memory.share(shares::MEDIUM_UPLOADS, 128 << 20)))
             }
             _ => (&pools.large_uploads, permits_for(bytes, pools.upload_bytes())),
@@ -304,41 +304,41 @@ impl Share {
 impl Upload {
     /// Resolves when the upload must be aborted: other requests are waiting for its memory, and the
     /// client has taken too long to send `received` bytes.
-    pub(super) async fn is_in_the_way(&self, received: usize) {
+    pub(super) async fn until_too_slow(&self, received: usize) {
         // Use the highest count so far: the caller's buffer is empty again while it waits for the
         // end of the stream.
         let received = self.received.fetch_max(received, Relaxed).max(received);
-        let due = self.since + UPLOAD_TIME + BYTE_TIME * received as u32;
+        let due = self.since + UPLOAD_TIME + UPLOAD_TIME_PER_BYTE * received as u32;
         while Instant::now() < due + Duration::from_millis(self.lag_ms.load(Relaxed) as u64) {
             let wake = Instant::now() + LAG_SAMPLE_TIME;
             sleep_until(wake).await;
             self.lag_ms.fetch_add(wake.elapsed().as_millis() as usize, Relaxed);
         }
-        let begins = self.pools.begins_to_wait.notified();
+        let begins = self.pools.waiter_added.notified();
         if self.pools.waiting.receiver_count() == 0 {
             begins.await;
         }
-        self.pools.was_in_the_way.notify_waiters();
+        self.pools.slow_upload_aborted.notify_waiters();
     }
 }
 
-impl Held {
+impl Reservation {
     /// Reserves `bytes` more. Returns false, and changes nothing, if the connection would exceed
     /// its share.
     pub(super) fn grow(&mut self, bytes: usize) -> bool {
-        let own = self.share.held.fetch_add(bytes, Relaxed) + bytes;
-        let pool_max = self.share.pools.held_max();
-        let pool_total = self.share.pools.held.fetch_add(bytes, Relaxed) + bytes;
+        let own = self.share.reserved.fetch_add(bytes, Relaxed) + bytes;
+        let pool_max = self.share.pools.reservable_bytes();
+        let pool_total = self.share.pools.reserved.fetch_add(bytes, Relaxed) + bytes;
         let free = pool_max.saturating_sub(pool_total);
         self.bytes += bytes;
-        let fits = own <= HELD_MIN.max(2 * free);
+        let fits = own <= GUARANTEED_BYTES.max(2 * free);
         if !fits {
             self.shrink(bytes);
         }
         fits
     }
 
-    /// Counts `bytes` as received but unread, until [`Held::note_read`] is called or the
+    /// Counts `bytes` as received but unread, until [`Reservation::note_read`] is called or the
     /// reservation is dropped.
     pub(super) fn note_unread(&mut self, bytes: usize) {
         self.unread += bytes;
@@ -352,12 +352,12 @@ impl Held {
 
     pub(super) fn shrink(&mut self, bytes: usize) {
         self.bytes -= bytes;
-        self.share.held.fetch_sub(bytes, Relaxed);
-        self.share.pools.held.fetch_sub(bytes, Relaxed);
+        self.share.reserved.fetch_sub(bytes, Relaxed);
+        self.share.pools.reserved.fetch_sub(bytes, Relaxed);
     }
 }
 
-impl Drop for Held {
+impl Drop for Reservation {
     fn drop(&mut self) {
         self.shrink(self.bytes);
         self.note_read(self.unread);
@@ -371,21 +371,27 @@ mod tests {
 
     #[test]
     fn a_connection_that_holds_all_it_may_leaves_a_share_to_each_later_one() {
-        let pools = Pools::for_gauge(Gauge::new(Some(1 << 30)));
-        let fill = |share: &Arc<Share>| Vec::from_iter(std::iter::from_fn(|| share.hold(4096)));
-        let all = [(); 20].map(|()| fill(&Arc::new(Share::new(pools))));
-        let bytes = all.each_ref().map(|held| 4096 * held.len());
-        assert!((bytes[0] * 3 / 2).abs_diff(pools.held_max()) < 1 << 20 && bytes[1] > bytes[0] / 4, "{bytes:?}");
-        assert_eq!(bytes[19], HELD_MIN);
+        let pools = MemoryPools::for_gauge(Gauge::new(Some(1 << 30)));
+        let fill = |share: &Arc<ConnectionShare>| Vec::from_iter(std::iter::from_fn(|| share.reserve(4096)));
+        let all = [(); 20].map(|()| fill(&Arc::new(ConnectionShare::new(pools))));
+        let bytes = all.each_ref().map(|reserved| 4096 * reserved.len());
+        assert!(
+            (bytes[0] * 3 / 2).abs_diff(pools.reservable_bytes()) < 1 << 20 && bytes[1] > bytes[0] / 4,
+            "{bytes:?}"
+        );
+        assert_eq!(bytes[19], GUARANTEED_BYTES);
         drop(all);
-        assert!(Arc::new(Share::new(pools)).hold(pools.held_max() / 2).is_some(), "it is given back");
+        assert!(
+            Arc::new(ConnectionShare::new(pools)).reserve(pools.reservable_bytes() / 2).is_some(),
+            "it is given back"
+        );
     }
 
     #[tokio::test]
     async fn the_uploads_of_a_connection_wait_for_each_other_and_leave_memory_to_others() {
-        let pools = Pools::for_gauge(Gauge::new(Some(1 << 30)));
-        let busy = Share::new(pools);
-        let other = Share::new(pools);
+        let pools = MemoryPools::for_gauge(Gauge::new(Some(1 << 30)));
+        let busy = ConnectionShare::new(pools);
+        let other = ConnectionShare::new(pools);
         let first = busy.upload(pools.upload_bytes() / 2).await;
         assert!(busy.upload(1).now_or_never().is_none() && other.upload(1 << 20).now_or_never().is_some());
         drop(first);

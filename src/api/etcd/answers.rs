@@ -6,7 +6,7 @@
 use super::encoding::{Answer, Form, Message};
 use super::messages::{Header, LeaseTimeToLiveResponse, WatchResponse};
 use super::range_stream::Ending;
-use crate::api::body::{self, Body, Encoded};
+use crate::api::body::{self, Body, EventEncodingCache};
 use crate::service::{DeferredRecords, InMemoryPages, Paged, Records};
 use bytes::Bytes;
 use paxos_model::mvcc::{self, Event, OperationResponse, Record, Revision};
@@ -420,9 +420,9 @@ const WATCH_HEAD_BYTES: usize = 64;
 
 impl Events {
     pub(super) fn new(form: Form, events: Vec<Event>) -> Events {
-        static ENCODED: [Encoded; 2] = [Encoded::new(), Encoded::new()];
+        static CACHES: [EventEncodingCache; 2] = [EventEncodingCache::new(), EventEncodingCache::new()];
         let write = |event: &Event, to: &mut Body| event.write_field(form, EVENTS.tag, to);
-        ENCODED[form as usize].get_or_encode(&events, form.list_separator(), write).map(Events::Shared).unwrap_or_else(
+        CACHES[form as usize].get_or_encode(&events, form.list_separator(), write).map(Events::Shared).unwrap_or_else(
             || {
                 let length = events.iter().map(|event| field_len(event_len(event))).sum();
                 Events::Large(events.into(), length)

@@ -8,7 +8,7 @@ use super::messages::{
     AuthUserPasswordRequest, AuthUserRevokeRequest, AuthenticateRequest, AuthenticateResponse, Empty, HeaderResponse,
 };
 use super::status::{Code, Status, WRONG_PASSWORD};
-use crate::api::body::shared;
+use crate::api::body::to_shared_bytes;
 use crate::service::LoginOutcome;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -137,8 +137,8 @@ pub(super) async fn role(call: &Call, request: AuthRoleRequest) -> Result<AuthRo
     let (revision, grants) = call.service().users.inspect_users(&call.context(), look).await?;
     let shown = |Grant { keys, access }| AuthPermission {
         kind: access as i32,
-        key: shared(keys.key),
-        range_end: shared(keys.end),
+        key: to_shared_bytes(keys.key),
+        range_end: to_shared_bytes(keys.end),
     };
     Ok(AuthRoleGetResponse { header: call.header(revision), perm: grants.into_iter().map(shown).collect() })
 }

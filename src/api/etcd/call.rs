@@ -12,7 +12,7 @@ use super::status::{
     Status, TOO_MANY_REQUESTS,
 };
 use crate::api::listener::{ConnectionActivity, Lasting, stopped};
-use crate::api::shares::Share;
+use crate::api::shares::ConnectionShare;
 use crate::service::{Caller, Context, Credentials, Service};
 use futures_util::future::OptionFuture;
 use hyper::http::HeaderMap;
@@ -60,7 +60,7 @@ pub(in crate::api) struct Client {
     pub(in crate::api) is_encrypted: bool,
     /// Whether the node closes the connection when the certificate expires or is revoked.
     pub(in crate::api) reconnects: bool,
-    pub(in crate::api) share: Arc<Share>,
+    pub(in crate::api) share: Arc<ConnectionShare>,
     /// Set if the connection exceeds `connections_max`. Only administrative calls are then served,
     /// and the others fail with this message.
     pub(in crate::api) beyond: Option<Arc<str>>,
@@ -71,7 +71,7 @@ pub(in crate::api) struct Client {
 pub(super) struct Call {
     service: Arc<Service>,
     activity: Arc<ConnectionActivity>,
-    pub(super) share: Arc<Share>,
+    pub(super) share: Arc<ConnectionShare>,
     beyond: Option<Arc<str>>,
     pub(super) is_encrypted: bool,
     caller: Caller,

@@ -10,7 +10,7 @@ use super::messages::{
 use super::outbox::Outbox;
 use super::status::{COMPACTED, Code, OUTCOME_UNKNOWN, Status};
 use super::watch_requests::confirm;
-use crate::api::body::shared;
+use crate::api::body::to_shared_bytes;
 use crate::service::{AtRevision, Consistency, DeferredRecords, Error, Events, Paged};
 use paxos_model::mvcc::lock::{self, Turn};
 use paxos_model::mvcc::{self, Bytes, KeyRange, OperationResponse, Range, Record, Revision, Txn, TxnResponse};
@@ -140,7 +140,7 @@ async fn win(call: &Call, request: CampaignRequest) -> ContendResult {
 
 pub(super) async fn lock(call: &Call, request: CampaignRequest) -> Result<LockResponse, Status> {
     let Acquisition { revision, own } = win(call, CampaignRequest { value: bytes::Bytes::new(), ..request }).await?;
-    Ok(LockResponse { header: call.header(revision), key: shared(own.key) })
+    Ok(LockResponse { header: call.header(revision), key: to_shared_bytes(own.key) })
 }
 
 pub(super) async fn unlock(call: &Call, UnlockRequest { key }: UnlockRequest) -> Result<HeaderResponse, Status> {
@@ -152,7 +152,7 @@ pub(super) async fn unlock(call: &Call, UnlockRequest { key }: UnlockRequest) ->
 pub(super) async fn campaign(call: &Call, request: CampaignRequest) -> Result<CampaignResponse, Status> {
     let name = request.name.clone();
     let Acquisition { revision, own } = win(call, request).await?;
-    let leader = LeaderKey { name, key: shared(own.key), rev: own.create_revision, lease: own.lease };
+    let leader = LeaderKey { name, key: to_shared_bytes(own.key), rev: own.create_revision, lease: own.lease };
     Ok(CampaignResponse { header: call.header(revision), leader: Some(leader) })
 }
 

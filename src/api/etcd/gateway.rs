@@ -11,10 +11,10 @@ use super::methods::{self, Method, Shape};
 use super::outbox::{Outbox, Sink};
 use super::slow_reader::for_any_reader;
 use super::status::{Code, Status};
-use crate::api::body::{Body, CHUNK_BYTES, chunks, guarded};
+use crate::api::body::{Body, CHUNK_BYTES, chunks, with_guard};
 use crate::api::http::{HttpResponse, add_length, endless, json_body, refuse_foreign_page, stream};
 use crate::api::listener::ConnectionActivity;
-use crate::api::shares::Share;
+use crate::api::shares::ConnectionShare;
 use crate::service::Service;
 use bytes::Bytes;
 use futures_util::stream::{iter, poll_fn, unfold};
@@ -78,7 +78,7 @@ fn method_of(service: &Service, request: &Request<AnyBody>) -> Result<&'static M
 /// memory.
 fn in_chunks(
     lines: impl Stream<Item = Body> + Send + Sync + Unpin + 'static,
-    share: Arc<Share>,
+    share: Arc<ConnectionShare>,
 ) -> impl Stream<Item = Result<Bytes, String>> + Send + Sync + 'static {
     // Allow only one unsent chunk. hyper would buffer several hundred KiB for a client that does
     // not read.
@@ -89,20 +89,22 @@ fn in_chunks(
             line = lines.next().await?;
         }
         let mut chunk = Vec::new();
-        let mut held = share.hold(0);
+        let mut reservation = share.reserve(0);
         while !line.is_empty() && chunk.len() < LINE_BYTES {
             let part = line.next_chunk(CHUNK_BYTES);
             chunk.extend_from_slice(&part);
-            if let Err(why) = line.pause().await {
+            if let Err(why) = line.yield_or_abort().await {
                 return Some((Err(why), (lines, Body::default(), share, chunk_permits)));
             }
-            if !held.as_mut().is_some_and(|held| held.grow(part.len())) && chunk.len() >= CHUNK_BYTES {
+            if !reservation.as_mut().is_some_and(|reservation| reservation.grow(part.len()))
+                && chunk.len() >= CHUNK_BYTES
+            {
                 break;
             }
         }
         metrics::counter!("paxos_http_sent_bytes_total").increment(chunk.len() as u64);
         chunk.shrink_to_fit();
-        Some((Ok(guarded(chunk.into(), (held, permit))), (lines, line, share, chunk_permits)))
+        Some((Ok(with_guard(chunk.into(), (reservation, permit))), (lines, line, share, chunk_permits)))
     })
 }
 
@@ -160,7 +162,7 @@ pub(in crate::api) async fn answer(
         let body = first.unwrap_or_default();
         // Keep a copy to encode a large body again from its start. Otherwise a client that does not
         // read would keep the chunks that `json_body` has encoded in memory.
-        let large = (!body.is_written()).then(|| body.clone());
+        let large = (!body.is_fully_buffered()).then(|| body.clone());
         let mut response = json_body(200, body);
         if let Some(large) = large.filter(|_| response.extensions().get::<Body>().is_some()) {
             response.extensions_mut().insert(large.clone());

@@ -17,7 +17,7 @@ use super::status::{Code, OVERLOADED, Status, TOO_MANY_REQUESTS};
 use super::windows::Windows;
 use crate::api::http::{HEAD_MAX, HttpResponse};
 use crate::api::listener::{ConnectionActivity, stopped};
-use crate::api::shares::Held;
+use crate::api::shares::Reservation;
 use crate::service::Service;
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -173,13 +173,13 @@ async fn answer(
 ) -> bool {
     let head_bytes = request.headers().values().map(|value| value.len() + 64).sum::<usize>();
     let target_bytes = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
-    let held = client.share.hold(STREAM_BYTES + head_bytes + target_bytes);
+    let reservation = client.share.reserve(STREAM_BYTES + head_bytes + target_bytes);
     let subtype =
         request.headers().get(CONTENT_TYPE).and_then(|value| value.as_bytes().strip_prefix(b"application/grpc"));
     let is_protobuf = |rest: &[u8]| rest.is_empty() || rest.starts_with(b";") || rest.starts_with(b"+proto");
     if request.method() != Method::POST || !subtype.is_some_and(is_protobuf) {
-        let refusal = match (subtype, held) {
-            (None, Some(held)) => return Box::pin(answer_plain(route, held, request, response)).await,
+        let refusal = match (subtype, reservation) {
+            (None, Some(reservation)) => return Box::pin(answer_plain(route, reservation, request, response)).await,
             (None, None) => StatusCode::SERVICE_UNAVAILABLE,
             (Some(_), _) => StatusCode::UNSUPPORTED_MEDIA_TYPE,
         };
@@ -189,33 +189,39 @@ async fn answer(
     let outbox = Outbox { sink: Sink::Grpc(response), service: service.clone(), share: client.share.clone() };
     let method = refusal.cloned().map_or_else(|| methods::of_grpc(request.uri().path()), Err);
     let out_of_memory_error = |shape| if shape == Shape::Unary { TOO_MANY_REQUESTS } else { OVERLOADED };
-    let (method, held) = match method.and_then(|method| Ok((method, held.ok_or(out_of_memory_error(method.shape))?))) {
-        Ok(admitted) => admitted,
-        Err(error) => {
-            if error == TOO_MANY_REQUESTS {
-                service.write_queues().note_refusal();
+    let (method, reservation) =
+        match method.and_then(|method| Ok((method, reservation.ok_or(out_of_memory_error(method.shape))?))) {
+            Ok(admitted) => admitted,
+            Err(error) => {
+                if error == TOO_MANY_REQUESTS {
+                    service.write_queues().note_refusal();
+                }
+                outbox.finish(Err(error)).await;
+                return false;
             }
-            outbox.finish(Err(error)).await;
-            return false;
-        }
-    };
+        };
     let call = Call::new(service.clone(), client, request.headers());
     let takes_gzip = request.headers().get("grpc-encoding").is_some_and(|encoding| encoding == "gzip");
-    let body = RequestBody::new(request.into_body(), held, None);
+    let body = RequestBody::new(request.into_body(), reservation, None);
     let mut inbox = call.inbox(method, Source::Grpc { body: body.clone(), takes_gzip });
     body.receive_during(pin!(call.run(method, &mut inbox, outbox))).await
 }
 
 /// Answers a request that is not a gRPC call, using the HTTP/1.1 routes. Always returns false,
 /// which means to [`answer`] that the client need not reconnect.
-async fn answer_plain(route: &Route<'_>, held: Held, request: Request<RecvStream>, mut stream: ResponseStream) -> bool {
+async fn answer_plain(
+    route: &Route<'_>,
+    reservation: Reservation,
+    request: Request<RecvStream>,
+    mut stream: ResponseStream,
+) -> bool {
     stream.is_of_etcd = below_prefix(request.uri().path()).is_some();
     let (mut head, body) = request.into_parts();
     if let Some(Ok(host)) = head.uri.authority().map(|authority| authority.as_str().try_into()) {
         head.headers.entry(HOST).or_insert(host);
     }
     let length = head.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-    let body = RequestBody::new(body, held, length);
+    let body = RequestBody::new(body, reservation, length);
     let wants_body = head.method != Method::HEAD;
     let answered = async {
         let (mut head, mut content) = route(Request::from_parts(head, BodyExt::boxed(body.clone()))).await.into_parts();

@@ -5,7 +5,7 @@ use super::encoding::{self, JsonScanner, Message};
 use super::request_body::RequestBody;
 use super::status::{Code, Status, TOO_MANY_REQUESTS};
 use crate::api::listener::ConnectionActivity;
-use crate::api::shares::{SMALL_BYTES, Upload};
+use crate::api::shares::{SMALL_REQUEST_BYTES, Upload};
 use crate::service::Service;
 use bytes::{Buf, Bytes, BytesMut};
 use flate2::read::GzDecoder;
@@ -198,7 +198,7 @@ impl Inbox {
     pub(super) async fn receive<M: Message>(&mut self) -> Result<Option<M>, Status> {
         loop {
             let needed = self.bytes_needed()?;
-            if needed <= SMALL_BYTES {
+            if needed <= SMALL_REQUEST_BYTES {
                 self.upload = None;
             } else if self.upload.as_ref().is_none_or(|upload| upload.bytes < needed) {
                 self.upload = None;
@@ -236,7 +236,7 @@ impl Inbox {
         }
         let end = move || async move {
             let _pending = activity.stalls.share.pending(upload.as_ref().map_or(buffer.capacity(), |it| it.bytes));
-            let too_slow = upload.as_ref().map(|upload| upload.is_in_the_way(SLOWNESS * buffer.len()));
+            let too_slow = upload.as_ref().map(|upload| upload.until_too_slow(SLOWNESS * buffer.len()));
             tokio::select! {
                 () = activity.stalls.until_yields(*due_since.get_or_insert_with(Instant::now)) => {}
                 Some(()) = OptionFuture::from(deadline.map(sleep_until)) => {}
@@ -260,7 +260,7 @@ impl Inbox {
     /// Returns the number of bytes that the next message needs, as far as that is known yet.
     fn bytes_needed(&self) -> Result<usize, Status> {
         match (&self.source, self.prefix()) {
-            (Source::Gateway(..), _) if self.buffer.len() <= SMALL_BYTES => Ok(0),
+            (Source::Gateway(..), _) if self.buffer.len() <= SMALL_REQUEST_BYTES => Ok(0),
             (Source::Gateway(body, _), _) => {
                 let all = body.size_hint().exact().map(|rest| (rest as usize).saturating_add(self.buffer.len()));
                 Ok(all.unwrap_or(usize::MAX).min(2 * self.message_max()))

@@ -7,7 +7,7 @@ use super::messages::{
     TxnRequest,
 };
 use super::status::{Code, KEY_NOT_FOUND, LEASE_NOT_FOUND, Status};
-use crate::api::body::shared;
+use crate::api::body::to_shared_bytes;
 use crate::service::{AtRevision, Consistency, DeferredRecords};
 use paxos_model::mvcc::limits::KEY_BYTES_MAX;
 use paxos_model::mvcc::{
@@ -17,7 +17,14 @@ use paxos_model::mvcc::{
 
 impl From<Record> for KeyValue {
     fn from(Record { key, value, create_revision, mod_revision, version, lease, .. }: Record) -> KeyValue {
-        KeyValue { key: shared(key), create_revision, mod_revision, version, value: shared(value), lease }
+        KeyValue {
+            key: to_shared_bytes(key),
+            create_revision,
+            mod_revision,
+            version,
+            value: to_shared_bytes(value),
+            lease,
+        }
     }
 }
 

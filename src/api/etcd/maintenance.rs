@@ -153,7 +153,7 @@ fn snapshot_part(blob: Vec<u8>, remaining_bytes: u64) -> SnapshotResponse {
 async fn send_blob(call: &Call, outbox: &Outbox, blob: Vec<u8>, remaining_bytes: u64) -> Result<(), Status> {
     call.note_authorized();
     let until_too_slow = || async {
-        let _pending = call.share.pending(call.share.pools.held_max());
+        let _pending = call.share.pending(call.share.pools.reservable_bytes());
         tokio::join!(sleep(UNREAD_MAX), until_outdated(call.service(), || call.service().backups.are_at_limit()));
     };
     let sent = within(until_too_slow, outbox.send(snapshot_part(blob, remaining_bytes))).await;

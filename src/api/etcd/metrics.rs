@@ -126,7 +126,7 @@ fn handled(labels: &[(&'static str, &'static str)], code: String) -> Counter {
 }
 
 /// Registers the counters of all RPCs, so that they appear in the first scrape.
-pub(in crate::api) fn begin_at_zero() {
+pub(in crate::api) fn register_series() {
     LazyLock::force(&CALLS);
 }
 

@@ -7,7 +7,7 @@ use super::response_stream::ResponseStream;
 use super::slow_reader::for_any_reader;
 use super::status::{CLIENT_GONE, Code, STALLED, Status};
 use crate::api::body::{Body, CHUNK_BYTES};
-use crate::api::shares::Share;
+use crate::api::shares::ConnectionShare;
 use crate::service::Service;
 use hyper::http::header::CONTENT_TYPE;
 use hyper::http::{HeaderMap, HeaderName, HeaderValue, Response};
@@ -26,7 +26,7 @@ static SENT_BYTES: LazyLock<Counter> = LazyLock::new(|| metrics::counter!("paxos
 pub(super) struct Outbox {
     pub(super) sink: Sink,
     pub(super) service: Arc<Service>,
-    pub(super) share: Arc<Share>,
+    pub(super) share: Arc<ConnectionShare>,
 }
 
 /// The transport to which the responses are written.

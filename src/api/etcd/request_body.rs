@@ -6,7 +6,7 @@
 //! counts towards the connection's memory share.
 
 use super::status::{CLIENT_GONE, Status, TOO_MANY_REQUESTS};
-use crate::api::shares::Held;
+use crate::api::shares::Reservation;
 use bytes::{Bytes, BytesMut};
 use h2::RecvStream;
 use hyper::body::{Body, Frame, SizeHint};
@@ -28,7 +28,7 @@ struct Received {
     /// Set once the stream has ended. The reader sees this result after the last of `chunks`.
     end: Option<Result<(), Status>>,
     /// The memory reserved for the stream and its `chunks`.
-    held: Held,
+    reservation: Reservation,
     /// The number of bytes not yet consumed, if the client has announced a content length.
     left: Option<u64>,
     /// Wakes the task that reads this stream as a [`Body`].
@@ -40,8 +40,8 @@ impl Received {
         let Some(chunk) = self.chunks.pop_front() else {
             return self.end.clone().map_or(Poll::Pending, |end| Poll::Ready(end.map(|()| None)));
         };
-        self.held.shrink(chunk.len());
-        self.held.note_read(chunk.len());
+        self.reservation.shrink(chunk.len());
+        self.reservation.note_read(chunk.len());
         self.left = self.left.map(|left| left.saturating_sub(chunk.len() as u64));
         // This fails only if the client is gone, which the end of the stream reports.
         let _ = self.stream.flow_control().release_capacity(chunk.len());
@@ -51,7 +51,7 @@ impl Received {
     fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, h2::Error>>> {
         let polled = self.stream.poll_data(cx);
         if let Poll::Ready(Some(Ok(data))) = &polled {
-            self.held.note_unread(data.len());
+            self.reservation.note_unread(data.len());
         }
         polled
     }
@@ -64,8 +64,8 @@ impl Received {
                 return true;
             }
             match self.poll_data(cx) {
-                Poll::Ready(Some(Ok(data))) if !self.held.grow(data.len()) => {
-                    self.held.shrink(self.chunks.drain(..).map(|chunk| chunk.len()).sum());
+                Poll::Ready(Some(Ok(data))) if !self.reservation.grow(data.len()) => {
+                    self.reservation.shrink(self.chunks.drain(..).map(|chunk| chunk.len()).sum());
                     self.end = Some(Err(TOO_MANY_REQUESTS));
                 }
                 Poll::Ready(Some(Ok(data))) => match self.chunks.back_mut() {
@@ -86,12 +86,12 @@ impl Received {
 }
 
 impl RequestBody {
-    pub(super) fn new(stream: RecvStream, held: Held, length: Option<u64>) -> RequestBody {
+    pub(super) fn new(stream: RecvStream, reservation: Reservation, length: Option<u64>) -> RequestBody {
         RequestBody(Arc::new(Mutex::new(Received {
             stream,
             chunks: VecDeque::new(),
             end: None,
-            held,
+            reservation,
             left: length,
             reader: None,
         })))

@@ -5,7 +5,7 @@ use super::inbox::within;
 use super::status::{CLIENT_GONE, Status};
 use crate::api::body::{Body, CHUNK_BYTES};
 use crate::api::listener::{ConnectionActivity, until_given_up};
-use crate::api::shares::Pools;
+use crate::api::shares::MemoryPools;
 use bytes::Bytes;
 use h2::server::SendResponse;
 use h2::{Reason, SendStream};
@@ -25,14 +25,14 @@ const BORROWED_BYTES_MAX: usize = 256 << 10;
 /// Limits the unsent bytes that `h2` buffers for a connection. Flow control is not enough, because
 /// a client can grant a huge window and then read nothing.
 pub(super) struct Backlog {
-    shared: &'static Pools,
+    shared: &'static MemoryPools,
     free: Semaphore,
     taken: AtomicUsize,
     borrowed: AtomicUsize,
 }
 
 impl Backlog {
-    pub(super) fn new(shared: &'static Pools) -> Backlog {
+    pub(super) fn new(shared: &'static MemoryPools) -> Backlog {
         Backlog { shared, free: Semaphore::new(OWN_BYTES), taken: AtomicUsize::new(0), borrowed: AtomicUsize::new(0) }
     }
 
@@ -148,7 +148,7 @@ impl ResponseStream {
                 part => self.with_body(|stream| stream.send_data(part, false))?.map_err(|_| CLIENT_GONE)?,
             }
             self.send_bytes(chunk).await?;
-            Box::pin(body.pause()).await.map_err(|_| self.reset())?;
+            Box::pin(body.yield_or_abort()).await.map_err(|_| self.reset())?;
         }
         Ok(())
     }

@@ -6,8 +6,8 @@
 //! released. If the rest does not fit, and the client reads nothing for [`UNREAD_MAX`], the
 //! response is aborted.
 
-use crate::api::body::{Body, CHUNK_BYTES, Chunks};
-use crate::api::shares::{Held, Share};
+use crate::api::body::{Body, CHUNK_BYTES, ChunkSource};
+use crate::api::shares::{ConnectionShare, Reservation};
 use crate::service::{PinnedResource, Service};
 use bytes::Bytes;
 use paxos_runtime::memory::Pressure;
@@ -33,7 +33,7 @@ struct Unread {
     rest: Option<Body>,
     /// The total length of `copied` and `rest`.
     bytes: usize,
-    held: Option<Held>,
+    reservation: Option<Reservation>,
     read_at: Instant,
 }
 
@@ -52,7 +52,7 @@ impl Answer {
     }
 }
 
-impl Chunks for Answer {
+impl ChunkSource for Answer {
     fn next_chunk(&self, wanted: usize) -> (Bytes, bool) {
         let Unread { copied, rest: Some(rest), bytes, read_at, .. } = &mut *self.lock() else {
             return (Bytes::new(), true);
@@ -63,7 +63,7 @@ impl Chunks for Answer {
         (chunk, !(copied.is_empty() && rest.is_empty()))
     }
 
-    fn is_given_up(&self) -> bool {
+    fn is_aborted(&self) -> bool {
         self.lock().rest.is_none()
     }
 }
@@ -90,12 +90,18 @@ pub(super) async fn until_outdated(service: &Service, is_needed: impl Fn() -> bo
 }
 
 /// Prepares `body`, which is about `bytes` long, for a client that may read it arbitrarily slowly.
-pub(super) fn for_any_reader(mut body: Body, bytes: usize, service: &Arc<Service>, share: &Arc<Share>) -> Body {
-    if body.is_written() {
+pub(super) fn for_any_reader(
+    mut body: Body,
+    bytes: usize,
+    service: &Arc<Service>,
+    share: &Arc<ConnectionShare>,
+) -> Body {
+    if body.is_fully_buffered() {
         return body;
     }
     if let pins @ (PinnedResource::State | PinnedResource::SortingMemory) = body.pins {
-        let unread = Unread { copied: VecDeque::new(), rest: Some(body), bytes, held: None, read_at: Instant::now() };
+        let unread =
+            Unread { copied: VecDeque::new(), rest: Some(body), bytes, reservation: None, read_at: Instant::now() };
         let answer = Arc::new(Answer(Mutex::new(unread)));
         tokio::spawn(unpin(Arc::downgrade(&answer), pins, service.clone(), share.clone()));
         body = Body::external(answer);
@@ -107,7 +113,12 @@ pub(super) fn for_any_reader(mut body: Body, bytes: usize, service: &Arc<Service
 
 /// Waits until the resources that `answer` keeps alive are needed, and then releases them by
 /// copying or aborting the rest of the response.
-async fn unpin(answer: Weak<Answer>, pins: PinnedResource, service: Arc<Service>, share: Arc<Share>) -> Option<()> {
+async fn unpin(
+    answer: Weak<Answer>,
+    pins: PinnedResource,
+    service: Arc<Service>,
+    share: Arc<ConnectionShare>,
+) -> Option<()> {
     let started_at = Instant::now();
     until_outdated(&service, || answer.strong_count() == 0 || pins.is_awaited(service.memory())).await;
     loop {
@@ -116,9 +127,9 @@ async fn unpin(answer: Weak<Answer>, pins: PinnedResource, service: Arc<Service>
             let mut unread = answer.lock();
             let idle_time = unread.read_at.elapsed();
             if idle_time >= PAUSE || started_at.elapsed() >= UNREAD_MAX {
-                unread.held = share.hold(unread.bytes);
+                unread.reservation = share.reserve(unread.bytes);
             }
-            if unread.held.is_some() {
+            if unread.reservation.is_some() {
                 break;
             }
             let timeout = if pins.is_awaited(service.memory()) { PAUSE } else { UNREAD_MAX };

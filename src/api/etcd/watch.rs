@@ -16,7 +16,7 @@ use super::slow_reader::{UNREAD_MAX, until_outdated};
 use super::status::{COMPACTED, STALLED, Status};
 use super::watch_requests::{Request, Requests};
 use crate::api::body;
-use crate::api::shares::Held;
+use crate::api::shares::Reservation;
 use crate::service::{self, BarrierPosition, Error, Paged, PinnedResource, PollResult, WatchGroup};
 use futures_util::future::OptionFuture;
 use paxos_model::mvcc::{self, Event, Revision};
@@ -60,7 +60,7 @@ struct Watch {
     /// The revision last reported to the client. After a reconnect, the client resumes after this
     /// revision or a later one.
     reported: Revision,
-    _held: Held,
+    _reservation: Reservation,
 }
 
 impl Watch {
@@ -111,15 +111,15 @@ impl Paged for Wanted {
 impl Wanted {
     /// Copies the remaining events, so that they no longer keep their version of the store in
     /// memory. Returns `None` if they do not fit in the connection's memory share.
-    async fn copy(&mut self, call: &Call) -> Option<Held> {
-        let held = call.share.hold(body::total_bytes(self, |event| EVENT_BYTES + event_len(event)).await)?;
+    async fn copy(&mut self, call: &Call) -> Option<Reservation> {
+        let reservation = call.share.reserve(body::total_bytes(self, |event| EVENT_BYTES + event_len(event)).await)?;
         let mut all = Vec::new();
         while let Some(page) = self.next_page() {
             all.extend(page);
             yield_now().await;
         }
         self.events.replace_pages(all);
-        Some(held)
+        Some(reservation)
     }
 }
 
@@ -164,12 +164,12 @@ pub(super) async fn watch(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Re
         let needs_ticks = expiring.is_some();
         tokio::select! {
             request = requests.next(), if has_requests => match request? {
-                Some(Request::Create(create, held, confirmed)) => {
+                Some(Request::Create(create, reservation, confirmed)) => {
                     if create.progress_notify && !needs_ticks {
                         ticks.reset();
                         expiring = Some(call.service().watches.expiring());
                     }
-                    Box::pin(stream.create(create, held, confirmed)).await?;
+                    Box::pin(stream.create(create, reservation, confirmed)).await?;
                 }
                 Some(Request::Cancel(id)) => stream.cancel(id).await?,
                 Some(Request::Progress) => stream.report_all().await?,
@@ -230,7 +230,7 @@ impl Stream<'_> {
     async fn create(
         &mut self,
         request: WatchCreateRequest,
-        held: Held,
+        reservation: Reservation,
         confirmed: BarrierPosition,
     ) -> Result<(), Status> {
         let keys = key_range(if request.key.is_empty() { &[0] } else { &request.key }, &request.range_end);
@@ -271,7 +271,7 @@ impl Stream<'_> {
             is_quiet: true,
             created: added.revision,
             reported: if request.start_revision > 0 { request.start_revision - 1 } else { added.revision },
-            _held: held,
+            _reservation: reservation,
         };
         if self.lasting.is_none() {
             self.lasting = Some(self.call.lasting()?);

@@ -8,7 +8,7 @@ use super::call::Call;
 use super::inbox::Inbox;
 use super::messages::{WatchCreateRequest, WatchRequest};
 use super::status::{OVERLOADED, Status};
-use crate::api::shares::Held;
+use crate::api::shares::Reservation;
 use crate::service::BarrierPosition;
 use futures_util::FutureExt;
 use futures_util::future::OptionFuture;
@@ -25,7 +25,7 @@ const BATCH_MAX: usize = 1024;
 const WAITING_MAX: usize = 64 << 10;
 
 pub(super) enum Request {
-    Create(WatchCreateRequest, Held, BarrierPosition),
+    Create(WatchCreateRequest, Reservation, BarrierPosition),
     Cancel(i64),
     Progress,
 }
@@ -34,7 +34,7 @@ enum Waiting {
     /// A read barrier. It runs in its own task, because its result keeps a version of the store in
     /// memory, and the stream may be stalled.
     Barrier(JoinSet<Result<BarrierPosition, Status>>),
-    Request(WatchRequest, Held),
+    Request(WatchRequest, Reservation),
 }
 
 pub(super) struct Requests<'a> {
@@ -80,7 +80,7 @@ impl<'a> Requests<'a> {
 
     /// Removes and returns the first request, unless a barrier precedes it.
     fn take(&mut self) -> Option<Request> {
-        while let Some(Waiting::Request(request, held)) =
+        while let Some(Waiting::Request(request, reservation)) =
             self.waiting.pop_front_if(|it| matches!(it, Waiting::Request(..)))
         {
             if self.waiting.is_empty() {
@@ -91,7 +91,7 @@ impl<'a> Requests<'a> {
                 WatchRequest { create_request: Some(create), .. } => {
                     return Some(Request::Create(
                         create,
-                        held,
+                        reservation,
                         self.confirmed.expect("a barrier precedes each creation"),
                     ));
                 }
@@ -119,12 +119,12 @@ impl<'a> Requests<'a> {
             let bytes = create.map_or(REQUEST_BYTES, |it| {
                 WATCH_BYTES + 2 * (it.key.len() + it.range_end.len()) + 4 * it.filters.len()
             });
-            let Some(held) = self.call.share.hold(bytes) else {
+            let Some(reservation) = self.call.share.reserve(bytes) else {
                 self.end = Some(Err(OVERLOADED));
                 break;
             };
             first_creation = first_creation.or(create.map(|_| self.waiting.len()));
-            self.waiting.push_back(Waiting::Request(request, held));
+            self.waiting.push_back(Waiting::Request(request, reservation));
         }
         if self.waiting.len() > before {
             self.call.extend_login();

@@ -11,7 +11,7 @@
 //!   client learns of a switch to narrow. The windows of all wide connections together may take
 //!   half of the memory pool for connections.
 
-use crate::api::shares::Share;
+use crate::api::shares::ConnectionShare;
 use bytes::Bytes;
 use h2::server::Connection;
 use paxos_runtime::memory::Gauge;
@@ -53,8 +53,12 @@ impl Windows {
 
     /// Adapts the windows to the uploads and unread bytes of `share`. Wakes the task if `h2` must
     /// announce a new size to the client.
-    pub(super) fn adapt<S>(&mut self, cx: &mut Context<'_>, connection: &mut Connection<S, Bytes>, share: &Share)
-    where
+    pub(super) fn adapt<S>(
+        &mut self,
+        cx: &mut Context<'_>,
+        connection: &mut Connection<S, Bytes>,
+        share: &ConnectionShare,
+    ) where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let permits = || share.pools.window_permits(self.wide);

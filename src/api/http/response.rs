@@ -98,7 +98,7 @@ pub(in crate::api) async fn add_length(response: &mut HttpResponse, memory: Gaug
         return;
     };
     *response.body_mut() = stream(body::chunks(iter([body.clone()]))).into_body();
-    if let Some(length) = Box::pin(body.measure(MEASURED_BYTES_MAX)).await {
+    if let Some(length) = Box::pin(body.measure_length(MEASURED_BYTES_MAX)).await {
         response.headers_mut().insert(CONTENT_LENGTH, length.into());
     }
 }

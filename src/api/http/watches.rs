@@ -8,7 +8,7 @@ use super::errors::{ErrorCode, HttpError};
 use super::records::{key_range, signed, write_field, write_numbers};
 use super::request::HttpRequest;
 use super::response::{self, Handled};
-use crate::api::body::{self, Body, Encoded};
+use crate::api::body::{self, Body, EventEncodingCache};
 use crate::service::{Events, Service, Watcher};
 use futures_util::{StreamExt, stream};
 use paxos_model::mvcc::{Event, Record, Revision};
@@ -43,7 +43,7 @@ fn progress(next: Revision) -> Body {
 }
 
 fn line(encoding: Encoding, events: Events) -> Body {
-    static ENCODED: [Encoded; 2] = [Encoded::new(), Encoded::new()];
+    static CACHES: [EventEncodingCache; 2] = [EventEncodingCache::new(), EventEncodingCache::new()];
     let batch = &events.batch;
     let next = events.batch.cursor.next;
     if batch.events.is_empty() {
@@ -51,7 +51,7 @@ fn line(encoding: Encoding, events: Events) -> Body {
     }
     let mut body = Body::from(br#"{"events":["#.to_vec());
     let write = move |event: &_, to: &mut _| write_event(encoding, event, to);
-    match batch.rest.is_none().then(|| ENCODED[encoding as usize].get_or_encode(&batch.events, ",", write)).flatten() {
+    match batch.rest.is_none().then(|| CACHES[encoding as usize].get_or_encode(&batch.events, ",", write)).flatten() {
         Some(bytes) => body.tail.extend_from_slice(&bytes),
         None => body.push_list(events, 0, ",", write),
     }

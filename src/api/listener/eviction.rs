@@ -12,7 +12,7 @@
 
 use super::load::{ClientName, Closed, Load, Totals};
 use super::stalls::{Rank, Stalls};
-use crate::api::shares::{Pools, Share};
+use crate::api::shares::{ConnectionShare, MemoryPools};
 use paxos_runtime::telemetry::log_throttle;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -170,7 +170,7 @@ impl ConnectionActivity {
 /// All open connections.
 #[derive(Debug)]
 pub(super) struct OpenConnections {
-    pub(super) pools: &'static Pools,
+    pub(super) pools: &'static MemoryPools,
     start: Instant,
     table: Mutex<Table>,
 }
@@ -240,7 +240,7 @@ impl Drop for Registered {
 
 impl OpenConnections {
     /// Creates an empty set of connections. Times are counted from `start`.
-    pub(super) fn new(pools: &'static Pools, start: Instant) -> Arc<OpenConnections> {
+    pub(super) fn new(pools: &'static MemoryPools, start: Instant) -> Arc<OpenConnections> {
         Arc::new(OpenConnections { pools, start, table: Mutex::default() })
     }
 
@@ -259,7 +259,7 @@ impl OpenConnections {
             asked: AtomicBool::new(false),
             leave: Notify::new(),
             evicted: Notify::new(),
-            stalls: Stalls::new(Share::new(self.pools)),
+            stalls: Stalls::new(ConnectionShare::new(self.pools)),
             load: Load::new(host),
             all: Arc::downgrade(self),
         });
@@ -277,7 +277,7 @@ impl OpenConnections {
         let mut ranked = table.ranked();
         // Spare connections within their share, unless the pool is nearly full: many small shares
         // can add up to too much.
-        let least = Rank::Stalled(usize::from(!all && !self.pools.are_nearly_used()));
+        let least = Rank::Stalled(usize::from(!all && !self.pools.are_nearly_full()));
         ranked.retain(|(rank, number)| *rank >= least && table.open[number].stalls.is_of_etcd());
         let count_below = |rank| ranked.partition_point(|(other, _)| *other < rank);
         let authorized = count_below(Rank::Unauthorized);
@@ -328,7 +328,7 @@ mod tests {
     #[test]
     fn the_connection_that_was_unused_longest_is_evicted_first() {
         let connections = OpenConnections::new(
-            Pools::for_gauge(Default::default()),
+            MemoryPools::for_gauge(Default::default()),
             Instant::now().checked_sub(MINUTE).expect("the clock began earlier"),
         );
         let search_again = || connections.table().searched = None;
@@ -363,7 +363,7 @@ mod tests {
     #[test]
     fn a_closed_connection_is_not_evicted() {
         let connections = OpenConnections::new(
-            Pools::for_gauge(Default::default()),
+            MemoryPools::for_gauge(Default::default()),
             Instant::now().checked_sub(MINUTE).expect("the clock began earlier"),
         );
         let [first, ended, sending] = [(); 3].map(|()| connections.register([127, 0, 0, 1].into()));

@@ -16,7 +16,7 @@ pub(super) use load::{ClientName, Totals};
 pub(super) use rewound::Rewound;
 pub(super) use stalls::Lasting;
 
-use crate::api::shares::Pools;
+use crate::api::shares::MemoryPools;
 use client_socket::{ClientSocket, WriteTimeout};
 use eviction::{OpenConnections, Registered};
 use paxos_runtime::addresses::{ClientStream, Listeners};
@@ -90,7 +90,7 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
 ) {
     let permits = ConnectionPermits::default();
     let over_limit_permits = Arc::new(Semaphore::new(BEYOND_MAX));
-    let open = OpenConnections::new(Pools::for_gauge(memory), Instant::now());
+    let open = OpenConnections::new(MemoryPools::for_gauge(memory), Instant::now());
     let mut background = JoinSet::new();
     background.spawn(relieve_shortages(open.clone()));
     let mut over_limit_tasks = VecDeque::<(Arc<ConnectionActivity>, JoinHandle<()>)>::new();
@@ -164,7 +164,7 @@ async fn relieve_shortages(open: Arc<OpenConnections>) {
     loop {
         sleep(SHORTAGE_PAUSE).await;
         let pressure = open.pools.memory.pressure();
-        if pressure >= Pressure::Short || open.pools.are_nearly_used() {
+        if pressure >= Pressure::Short || open.pools.are_nearly_full() {
             open.free_memory(pressure == Pressure::Exhausted);
         }
     }

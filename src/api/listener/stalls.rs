@@ -3,7 +3,7 @@
 //! A client is *stalled* if the node has been waiting too long for it to send a request or to read
 //! a response. Unless there is a shortage, a client may stay stalled indefinitely, as in etcd.
 
-use crate::api::shares::Share;
+use crate::api::shares::ConnectionShare;
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::memory::Pressure;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub(super) enum Rank {
 /// Tracks the stalled and the long-lived calls of etcd's API on one connection.
 #[derive(Debug)]
 pub(in crate::api) struct Stalls {
-    pub(in crate::api) share: Arc<Share>,
+    pub(in crate::api) share: Arc<ConnectionShare>,
     is_of_etcd: AtomicBool,
     is_authorized: AtomicBool,
     /// Each stalled call holds a receiver. Sending a value ends all these calls.
@@ -52,7 +52,7 @@ pub(super) async fn until_stalled(memory: Gauge, since: Instant) {
 }
 
 impl Stalls {
-    pub(super) fn new(share: Share) -> Stalls {
+    pub(super) fn new(share: ConnectionShare) -> Stalls {
         Stalls {
             share: share.into(),
             is_of_etcd: AtomicBool::new(false),
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn only_stalled_connections_are_evictable_and_long_lived_calls_only_beyond_their_share() {
-        let stalls = Stalls::new(Share::new(crate::api::shares::Pools::for_gauge(Default::default())));
+        let stalls = Stalls::new(ConnectionShare::new(crate::api::shares::MemoryPools::for_gauge(Default::default())));
         assert_eq!(stalls.rank(), None);
         let _stall = stalls.stalled.subscribe();
         assert_eq!(stalls.rank(), Some(Rank::Unauthorized));
