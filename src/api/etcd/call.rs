@@ -11,7 +11,7 @@ use super::status::{
     CLIENT_GONE, Code, DEADLINE_EXCEEDED, DENIED, INVALID_TOKEN, NO_CREDENTIALS, NO_LEADER, OVERLOADED, STOPPED,
     Status, TOO_MANY_REQUESTS,
 };
-use crate::api::listener::{ConnectionActivity, Lasting, stopped};
+use crate::api::listener::{ConnectionActivity, LongLivedMarker, stopped};
 use crate::api::shares::ConnectionShare;
 use crate::service::{Caller, Context, Credentials, Service};
 use futures_util::future::OptionFuture;
@@ -63,7 +63,7 @@ pub(in crate::api) struct Client {
     pub(in crate::api) share: Arc<ConnectionShare>,
     /// Set if the connection exceeds `connections_max`. Only administrative calls are then served,
     /// and the others fail with this message.
-    pub(in crate::api) beyond: Option<Arc<str>>,
+    pub(in crate::api) over_limit: Option<Arc<str>>,
 }
 
 /// One call of etcd's API. Handlers use it to reach the service and to build response headers.
@@ -72,7 +72,7 @@ pub(super) struct Call {
     service: Arc<Service>,
     activity: Arc<ConnectionActivity>,
     pub(super) share: Arc<ConnectionShare>,
-    beyond: Option<Arc<str>>,
+    over_limit: Option<Arc<str>>,
     pub(super) is_encrypted: bool,
     caller: Caller,
     /// The deadline that the client has set with `grpc-timeout`.
@@ -86,9 +86,9 @@ pub(super) struct Call {
     certificate: Option<ClientCertificate>,
 }
 
-/// Marks a call as long-lived until it is dropped: see [`Call::lasting`].
-pub(super) struct Kept {
-    _marker: Lasting,
+/// Marks a call as long-lived until it is dropped: see [`Call::long_lived`].
+pub(super) struct LongLivedGuard {
+    _marker: LongLivedMarker,
     /// Set if the call occupies a whole connection.
     _connection_permit: Option<OwnedSemaphorePermit>,
 }
@@ -130,13 +130,13 @@ impl Call {
             Some(token) => Credentials::Token(token.rsplit(' ').next().unwrap_or(token).into()),
             None => client.certificate.clone().map_or(Credentials::None, Credentials::Certificate),
         };
-        client.activity.stalls.set_of_etcd(true);
+        client.activity.stalls.set_uses_etcd_api(true);
         Call {
             certificate: client.certificate.clone().filter(|_| client.reconnects),
             service,
             activity: client.activity.clone(),
             share: client.share.clone(),
-            beyond: client.beyond.clone(),
+            over_limit: client.over_limit.clone(),
             is_encrypted: client.is_encrypted,
             caller: Caller::new(credentials).with_address(Some(client.address)),
             deadline: text("grpc-timeout").and_then(|text| Instant::now().checked_add(parse_timeout(&text)?)),
@@ -203,14 +203,14 @@ impl Call {
 
     /// Marks the call as long-lived (a watch, a lock or a lease stream) until the result is
     /// dropped.
-    pub(super) fn lasting(&self) -> Result<Kept, Status> {
+    pub(super) fn long_lived(&self) -> Result<LongLivedGuard, Status> {
         let permit = self.keeps_connection.then(|| self.service.watches.acquire_connection_permit()).transpose()?;
-        Ok(Kept { _marker: self.activity.stalls.lasting(), _connection_permit: permit })
+        Ok(LongLivedGuard { _marker: self.activity.stalls.long_lived(), _connection_permit: permit })
     }
 
     /// Resolves when an idle stream must end to relieve a shortage of memory.
-    pub(super) async fn until_yields(&self) {
-        self.activity.stalls.until_yields(Instant::now()).await;
+    pub(super) async fn until_call_evicted(&self) {
+        self.activity.stalls.until_call_evicted(Instant::now()).await;
     }
 
     /// Marks the connection as authorized. Call this once the store has authorized any part of this
@@ -267,7 +267,7 @@ impl Call {
 
     /// Refuses a call on a connection beyond `connections_max`.
     pub(super) fn check_connection(&self) -> Result<(), Status> {
-        self.beyond.as_ref().map_or(Ok(()), |why| Err(Code::Unavailable.because(why)))
+        self.over_limit.as_ref().map_or(Ok(()), |why| Err(Code::Unavailable.because(why)))
     }
 
     /// Replaces "invalid auth token" with "permission denied" for a caller without a token. Clients
@@ -320,7 +320,7 @@ impl Call {
 
     /// Applies admission control, and then runs the handler.
     async fn answer(&self, method: &Method, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
-        if self.beyond.is_some() && !method.runs_over_connection_limit() {
+        if self.over_limit.is_some() && !method.runs_over_connection_limit() {
             return self.check_connection();
         }
         self.work.is_admin.store(method.admission == Admission::Admin, Relaxed);

@@ -132,7 +132,7 @@ async fn withdraw(call: &Call, name: &[u8], own: &Record) {
 
 async fn win(call: &Call, request: CampaignRequest) -> ContendResult {
     let (answer, answered) = oneshot::channel();
-    let _lasting = call.lasting()?;
+    let _long_lived = call.long_lived()?;
     // Use a separate task, so that the key is still deleted if the client cancels the call.
     tokio::spawn(contend(call.clone(), request, answer));
     answered.await.unwrap_or(Err(OUTCOME_UNKNOWN))
@@ -207,7 +207,7 @@ async fn show_leaders(call: &Call, name: &[u8], last_sent: &mut Option<Record>, 
     let mut revision = group.add(&call.context(), confirmed, lock::contenders(name), 0, false).await?.revision;
     let mut leader = call.despite_faults(|| true, || leader_at(call, name, revision)).await?.0;
     call.note_authorized();
-    let _lasting = call.lasting()?;
+    let _long_lived = call.long_lived()?;
     outbox.open()?;
     let mut pages = None::<Events>;
     let mut events = Vec::new().into_iter();

@@ -130,7 +130,7 @@ pub(in crate::api) async fn answer(
     };
     if is_long_lived {
         // Only check that a permit is available. The call takes one after it is authorized: see
-        // `Call::lasting`.
+        // `Call::long_lived`.
         if let Err(error) = service.watches.acquire_connection_permit() {
             return failure(error.into(), is_stream);
         }

@@ -52,7 +52,7 @@ const CLOSE_TIME: Duration = Duration::from_secs(1);
 type Route<'a> = dyn Fn(Request<AnyBody>) -> BoxFuture<'a, HttpResponse> + Send + Sync + 'a;
 
 /// The properties of an accepted connection that [`serve`] needs.
-pub(in crate::api) struct Accepted<'a> {
+pub(in crate::api) struct ConnectionSetup<'a> {
     pub(in crate::api) client: Client,
     pub(in crate::api) activity: &'a ConnectionActivity,
     pub(in crate::api) idle_timeout: Duration,
@@ -66,9 +66,9 @@ pub(in crate::api) struct Accepted<'a> {
 pub(in crate::api) async fn serve(
     service: Arc<Service>,
     stream: impl AsyncRead + AsyncWrite + Unpin,
-    accepted: Accepted<'_>,
+    accepted: ConnectionSetup<'_>,
 ) {
-    let Accepted { mut client, activity, idle_timeout, refusal, route } = accepted;
+    let ConnectionSetup { mut client, activity, idle_timeout, refusal, route } = accepted;
     client.reconnects = client.certificate.as_ref().is_some_and(|certificate| certificate.holder().is_some());
     let refusal = refusal.map(|why| Code::Unavailable.because(why));
     // A removed or fenced node closes the connection. Clients balance their calls over all nodes
@@ -99,12 +99,12 @@ pub(in crate::api) async fn serve(
             Ok(Ok(connection)) => connection,
             _ => return,
         },
-        () = activity.gives_way() => return,
+        () = activity.until_evicted() => return,
         () = stopped(&mut stop) => return,
     };
     let mut calls = FuturesUnordered::new();
     let mut stopped = pin!(stopped(&mut stop));
-    let mut gives_way = pin!(activity.gives_way());
+    let mut until_evicted = pin!(activity.until_evicted());
     let mut idle = pin!(sleep(idle_timeout));
     let mut is_closing = false;
     loop {
@@ -140,10 +140,10 @@ pub(in crate::api) async fn serve(
                 None => return,
             },
             () = &mut stopped, if !is_closing => is_closing = true,
-            () = &mut gives_way, if !is_closing => is_closing = true,
+            () = &mut until_evicted, if !is_closing => is_closing = true,
             // An idle etcd client keeps its connection. Closing it could race with a new call, and
             // clients do not retry writes.
-            () = &mut idle, if was_idle && (is_closing || client.beyond.is_some() || !activity.stalls.is_of_etcd()) => {
+            () = &mut idle, if was_idle && (is_closing || client.over_limit.is_some() || !activity.stalls.uses_etcd_api()) => {
                 if is_closing {
                     return;
                 }
@@ -215,7 +215,7 @@ async fn answer_plain(
     request: Request<RecvStream>,
     mut stream: ResponseStream,
 ) -> bool {
-    stream.is_of_etcd = below_prefix(request.uri().path()).is_some();
+    stream.uses_etcd_api = below_prefix(request.uri().path()).is_some();
     let (mut head, body) = request.into_parts();
     if let Some(Ok(host)) = head.uri.authority().map(|authority| authority.as_str().try_into()) {
         head.headers.entry(HOST).or_insert(host);

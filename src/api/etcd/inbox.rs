@@ -183,7 +183,7 @@ impl Inbox {
     async fn begin_upload(&mut self, bytes: usize) -> Result<Upload, Status> {
         let stalls = &self.activity.clone().stalls;
         let since = Instant::now() + if stalls.is_authorized() { UPLOAD_WAIT } else { Duration::ZERO };
-        within(|| stalls.until_yields(since), self.queue(|_| bytes, stalls.share.upload(bytes)))
+        within(|| stalls.until_call_evicted(since), self.queue(|_| bytes, stalls.share.upload(bytes)))
             .await
             .ok_or(TOO_MANY_REQUESTS)?
     }
@@ -238,7 +238,7 @@ impl Inbox {
             let _pending = activity.stalls.share.pending(upload.as_ref().map_or(buffer.capacity(), |it| it.bytes));
             let too_slow = upload.as_ref().map(|upload| upload.until_too_slow(SLOWNESS * buffer.len()));
             tokio::select! {
-                () = activity.stalls.until_yields(*due_since.get_or_insert_with(Instant::now)) => {}
+                () = activity.stalls.until_call_evicted(*due_since.get_or_insert_with(Instant::now)) => {}
                 Some(()) = OptionFuture::from(deadline.map(sleep_until)) => {}
                 Some(()) = OptionFuture::from(too_slow) => {}
             }

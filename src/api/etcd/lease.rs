@@ -36,7 +36,7 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut Inbox, outbox: &Outbox) 
     outbox.open()?;
     let mut ended = None;
     let mut refusal = None;
-    let mut lasting = None;
+    let mut long_lived = None;
     while ended.is_none() {
         // A denial ends the stream, but the renewals that have already arrived are processed first.
         let next = if refusal.is_some() { inbox.receive().now_or_never() } else { Some(inbox.receive().await) };
@@ -74,8 +74,8 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut Inbox, outbox: &Outbox) 
         let (answers, denial) =
             Box::pin(call.despite_faults(should_retry, || renew(call, &ids, outbox.form()))).await?;
         refusal = denial.or(refusal);
-        if lasting.is_none() {
-            lasting = Some(call.lasting()?);
+        if long_lived.is_none() {
+            long_lived = Some(call.long_lived()?);
         }
         outbox.send_each(answers).await?;
     }

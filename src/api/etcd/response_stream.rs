@@ -4,7 +4,7 @@
 use super::inbox::within;
 use super::status::{CLIENT_GONE, Status};
 use crate::api::body::{Body, CHUNK_BYTES};
-use crate::api::listener::{ConnectionActivity, until_given_up};
+use crate::api::listener::{ConnectionActivity, until_write_timeout};
 use crate::api::shares::MemoryPools;
 use bytes::Bytes;
 use h2::server::SendResponse;
@@ -72,7 +72,7 @@ pub(super) struct ResponseStream {
     activity: Arc<ConnectionActivity>,
     /// Whether the stream belongs to etcd's API. If not, the write timeout of the native HTTP API
     /// applies.
-    pub(super) is_of_etcd: bool,
+    pub(super) uses_etcd_api: bool,
 }
 
 struct Halves {
@@ -87,7 +87,7 @@ impl ResponseStream {
         backlog: Arc<Backlog>,
         activity: Arc<ConnectionActivity>,
     ) -> ResponseStream {
-        ResponseStream { halves: Mutex::new(Halves { head, body: None }), backlog, activity, is_of_etcd: true }
+        ResponseStream { halves: Mutex::new(Halves { head, body: None }), backlog, activity, uses_etcd_api: true }
     }
 
     fn lock(&self) -> MutexGuard<'_, Halves> {
@@ -122,8 +122,11 @@ impl ResponseStream {
     /// Waits until some bytes may be sent, and returns their number, which is at most `wanted`.
     /// Resets the stream if the client stalls and must be dropped.
     async fn wait_for_capacity(&self, wanted: usize) -> Result<usize, Status> {
-        let capacity =
-            within(|| until_given_up(&self.activity, self.is_of_etcd), poll_fn(|cx| self.poll_room(cx, wanted))).await;
+        let capacity = within(
+            || until_write_timeout(&self.activity, self.uses_etcd_api),
+            poll_fn(|cx| self.poll_room(cx, wanted)),
+        )
+        .await;
         let capacity = capacity.ok_or_else(|| self.reset())??;
         Ok(self.backlog.reserve(capacity).await)
     }

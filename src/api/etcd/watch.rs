@@ -6,7 +6,7 @@
 //! their watch carries the store's current revision.
 
 use super::answers::{DELETE, Events, PUT, event_len, event_type};
-use super::call::{Call, Kept};
+use super::call::{Call, LongLivedGuard};
 use super::encoding::Form;
 use super::inbox::Inbox;
 use super::kv::key_range;
@@ -134,15 +134,22 @@ struct Stream<'a> {
     numbers: BTreeMap<i64, u64>,
     next_id: i64,
     /// Marks the call as long-lived while the stream has watches.
-    lasting: Option<Kept>,
+    long_lived: Option<LongLivedGuard>,
 }
 
 pub(super) async fn watch(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
     outbox.open()?;
     let group = call.service().watches.group();
     let progress_interval = call.service().watches.progress_interval();
-    let mut stream =
-        Stream { call, outbox, group, watches: BTreeMap::new(), numbers: BTreeMap::new(), next_id: 0, lasting: None };
+    let mut stream = Stream {
+        call,
+        outbox,
+        group,
+        watches: BTreeMap::new(),
+        numbers: BTreeMap::new(),
+        next_id: 0,
+        long_lived: None,
+    };
     let mut ticks = interval_at(Instant::now() + progress_interval, progress_interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut requests = Requests::new(call, inbox);
@@ -155,8 +162,8 @@ pub(super) async fn watch(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Re
     // waits for the node to end the stream.
     while has_requests || !stream.watches.is_empty() || outbox.form() == Form::Json && was_used {
         if stream.watches.is_empty() {
-            stream.lasting = None;
-            idle_eviction.get_or_insert_with(|| Box::pin(call.until_yields()));
+            stream.long_lived = None;
+            idle_eviction.get_or_insert_with(|| Box::pin(call.until_call_evicted()));
         } else {
             idle_eviction = None;
             was_used = true;
@@ -273,8 +280,8 @@ impl Stream<'_> {
             reported: if request.start_revision > 0 { request.start_revision - 1 } else { added.revision },
             _reservation: reservation,
         };
-        if self.lasting.is_none() {
-            self.lasting = Some(self.call.lasting()?);
+        if self.long_lived.is_none() {
+            self.long_lived = Some(self.call.long_lived()?);
         }
         self.numbers.insert(id, added.value);
         self.watches.insert(added.value, watch);

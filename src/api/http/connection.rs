@@ -12,7 +12,7 @@ use super::response::{HttpResponse, is_endless};
 use super::routes::{is_served_beyond_limit, is_served_to, outcome};
 use crate::api::etcd::gateway::{self, Client};
 use crate::api::etcd::{AnyBody, grpc};
-use crate::api::listener::{Connection, Rewound, YOUNG, stopped};
+use crate::api::listener::{Connection, PrefixedStream, SHUTDOWN_GRACE_PERIOD, stopped};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http_body_util::BodyExt;
@@ -42,7 +42,7 @@ enum End {
     /// hyper has finished serving the connection, or has failed.
     Http(hyper::Result<()>),
     /// The connection is evicted, because another client needs its permit.
-    GivesWay,
+    Evicted,
     /// The node is shutting down. A request in progress is answered first.
     Stops,
 }
@@ -53,8 +53,17 @@ pub(super) async fn serve(
     etcd: Arc<crate::service::Service>,
     connection: Connection,
 ) {
-    let Connection { mut stream, address, certificate, activity, beyond, lacks_tls, audience, idle_timeout, mut stop } =
-        connection;
+    let Connection {
+        mut stream,
+        address,
+        certificate,
+        activity,
+        over_limit,
+        lacks_tls,
+        audience,
+        idle_timeout,
+        mut stop,
+    } = connection;
     if audience != Audience::Probes && !etcd.client_gate.admits().await {
         return;
     }
@@ -65,7 +74,7 @@ pub(super) async fn serve(
         is_encrypted: matches!(stream, Secured::Encrypted(_)),
         reconnects: false,
         share: activity.stalls.share.clone(),
-        beyond: beyond.map(|max| too_many(max).message.into()),
+        over_limit: over_limit.map(|max| too_many(max).message.into()),
     };
     let activity = &*activity;
     let routes = TowerToHyperService::new(warp::service(routes));
@@ -88,7 +97,8 @@ pub(super) async fn serve(
             return gateway::answer(etcd.clone(), client.clone(), activity, request).boxed();
         }
         activity.load.count_request();
-        let refused = lacks_tls.then(not_encrypted).or(beyond.filter(|_| !is_served_beyond_limit(path)).map(too_many));
+        let refused =
+            lacks_tls.then(not_encrypted).or(over_limit.filter(|_| !is_served_beyond_limit(path)).map(too_many));
         if let Some(error) = refused {
             return std::future::ready(error.into_response()).boxed();
         }
@@ -102,7 +112,7 @@ pub(super) async fn serve(
         };
         routes.call(request).map(move |Ok(response)| with_allowance(response)).boxed()
     };
-    let for_grpc = |idle_timeout, refusal: Option<HttpError>| grpc::Accepted {
+    let for_grpc = |idle_timeout, refusal: Option<HttpError>| grpc::ConnectionSetup {
         client: client.clone(),
         activity,
         idle_timeout,
@@ -115,7 +125,7 @@ pub(super) async fn serve(
         let _ = timeout(LAST_ERROR_TIMEOUT, stream.read_exact(&mut read)).await;
         if read == grpc::PREFACE {
             let accepted = for_grpc(LAST_ERROR_TIMEOUT, Some(not_encrypted()));
-            let served = Box::pin(grpc::serve(etcd.clone(), Rewound { read: read.into(), stream }, accepted));
+            let served = Box::pin(grpc::serve(etcd.clone(), PrefixedStream { read: read.into(), stream }, accepted));
             let _ = timeout(2 * LAST_ERROR_TIMEOUT, served).await;
         } else {
             let _ = timeout(LAST_ERROR_TIMEOUT, close_with(stream, &not_encrypted())).await;
@@ -126,7 +136,7 @@ pub(super) async fn serve(
     let is_watching = &AtomicBool::new(false);
     let service = service_fn(|request: Request<Incoming>| {
         is_watching.store(false, Relaxed);
-        activity.stalls.set_of_etcd(false);
+        activity.stalls.set_uses_etcd_api(false);
         activity.begin_answer(matches!(*request.method(), Method::GET | Method::HEAD));
         let response = route(request.map(|body| BodyExt::boxed(body.map_err(|error| error.to_string()))));
         response.map(|response| {
@@ -144,18 +154,18 @@ pub(super) async fn serve(
         .timer(TokioTimer::new())
         .header_read_timeout(idle_timeout)
         .max_header_size(HEAD_MAX)
-        .keep_alive(beyond.is_none())
+        .keep_alive(over_limit.is_none())
         // A client that has closed its sending half may still read, so its request is answered.
         .half_close(true)
         .serve_connection(TokioIo::new(Muted::new(stream)), service);
-    // At shutdown, keep the connection open until it is at least `YOUNG` old. Its first request
+    // At shutdown, keep the connection open until it is at least `SHUTDOWN_GRACE_PERIOD` old. Its first request
     // may be in flight, and closing earlier would leave the client unsure whether that request
     // was carried out.
-    let grace_period = sleep(YOUNG);
+    let grace_period = sleep(SHUTDOWN_GRACE_PERIOD);
     let mut end = tokio::select! {
         biased;
         ended = poll_fn(|cx| connection.poll_without_shutdown(cx)) => End::Http(ended),
-        () = activity.gives_way() => End::GivesWay,
+        () = activity.until_evicted() => End::Evicted,
         () = async { tokio::join!(stopped(&mut stop), grace_period); } => End::Stops,
     };
     if let End::Stops = end {
@@ -175,16 +185,16 @@ pub(super) async fn serve(
     let error = match end {
         End::Http(Err(_)) if read_buf.starts_with(grpc::PREFACE) => {
             let accepted = for_grpc(idle_timeout, None);
-            return Box::pin(grpc::serve(etcd.clone(), Rewound { read: read_buf, stream }, accepted)).await;
+            return Box::pin(grpc::serve(etcd.clone(), PrefixedStream { read: read_buf, stream }, accepted)).await;
         }
         End::Http(Ok(())) | End::Stops => None,
         End::Http(Err(error)) => {
             tracing::debug!(%error, "a client's connection broke off");
             malformed::error_of(&error, held_back, &read_buf)
         }
-        End::GivesWay if is_watching.load(Relaxed) => None,
-        End::GivesWay if is_answering => Some(gave_way()),
-        End::GivesWay => (!read_buf.is_empty()).then(malformed::late),
+        End::Evicted if is_watching.load(Relaxed) => None,
+        End::Evicted if is_answering => Some(evicted_error()),
+        End::Evicted => (!read_buf.is_empty()).then(malformed::late),
     };
     match error {
         Some(error) => {
@@ -192,7 +202,7 @@ pub(super) async fn serve(
             metrics::counter!("paxos_http_requests_total", "kind" => "other", "outcome" => outcome).increment(1);
             let _ = timeout(LAST_ERROR_TIMEOUT, close_with(stream, &error)).await;
         }
-        None if beyond.is_some() => {
+        None if over_limit.is_some() => {
             let _ = timeout(LAST_ERROR_TIMEOUT, close(stream)).await;
         }
         // A TLS shutdown writes to the socket, and the client may not be reading.
@@ -231,7 +241,7 @@ fn too_many(connections_max: usize) -> HttpError {
 }
 
 /// Returns the 503 error for a half-closed connection that is evicted while its request is pending.
-fn gave_way() -> HttpError {
+fn evicted_error() -> HttpError {
     let message = "the node has reached its connection limit, and evicted this half-closed connection; \
                    nothing was changed";
     HttpError::new(ErrorCode::TooManyConnections, message)

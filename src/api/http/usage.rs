@@ -6,7 +6,7 @@ use super::records::{answer_with, write_field};
 use super::request::HttpRequest;
 use super::response::{Handled, json_of};
 use crate::api::body::Body;
-use crate::api::listener::{ClientName, Totals};
+use crate::api::listener::{ClientName, LoadTotals};
 use crate::service::{Required, Service};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
@@ -54,7 +54,7 @@ pub(super) async fn clients(service: &Service, request: &HttpRequest, _: &str) -
     service.users.local_users(&context, &Required::Admin).await?;
     let mut clients = Vec::from_iter(after.into_iter().map(|(client, now)| {
         let earlier = before.get(&client).copied().unwrap_or_default();
-        let since = |count: fn(&Totals) -> u64| count(&now).saturating_sub(count(&earlier));
+        let since = |count: fn(&LoadTotals) -> u64| count(&now).saturating_sub(count(&earlier));
         (client, now, [since(|it| it.requests), since(|it| it.received_bytes), since(|it| it.sent_bytes)])
     }));
     clients.sort_by_key(|(_, now, [requests, received, sent])| {

@@ -18,20 +18,20 @@ use tokio::net::TcpStream;
 /// The idle time before TCP keepalive probes start. They detect a client whose host or network
 /// failed, or whose connection a firewall dropped. They also keep firewall state alive while a
 /// request waits.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+const KEEPALIVE_IDLE_TIME: Duration = Duration::from_secs(30);
 /// The time between two keepalive probes.
-const QUESTION_INTERVAL: Duration = Duration::from_secs(10);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// After this many unanswered keepalive probes, the system ends the connection.
-const QUESTIONS_MAX: u32 = 3;
+const KEEPALIVE_PROBES: u32 = 3;
 
 /// Sets the options of a client's socket. Errors are ignored, since some systems lack some of the
 /// options.
 fn set_options(socket: &TcpStream, memory: Gauge) {
     let _ = socket.set_nodelay(true);
     let _ = sockopt::set_socket_keepalive(socket, true);
-    let _ = sockopt::set_tcp_keepidle(socket, SILENCE_MAX);
-    let _ = sockopt::set_tcp_keepintvl(socket, QUESTION_INTERVAL);
-    let _ = sockopt::set_tcp_keepcnt(socket, QUESTIONS_MAX);
+    let _ = sockopt::set_tcp_keepidle(socket, KEEPALIVE_IDLE_TIME);
+    let _ = sockopt::set_tcp_keepintvl(socket, KEEPALIVE_INTERVAL);
+    let _ = sockopt::set_tcp_keepcnt(socket, KEEPALIVE_PROBES);
     // Without a limit, the kernel buffers megabytes for each client that does not read, and they
     // count towards the cgroup's memory.
     let _ = paxos_runtime::platform::limit_unsent_bytes(
@@ -75,7 +75,7 @@ impl ClientSocket {
     }
 
     /// Records the outcome of a write, and returns that outcome.
-    fn wrote(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+    fn record_write(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         if let ClientStream::Tcp(_) = self.socket {
             self.dead_host.note_write();
         }
@@ -84,7 +84,7 @@ impl ClientSocket {
             self.activity.load.count_sent(bytes);
         }
         self.writing = written.is_pending();
-        self.activity.sent(self.writing);
+        self.activity.note_sent(self.writing);
         written
     }
 
@@ -106,7 +106,7 @@ impl ClientSocket {
                 return Err(io::ErrorKind::ConnectionReset.into());
             }
             // Ignore a half-close while an earlier response is still being sent.
-            if ready.is_read_closed() && !self.writing && self.activity.half_closed() {
+            if ready.is_read_closed() && !self.writing && self.activity.note_half_closed() {
                 return Err(io::ErrorKind::ConnectionReset.into());
             }
         }
@@ -121,9 +121,9 @@ impl AsyncRead for ClientSocket {
         let read = on_stream!(&mut self.socket, it => Pin::new(it).poll_read(cx, buffer));
         if read.is_ready() {
             self.activity.load.count_received(buffer.filled().len() - before);
-            self.activity.heard();
+            self.activity.note_received();
         } else if !self.writing {
-            self.activity.silent();
+            self.activity.note_idle();
         }
         read
     }
@@ -132,7 +132,7 @@ impl AsyncRead for ClientSocket {
 impl AsyncWrite for ClientSocket {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = on_stream!(&mut self.socket, it => Pin::new(it).poll_write(cx, bytes));
-        self.wrote(cx, written)
+        self.record_write(cx, written)
     }
 
     /// Checks whether the client is gone. hyper calls this each time it polls the connection.
@@ -152,7 +152,7 @@ impl AsyncWrite for ClientSocket {
         bytes: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = on_stream!(&mut self.socket, it => Pin::new(it).poll_write_vectored(cx, bytes));
-        self.wrote(cx, written)
+        self.record_write(cx, written)
     }
 
     fn is_write_vectored(&self) -> bool {

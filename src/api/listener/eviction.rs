@@ -8,10 +8,10 @@
 //!   has died. If the client is in fact still waiting for the response, it gets an error.
 //!
 //! If there is no such connection, stalled clients of etcd's API are evicted, in the order of
-//! [`Rank`].
+//! [`EvictionRank`].
 
-use super::load::{ClientName, Closed, Load, Totals};
-use super::stalls::{Rank, Stalls};
+use super::load::{ClientName, ClosedConnections, LoadCounters, LoadTotals};
+use super::stalls::{EvictionRank, StallTracker};
 use crate::api::shares::{ConnectionShare, MemoryPools};
 use paxos_runtime::telemetry::log_throttle;
 use std::collections::BTreeMap;
@@ -25,9 +25,9 @@ use tokio::time::Instant;
 /// A connection keeps its permit for at least this long after it was used.
 const UNUSED_MIN: Duration = Duration::from_secs(1);
 /// How long the list of eviction candidates is reused. Building it examines every connection.
-const SEARCH_PAUSE: Duration = Duration::from_millis(100);
+const SEARCH_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of eviction candidates that one search collects.
-const FOUND_MAX: usize = 256;
+const CANDIDATES_MAX: usize = 256;
 
 /// Tracks what a connection is doing, to decide whether it may be evicted. Only the connection's
 /// own task reports activity.
@@ -44,20 +44,20 @@ pub(in crate::api) struct ConnectionActivity {
     /// Whether that request ends if the client closes its sending half.
     ends_at_half_close: AtomicBool,
     /// Whether the connection was asked to close, and has not done so yet.
-    asked: AtomicBool,
+    is_close_requested: AtomicBool,
     /// Asks the connection to close if it is still unused.
-    leave: Notify,
+    close_if_unused: Notify,
     /// Forces the connection to close, even if it is in use.
-    pub(super) evicted: Notify,
-    pub(in crate::api) stalls: Stalls,
-    pub(in crate::api) load: Load,
+    pub(super) force_close: Notify,
+    pub(in crate::api) stalls: StallTracker,
+    pub(in crate::api) load: LoadCounters,
     all: Weak<OpenConnections>,
 }
 
 impl ConnectionActivity {
     /// Returns the cumulative load of each client of this node, over both open and closed
     /// connections.
-    pub(in crate::api) fn load_of_all_clients(&self) -> BTreeMap<ClientName, Totals> {
+    pub(in crate::api) fn load_of_all_clients(&self) -> BTreeMap<ClientName, LoadTotals> {
         let Some(all) = self.all.upgrade() else { return BTreeMap::new() };
         let table = all.table();
         let mut clients = table.closed.totals();
@@ -102,21 +102,21 @@ impl ConnectionActivity {
 
     /// Records a write of response data. `is_blocked` means that the write is waiting for the
     /// client to read.
-    pub(super) fn sent(&self, is_blocked: bool) {
+    pub(super) fn note_sent(&self, is_blocked: bool) {
         if !self.is_answering() {
             self.unused_since.store(if is_blocked { 0 } else { self.now() }, Relaxed);
         }
     }
 
     /// Records that bytes have arrived.
-    pub(super) fn heard(&self) {
+    pub(super) fn note_received(&self) {
         if !self.is_answering() {
             self.unused_since.store(0, Relaxed);
         }
     }
 
     /// Records that there is nothing to read and nothing to send.
-    pub(super) fn silent(&self) {
+    pub(super) fn note_idle(&self) {
         if !self.is_answering() {
             self.begin_unused();
         }
@@ -124,7 +124,7 @@ impl ConnectionActivity {
 
     /// Records that the client has closed its sending half. Returns whether the client counts as
     /// gone.
-    pub(super) fn half_closed(&self) -> bool {
+    pub(super) fn note_half_closed(&self) -> bool {
         if self.is_answering() && self.reading.load(Relaxed) {
             self.begin_unused();
         }
@@ -142,27 +142,31 @@ impl ConnectionActivity {
     fn unused(&self) -> Option<u64> {
         let since = self.unused_since.load(Relaxed);
         let unused = self.now().saturating_sub(since);
-        (since > 0 && u128::from(unused) >= UNUSED_MIN.as_millis() && !self.stalls.has_lasting()).then_some(unused)
+        (since > 0 && u128::from(unused) >= UNUSED_MIN.as_millis() && !self.stalls.has_long_lived_call())
+            .then_some(unused)
     }
 
-    fn rank(&self) -> Option<Rank> {
-        self.unused().map(Rank::Unused).or_else(|| self.stalls.rank()).filter(|_| !self.asked.load(Relaxed))
+    fn rank(&self) -> Option<EvictionRank> {
+        self.unused()
+            .map(EvictionRank::Unused)
+            .or_else(|| self.stalls.rank())
+            .filter(|_| !self.is_close_requested.load(Relaxed))
     }
 
-    fn ask_to_leave(&self, rank: Rank) {
-        self.asked.store(true, Relaxed);
-        if matches!(rank, Rank::Unused(_)) { &self.leave } else { &self.evicted }.notify_one();
+    fn request_close(&self, rank: EvictionRank) {
+        self.is_close_requested.store(true, Relaxed);
+        if matches!(rank, EvictionRank::Unused(_)) { &self.close_if_unused } else { &self.force_close }.notify_one();
     }
 
     /// Resolves when the connection is unused and must close to free its permit or memory.
-    pub(in crate::api) async fn gives_way(&self) {
+    pub(in crate::api) async fn until_evicted(&self) {
         loop {
-            self.leave.notified().await;
+            self.close_if_unused.notified().await;
             // The connection may have been used again since it was chosen.
             if self.unused().is_some() {
                 return;
             }
-            self.asked.store(false, Relaxed);
+            self.is_close_requested.store(false, Relaxed);
         }
     }
 }
@@ -172,23 +176,23 @@ impl ConnectionActivity {
 pub(super) struct OpenConnections {
     pub(super) pools: &'static MemoryPools,
     start: Instant,
-    table: Mutex<Table>,
+    table: Mutex<ConnectionTable>,
 }
 
 #[derive(Debug, Default)]
-struct Table {
+struct ConnectionTable {
     latest: u64,
     open: BTreeMap<u64, Arc<ConnectionActivity>>,
     /// The eviction candidates from the last search, as keys of `open`, with the best candidate
     /// last. Some may have closed since.
-    found: Vec<u64>,
-    searched: Option<Instant>,
-    closed: Closed,
+    candidates: Vec<u64>,
+    last_search: Option<Instant>,
+    closed: ClosedConnections,
 }
 
-impl Table {
+impl ConnectionTable {
     /// Returns the connections that may be evicted, with the best candidate last.
-    fn ranked(&self) -> Vec<(Rank, u64)> {
+    fn ranked(&self) -> Vec<(EvictionRank, u64)> {
         let mut all = Vec::from_iter(self.open.iter().filter_map(|(number, it)| Some((it.rank()?, *number))));
         all.sort_unstable();
         all
@@ -196,18 +200,19 @@ impl Table {
 
     fn search(&mut self) {
         let mut all = self.ranked();
-        self.found = all.split_off(all.len().saturating_sub(FOUND_MAX)).into_iter().map(|(_, number)| number).collect();
-        self.searched = Some(Instant::now());
+        self.candidates =
+            all.split_off(all.len().saturating_sub(CANDIDATES_MAX)).into_iter().map(|(_, number)| number).collect();
+        self.last_search = Some(Instant::now());
     }
 
     /// Asks the best remaining candidate that is still evictable to close. Returns false if there
     /// is none.
-    fn ask_found(&mut self) -> bool {
-        while let Some(number) = self.found.pop() {
+    fn evict_next_candidate(&mut self) -> bool {
+        while let Some(number) = self.candidates.pop() {
             if let Some(activity) = self.open.get(&number)
                 && let Some(rank) = activity.rank()
             {
-                activity.ask_to_leave(rank);
+                activity.request_close(rank);
                 return true;
             }
         }
@@ -216,21 +221,21 @@ impl Table {
 }
 
 /// Keeps a connection in [`OpenConnections`], where it can be evicted, until this value is dropped.
-pub(super) struct Registered {
+pub(super) struct Registration {
     connections: Arc<OpenConnections>,
     number: u64,
     pub(super) activity: Arc<ConnectionActivity>,
 }
 
-impl Registered {
+impl Registration {
     /// Excludes the connection from eviction. Call this if it got no permit, since evicting it
     /// would free none.
-    pub(super) fn withdraw(&self) {
+    pub(super) fn exclude_from_eviction(&self) {
         self.connections.table().open.remove(&self.number);
     }
 }
 
-impl Drop for Registered {
+impl Drop for Registration {
     fn drop(&mut self) {
         let mut table = self.connections.table();
         table.open.remove(&self.number);
@@ -244,30 +249,30 @@ impl OpenConnections {
         Arc::new(OpenConnections { pools, start, table: Mutex::default() })
     }
 
-    fn table(&self) -> MutexGuard<'_, Table> {
+    fn table(&self) -> MutexGuard<'_, ConnectionTable> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Adds a connection that comes from `host`.
-    pub(super) fn register(self: &Arc<Self>, host: IpAddr) -> Registered {
+    pub(super) fn register(self: &Arc<Self>, host: IpAddr) -> Registration {
         let activity = Arc::new(ConnectionActivity {
             start: self.start,
             unused_since: AtomicU64::new(0),
             answering: AtomicBool::new(false),
             reading: AtomicBool::new(false),
             ends_at_half_close: AtomicBool::new(false),
-            asked: AtomicBool::new(false),
-            leave: Notify::new(),
-            evicted: Notify::new(),
-            stalls: Stalls::new(ConnectionShare::new(self.pools)),
-            load: Load::new(host),
+            is_close_requested: AtomicBool::new(false),
+            close_if_unused: Notify::new(),
+            force_close: Notify::new(),
+            stalls: StallTracker::new(ConnectionShare::new(self.pools)),
+            load: LoadCounters::new(host),
             all: Arc::downgrade(self),
         });
         let mut table = self.table();
         table.latest += 1;
         let number = table.latest;
         table.open.insert(number, activity.clone());
-        Registered { connections: self.clone(), number, activity }
+        Registration { connections: self.clone(), number, activity }
     }
 
     /// Frees some of the memory that stalled clients hold, or `all` of it. Call this repeatedly
@@ -277,11 +282,11 @@ impl OpenConnections {
         let mut ranked = table.ranked();
         // Spare connections within their share, unless the pool is nearly full: many small shares
         // can add up to too much.
-        let least = Rank::Stalled(usize::from(!all && !self.pools.are_nearly_full()));
-        ranked.retain(|(rank, number)| *rank >= least && table.open[number].stalls.is_of_etcd());
+        let least = EvictionRank::Stalled(usize::from(!all && !self.pools.are_nearly_full()));
+        ranked.retain(|(rank, number)| *rank >= least && table.open[number].stalls.uses_etcd_api());
         let count_below = |rank| ranked.partition_point(|(other, _)| *other < rank);
-        let authorized = count_below(Rank::Unauthorized);
-        let stalled = count_below(Rank::Unused(0));
+        let authorized = count_below(EvictionRank::Unauthorized);
+        let stalled = count_below(EvictionRank::Unused(0));
         let spared = match () {
             // If only unused connections remain, closing them is pointless, because their clients
             // would reconnect.
@@ -294,21 +299,21 @@ impl OpenConnections {
         };
         for (rank, number) in ranked[spared..].iter().rev() {
             match rank {
-                Rank::Unused(_) => table.open[number].ask_to_leave(*rank),
+                EvictionRank::Unused(_) => table.open[number].request_close(*rank),
                 _ => table.open[number].stalls.end_stalled(),
             }
         }
         log_throttle::warn("calls of stalled clients are ended", "stalled", "the node needs the memory that they hold");
     }
 
-    /// Asks the connection with the highest [`Rank`] to close, to free a permit for a new client.
+    /// Asks the connection with the highest [`EvictionRank`] to close, to free a permit for a new client.
     /// Returns false if no connection may be evicted.
     pub(super) fn evict(&self) -> bool {
         let mut table = self.table();
-        if table.searched.is_none_or(|at| at.elapsed() >= SEARCH_PAUSE) {
+        if table.last_search.is_none_or(|at| at.elapsed() >= SEARCH_INTERVAL) {
             table.search();
         }
-        table.ask_found()
+        table.evict_next_candidate()
     }
 }
 
@@ -320,9 +325,9 @@ mod tests {
     const MINUTE: Duration = Duration::from_secs(60);
 
     /// Makes an unused connection appear to have been unused for `seconds` longer.
-    fn age(registered: &Registered, seconds: u64) {
-        let since = registered.activity.unused_since.load(Relaxed);
-        registered.activity.unused_since.store(since.saturating_sub(1000 * seconds), Relaxed);
+    fn age(registration: &Registration, seconds: u64) {
+        let since = registration.activity.unused_since.load(Relaxed);
+        registration.activity.unused_since.store(since.saturating_sub(1000 * seconds), Relaxed);
     }
 
     #[test]
@@ -331,29 +336,29 @@ mod tests {
             MemoryPools::for_gauge(Default::default()),
             Instant::now().checked_sub(MINUTE).expect("the clock began earlier"),
         );
-        let search_again = || connections.table().searched = None;
+        let search_again = || connections.table().last_search = None;
         let [idle, later, polls, writes, busy] = [(); 5].map(|()| connections.register([127, 0, 0, 1].into()));
         polls.activity.begin_answer(true);
         writes.activity.begin_answer(false);
         busy.activity.begin_answer(true);
-        for registered in [&idle, &later, &polls, &writes, &busy] {
-            registered.activity.silent();
+        for registration in [&idle, &later, &polls, &writes, &busy] {
+            registration.activity.note_idle();
         }
-        for registered in [&polls, &writes] {
-            registered.activity.half_closed();
+        for registration in [&polls, &writes] {
+            registration.activity.note_half_closed();
         }
         assert!(!connections.evict(), "all were used a moment ago");
-        for (registered, seconds) in [(&idle, 9), (&polls, 8), (&later, 7), (&writes, 6), (&busy, 5)] {
-            age(registered, seconds);
+        for (registration, seconds) in [(&idle, 9), (&polls, 8), (&later, 7), (&writes, 6), (&busy, 5)] {
+            age(registration, seconds);
         }
-        connections.table().searched = Some(Instant::now() + MINUTE);
+        connections.table().last_search = Some(Instant::now() + MINUTE);
         assert!(!connections.evict(), "it has just looked");
         search_again();
-        assert!(connections.evict() && idle.activity.gives_way().now_or_never().is_some());
-        assert!(connections.evict() && polls.activity.gives_way().now_or_never().is_some());
+        assert!(connections.evict() && idle.activity.until_evicted().now_or_never().is_some());
+        assert!(connections.evict() && polls.activity.until_evicted().now_or_never().is_some());
         assert!(connections.evict());
         later.activity.begin_answer(true);
-        assert!(later.activity.gives_way().now_or_never().is_none(), "a request came first");
+        assert!(later.activity.until_evicted().now_or_never().is_none(), "a request came first");
         search_again();
         assert!(!connections.evict(), "two were asked already, and three are in use");
         drop((idle, polls));
@@ -367,9 +372,9 @@ mod tests {
             Instant::now().checked_sub(MINUTE).expect("the clock began earlier"),
         );
         let [first, ended, sending] = [(); 3].map(|()| connections.register([127, 0, 0, 1].into()));
-        for (registered, seconds) in [(&first, 9), (&ended, 8)] {
-            registered.activity.silent();
-            age(registered, seconds);
+        for (registration, seconds) in [(&first, 9), (&ended, 8)] {
+            registration.activity.note_idle();
+            age(registration, seconds);
         }
         assert!(connections.evict(), "the search finds both");
         drop(ended);
@@ -377,13 +382,13 @@ mod tests {
         // A slow reader's connection counts as in use until the whole response is sent.
         sending.activity.begin_answer(true);
         sending.activity.end_answer();
-        sending.activity.sent(true);
+        sending.activity.note_sent(true);
         age(&sending, 7);
-        connections.table().searched = None;
+        connections.table().last_search = None;
         assert!(!connections.evict());
-        sending.activity.sent(false);
+        sending.activity.note_sent(false);
         age(&sending, 7);
-        connections.table().searched = None;
+        connections.table().last_search = None;
         assert!(connections.evict());
     }
 }

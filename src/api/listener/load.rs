@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 /// Maximum number of clients for which the totals of closed connections are kept.
-const CLOSED_MAX: usize = 256;
+const CLOSED_CLIENTS_MAX: usize = 256;
 
 /// Identifies a client by its host and, if known, its user.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,7 +20,7 @@ pub(in crate::api) struct ClientName {
 
 /// The counters of one connection.
 #[derive(Debug)]
-pub(in crate::api) struct Load {
+pub(in crate::api) struct LoadCounters {
     host: IpAddr,
     /// The first user that made a request.
     user: OnceLock<Arc<str>>,
@@ -32,7 +32,7 @@ pub(in crate::api) struct Load {
 
 /// The counters of all connections of one client, added up.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::api) struct Totals {
+pub(in crate::api) struct LoadTotals {
     /// The number of open connections.
     pub(in crate::api) connections: u64,
     /// Whether a connection has carried requests of several users, as a proxy's connection does.
@@ -42,9 +42,9 @@ pub(in crate::api) struct Totals {
     pub(in crate::api) sent_bytes: u64,
 }
 
-impl Load {
-    pub(super) fn new(host: IpAddr) -> Load {
-        Load {
+impl LoadCounters {
+    pub(super) fn new(host: IpAddr) -> LoadCounters {
+        LoadCounters {
             host: host.to_canonical(),
             user: OnceLock::new(),
             has_other_users: AtomicBool::new(false),
@@ -88,7 +88,7 @@ impl Load {
         ClientName { host: self.host, user: self.user.get().cloned() }
     }
 
-    pub(super) fn add_to(&self, totals: &mut Totals) {
+    pub(super) fn add_to(&self, totals: &mut LoadTotals) {
         totals.has_other_users |= self.has_other_users.load(Relaxed);
         totals.requests += self.requests.load(Relaxed);
         totals.received_bytes += self.received_bytes.load(Relaxed);
@@ -99,33 +99,33 @@ impl Load {
 /// The totals of closed connections, by client. Without them, a client that opens a connection for
 /// each request would appear to cause no load.
 #[derive(Debug, Default)]
-pub(super) struct Closed {
+pub(super) struct ClosedConnections {
     count: u64,
     clients: BTreeMap<ClientName, ClosedClient>,
 }
 
 #[derive(Debug, Default)]
 struct ClosedClient {
-    /// The value of `Closed::count` when this client last closed a connection.
+    /// The value of `ClosedConnections::count` when this client last closed a connection.
     last_close: u64,
-    totals: Totals,
+    totals: LoadTotals,
 }
 
-impl Closed {
-    /// Adds the counters of a closed connection. Above [`CLOSED_MAX`] clients, it drops the client
+impl ClosedConnections {
+    /// Adds the counters of a closed connection. Above [`CLOSED_CLIENTS_MAX`] clients, it drops the client
     /// that has least recently closed a connection.
-    pub(super) fn add(&mut self, load: &Load) {
+    pub(super) fn add(&mut self, load: &LoadCounters) {
         self.count += 1;
         let ClosedClient { last_close, totals } = self.clients.entry(load.client()).or_default();
         *last_close = self.count;
         load.add_to(totals);
-        if self.clients.len() > CLOSED_MAX {
+        if self.clients.len() > CLOSED_CLIENTS_MAX {
             let oldest = self.clients.values().map(|closed| closed.last_close).min();
             self.clients.retain(|_, closed| Some(closed.last_close) != oldest);
         }
     }
 
-    pub(super) fn totals(&self) -> BTreeMap<ClientName, Totals> {
+    pub(super) fn totals(&self) -> BTreeMap<ClientName, LoadTotals> {
         self.clients.iter().map(|(client, closed)| (client.clone(), closed.totals)).collect()
     }
 }
@@ -136,13 +136,13 @@ mod tests {
 
     #[test]
     fn a_client_that_keeps_coming_back_is_remembered_among_any_number_of_others() {
-        let mut closed = Closed::default();
-        let busy = Load::new([10, 0, 0, 1].into());
+        let mut closed = ClosedConnections::default();
+        let busy = LoadCounters::new([10, 0, 0, 1].into());
         busy.count_request();
         for other in 0..1000_u32 {
             closed.add(&busy);
-            closed.add(&Load::new(other.to_be_bytes().into()));
+            closed.add(&LoadCounters::new(other.to_be_bytes().into()));
         }
-        assert_eq!((closed.totals().len(), closed.totals()[&busy.client()].requests), (CLOSED_MAX, 1000));
+        assert_eq!((closed.totals().len(), closed.totals()[&busy.client()].requests), (CLOSED_CLIENTS_MAX, 1000));
     }
 }

@@ -8,17 +8,17 @@ mod client_socket;
 mod dead_hosts;
 mod eviction;
 mod load;
-mod rewound;
+mod prefixed_stream;
 mod stalls;
 
 pub(super) use eviction::ConnectionActivity;
-pub(super) use load::{ClientName, Totals};
-pub(super) use rewound::Rewound;
-pub(super) use stalls::Lasting;
+pub(super) use load::{ClientName, LoadTotals};
+pub(super) use prefixed_stream::PrefixedStream;
+pub(super) use stalls::LongLivedMarker;
 
 use crate::api::shares::MemoryPools;
 use client_socket::{ClientSocket, WriteTimeout};
-use eviction::{OpenConnections, Registered};
+use eviction::{OpenConnections, Registration};
 use paxos_runtime::addresses::{ClientStream, Listeners};
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::memory::Pressure;
@@ -39,19 +39,19 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 /// typical of load balancers, so that they never reuse a connection just as the node closes it.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(80);
 /// The idle timeout of a connection beyond `connections_max`.
-const BEYOND_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
+const OVER_LIMIT_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// During shutdown, a new connection gets this long for its handshake and for its first request.
-pub(super) const YOUNG: Duration = Duration::from_millis(300);
+pub(super) const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_millis(300);
 /// A client of the native HTTP API is disconnected if it reads nothing of its response for this
 /// long.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval between two checks for a memory shortage.
-const SHORTAGE_PAUSE: Duration = Duration::from_millis(100);
+const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of connections beyond `connections_max`. One more closes the oldest of them that
 /// has no request in progress.
-const BEYOND_MAX: usize = 64;
+const OVER_LIMIT_CONNECTIONS_MAX: usize = 64;
 /// Maximum lifetime of a connection beyond `connections_max`.
-const BEYOND_TIME_MAX: Duration = Duration::from_secs(10);
+const OVER_LIMIT_LIFETIME: Duration = Duration::from_secs(10);
 /// How long a new connection waits for the permit of one that is being evicted.
 const EVICTION_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after a connection could not be accepted. The usual reason is that the process has too
@@ -66,7 +66,7 @@ pub(super) struct Connection {
     /// The API reports here when it answers a request, so that only idle connections are evicted.
     pub(super) activity: Arc<ConnectionActivity>,
     /// The value of `connections_max` if this connection exceeds the limit, and otherwise `None`.
-    pub(super) beyond: Option<usize>,
+    pub(super) over_limit: Option<usize>,
     /// Whether the port requires TLS but the client does not use it. The API then only responds
     /// with an error.
     pub(super) lacks_tls: bool,
@@ -89,7 +89,7 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
     api: impl Fn(Connection) -> F + Clone + Send + 'static,
 ) {
     let permits = ConnectionPermits::default();
-    let over_limit_permits = Arc::new(Semaphore::new(BEYOND_MAX));
+    let over_limit_permits = Arc::new(Semaphore::new(OVER_LIMIT_CONNECTIONS_MAX));
     let open = OpenConnections::new(MemoryPools::for_gauge(memory), Instant::now());
     let mut background = JoinSet::new();
     background.spawn(relieve_shortages(open.clone()));
@@ -109,7 +109,7 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
         };
         let tls = tls.clone().filter(|_| !port.is_some_and(|port| port.is_plain));
         let audience = port.map_or(Audience::ALL, |port| port.audience);
-        let accepted = Accepted {
+        let accepted = AcceptedConnection {
             stream,
             address,
             tls,
@@ -117,13 +117,13 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
             audience,
             plain_audience: port.and_then(|port| port.plain_audience),
             stop: stop.clone(),
-            registered: open.register(address.ip()),
+            registration: open.register(address.ip()),
         };
         let api = api.clone();
         let connections_max = limit.current();
         let free = permits.semaphore_for_limit(connections_max);
         if let Ok(permit) = free.clone().try_acquire_owned() {
-            tokio::spawn(accepted.serve_within(permit, api));
+            tokio::spawn(accepted.serve_with_permit(permit, api));
             continue;
         }
         over_limit_tasks.retain(|(_, task)| !task.is_finished());
@@ -136,19 +136,19 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
             task.abort();
             let _ = task.await;
         }
-        if let Ok(beyond) = over_limit_permits.clone().try_acquire_owned() {
+        if let Ok(over_limit) = over_limit_permits.clone().try_acquire_owned() {
             let is_evicting = open.evict();
-            let activity = accepted.registered.activity.clone();
+            let activity = accepted.registration.activity.clone();
             let task = tokio::spawn(async move {
                 let permit =
                     if is_evicting { timeout(EVICTION_TIMEOUT, free.acquire_owned()).await.ok() } else { None };
                 if let Some(Ok(permit)) = permit {
-                    return drop(tokio::spawn(accepted.serve_within(permit, api)));
+                    return drop(tokio::spawn(accepted.serve_with_permit(permit, api)));
                 }
-                let _beyond = beyond;
-                accepted.registered.withdraw();
+                let _over_limit = over_limit;
+                accepted.registration.exclude_from_eviction();
                 metrics::counter!("paxos_http_connections_refused_total").increment(1);
-                let _ = timeout(BEYOND_TIME_MAX, accepted.serve(Some(connections_max), api)).await;
+                let _ = timeout(OVER_LIMIT_LIFETIME, accepted.serve(Some(connections_max), api)).await;
             });
             over_limit_tasks.push_back((activity, task));
         } else {
@@ -162,7 +162,7 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
 /// Ends the calls of stalled clients whenever memory is short. Never returns.
 async fn relieve_shortages(open: Arc<OpenConnections>) {
     loop {
-        sleep(SHORTAGE_PAUSE).await;
+        sleep(MEMORY_CHECK_INTERVAL).await;
         let pressure = open.pools.memory.pressure();
         if pressure >= Pressure::Short || open.pools.are_nearly_full() {
             open.free_memory(pressure == Pressure::Exhausted);
@@ -171,10 +171,10 @@ async fn relieve_shortages(open: Arc<OpenConnections>) {
 }
 
 /// Resolves when a client that has just stopped reading must be dropped.
-pub(super) async fn until_given_up(activity: &ConnectionActivity, is_of_etcd: bool) {
+pub(super) async fn until_write_timeout(activity: &ConnectionActivity, uses_etcd_api: bool) {
     let since = Instant::now();
-    if is_of_etcd {
-        return activity.stalls.until_yields(since).await;
+    if uses_etcd_api {
+        return activity.stalls.until_call_evicted(since).await;
     }
     let memory = activity.stalls.share.pools.memory;
     stalls::until_stalled(memory, since).await;
@@ -187,7 +187,7 @@ pub(super) async fn stopped(stop: &mut watch::Receiver<bool>) {
 }
 
 /// An accepted connection, before the TLS handshake.
-struct Accepted {
+struct AcceptedConnection {
     stream: ClientStream,
     address: SocketAddr,
     tls: Option<Arc<Tls>>,
@@ -197,33 +197,46 @@ struct Accepted {
     /// connection.
     plain_audience: Option<Audience>,
     stop: watch::Receiver<bool>,
-    registered: Registered,
+    registration: Registration,
 }
 
-impl Accepted {
+impl AcceptedConnection {
     /// Serves a connection that has one of the `connections_max` permits.
-    async fn serve_within<F: Future<Output = ()>>(self, _permit: OwnedSemaphorePermit, api: impl Fn(Connection) -> F) {
+    async fn serve_with_permit<F: Future<Output = ()>>(
+        self,
+        _permit: OwnedSemaphorePermit,
+        api: impl Fn(Connection) -> F,
+    ) {
         metrics::gauge!("paxos_http_connections").increment(1);
         self.serve(None, api).await;
         metrics::gauge!("paxos_http_connections").decrement(1);
     }
 
-    async fn serve<F: Future<Output = ()>>(self, beyond: Option<usize>, api: impl Fn(Connection) -> F) {
-        let Accepted { stream, address, tls, prefers_http1, mut audience, plain_audience, mut stop, registered } = self;
-        let activity = registered.activity.clone();
-        let idle_timeout = if beyond.is_some() { BEYOND_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
+    async fn serve<F: Future<Output = ()>>(self, over_limit: Option<usize>, api: impl Fn(Connection) -> F) {
+        let AcceptedConnection {
+            stream,
+            address,
+            tls,
+            prefers_http1,
+            mut audience,
+            plain_audience,
+            mut stop,
+            registration,
+        } = self;
+        let activity = registration.activity.clone();
+        let idle_timeout = if over_limit.is_some() { OVER_LIMIT_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
         let timeout_activity = activity.clone();
         let stream = WriteTimeout::new(ClientSocket::new(stream, activity.clone()), move || {
             let activity = timeout_activity.clone();
-            Box::pin(async move { until_given_up(&activity, activity.stalls.is_of_etcd()).await })
+            Box::pin(async move { until_write_timeout(&activity, activity.stalls.uses_etcd_api()).await })
         });
         let (stream, lacks_tls) = match &tls {
             None => (Secured::plain(stream), false),
             Some(tls) => {
                 let accepted = tokio::select! {
                     accepted = timeout(idle_timeout, tls.accept_client(stream, prefers_http1)) => accepted,
-                    () = activity.gives_way() => return,
-                    () = async { stopped(&mut stop).await; sleep(YOUNG).await } => return,
+                    () = activity.until_evicted() => return,
+                    () = async { stopped(&mut stop).await; sleep(SHUTDOWN_GRACE_PERIOD).await } => return,
                 };
                 match accepted {
                     Ok(Ok(Incoming::Secured(stream))) => (stream, false),
@@ -249,11 +262,11 @@ impl Accepted {
         let certificate = tls.as_ref().and_then(|tls| ClientCertificate::of(tls, &stream));
         let invalid = ClientCertificate::until_invalid(tls.as_ref(), &stream);
         let connection =
-            Connection { stream, address, certificate, activity, beyond, lacks_tls, audience, idle_timeout, stop };
+            Connection { stream, address, certificate, activity, over_limit, lacks_tls, audience, idle_timeout, stop };
         tokio::select! {
             biased;
             () = api(connection) => {}
-            () = registered.activity.evicted.notified() => {
+            () = registration.activity.force_close.notified() => {
                 log_throttle::warn("calls of stalled clients are ended", "stalled", "a new client needs a connection");
             }
             why = invalid => {

@@ -20,7 +20,7 @@ const EXHAUSTED_STALL_TIME: Duration = Duration::from_millis(250);
 /// The priority of a connection for eviction. The connection with the greatest rank is evicted
 /// first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Rank {
+pub(super) enum EvictionRank {
     /// The connection is stalled, and exceeds its memory share by this many bytes.
     Stalled(usize),
     /// The connection is stalled, and none of its calls was ever authorized.
@@ -31,19 +31,19 @@ pub(super) enum Rank {
 
 /// Tracks the stalled and the long-lived calls of etcd's API on one connection.
 #[derive(Debug)]
-pub(in crate::api) struct Stalls {
+pub(in crate::api) struct StallTracker {
     pub(in crate::api) share: Arc<ConnectionShare>,
-    is_of_etcd: AtomicBool,
+    uses_etcd_api: AtomicBool,
     is_authorized: AtomicBool,
     /// Each stalled call holds a receiver. Sending a value ends all these calls.
     stalled: watch::Sender<()>,
-    /// Each [`Lasting`] holds a clone, so the reference count gives the number of long-lived calls.
-    lasting: Arc<()>,
+    /// Each [`LongLivedMarker`] holds a clone, so the reference count gives the number of long-lived calls.
+    long_lived: Arc<()>,
 }
 
 /// Marks an authorized watch, lock or lease stream. Its connection is never evicted while it stays
 /// within its memory share.
-pub(in crate::api) struct Lasting(#[allow(dead_code, reason = "it is only counted")] Arc<()>);
+pub(in crate::api) struct LongLivedMarker(#[allow(dead_code, reason = "it is only counted")] Arc<()>);
 
 /// Resolves when a client counts as stalled, given that the node began to wait for it at `since`.
 pub(super) async fn until_stalled(memory: Gauge, since: Instant) {
@@ -51,25 +51,25 @@ pub(super) async fn until_stalled(memory: Gauge, since: Instant) {
     let _ = timeout_at(since + STALL_TIME, memory.until(|pressure| pressure == Pressure::Exhausted)).await;
 }
 
-impl Stalls {
-    pub(super) fn new(share: ConnectionShare) -> Stalls {
-        Stalls {
+impl StallTracker {
+    pub(super) fn new(share: ConnectionShare) -> StallTracker {
+        StallTracker {
             share: share.into(),
-            is_of_etcd: AtomicBool::new(false),
+            uses_etcd_api: AtomicBool::new(false),
             is_authorized: AtomicBool::new(false),
             stalled: watch::Sender::default(),
-            lasting: Arc::new(()),
+            long_lived: Arc::new(()),
         }
     }
 
     /// Whether the connection uses etcd's API. If so, this module's rules replace the timeouts of
     /// the native HTTP API.
-    pub(in crate::api) fn is_of_etcd(&self) -> bool {
-        self.is_of_etcd.load(Relaxed)
+    pub(in crate::api) fn uses_etcd_api(&self) -> bool {
+        self.uses_etcd_api.load(Relaxed)
     }
 
-    pub(in crate::api) fn set_of_etcd(&self, is_of_etcd: bool) {
-        self.is_of_etcd.store(is_of_etcd, Relaxed);
+    pub(in crate::api) fn set_uses_etcd_api(&self, uses_etcd_api: bool) {
+        self.uses_etcd_api.store(uses_etcd_api, Relaxed);
     }
 
     pub(in crate::api) fn is_authorized(&self) -> bool {
@@ -80,28 +80,28 @@ impl Stalls {
         self.is_authorized.store(true, Relaxed);
     }
 
-    pub(in crate::api) fn lasting(&self) -> Lasting {
-        Lasting(self.lasting.clone())
+    pub(in crate::api) fn long_lived(&self) -> LongLivedMarker {
+        LongLivedMarker(self.long_lived.clone())
     }
 
-    pub(super) fn has_lasting(&self) -> bool {
-        self.is_authorized() && Arc::strong_count(&self.lasting) > 1
+    pub(super) fn has_long_lived_call(&self) -> bool {
+        self.is_authorized() && Arc::strong_count(&self.long_lived) > 1
     }
 
     /// Resolves when a call must end to relieve a shortage, given that it began to wait for its
     /// client at `since`.
-    pub(in crate::api) async fn until_yields(&self, since: Instant) {
+    pub(in crate::api) async fn until_call_evicted(&self, since: Instant) {
         until_stalled(self.share.pools.memory, since).await;
         let _ = self.stalled.subscribe().changed().await;
     }
 
     /// Returns the connection's eviction rank, or `None` if none of its calls may be ended.
-    pub(super) fn rank(&self) -> Option<Rank> {
+    pub(super) fn rank(&self) -> Option<EvictionRank> {
         match self.share.excess() {
             _ if self.stalled.receiver_count() == 0 => None,
-            _ if !self.is_authorized() => Some(Rank::Unauthorized),
-            0 if self.has_lasting() => None,
-            excess => Some(Rank::Stalled(excess)),
+            _ if !self.is_authorized() => Some(EvictionRank::Unauthorized),
+            0 if self.has_long_lived_call() => None,
+            excess => Some(EvictionRank::Stalled(excess)),
         }
     }
 
@@ -117,15 +117,18 @@ mod tests {
 
     #[test]
     fn only_stalled_connections_are_evictable_and_long_lived_calls_only_beyond_their_share() {
-        let stalls = Stalls::new(ConnectionShare::new(crate::api::shares::MemoryPools::for_gauge(Default::default())));
+        let stalls =
+            StallTracker::new(ConnectionShare::new(crate::api::shares::MemoryPools::for_gauge(Default::default())));
         assert_eq!(stalls.rank(), None);
         let _stall = stalls.stalled.subscribe();
-        assert_eq!(stalls.rank(), Some(Rank::Unauthorized));
+        assert_eq!(stalls.rank(), Some(EvictionRank::Unauthorized));
         stalls.note_authorized();
-        assert_eq!(stalls.rank(), Some(Rank::Stalled(0)));
-        let _watch = (stalls.lasting(), stalls.share.pending(1000));
+        assert_eq!(stalls.rank(), Some(EvictionRank::Stalled(0)));
+        let _watch = (stalls.long_lived(), stalls.share.pending(1000));
         assert_eq!(stalls.rank(), None);
         let _large = stalls.share.pending(2 << 30);
-        assert!(stalls.rank() > Some(Rank::Stalled(1 << 30)) && stalls.rank() < Some(Rank::Unauthorized));
+        assert!(
+            stalls.rank() > Some(EvictionRank::Stalled(1 << 30)) && stalls.rank() < Some(EvictionRank::Unauthorized)
+        );
     }
 }
