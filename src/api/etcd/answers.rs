@@ -3,9 +3,9 @@
 //! These responses can be arbitrarily large, and one write may be sent to thousands of watchers, so
 //! they are not built as `prost` messages. The field tags and names match etcd's messages.
 
-use super::encoding::{Answer, Form, Message};
+use super::encoding::{EncodeResponse, Message, WireFormat};
 use super::messages::{Header, LeaseTimeToLiveResponse, WatchResponse};
-use super::range_stream::Ending;
+use super::range_stream::LastPartFields;
 use crate::api::body::{self, Body, EventEncodingCache};
 use crate::service::{DeferredRecords, InMemoryPages, Paged, Records};
 use bytes::Bytes;
@@ -19,18 +19,18 @@ pub(super) const DELETE: i32 = 1;
 
 /// If a response has at most this many bytes of records, they are encoded immediately. Lazy
 /// encoding would cost more than it saves.
-const AT_ONCE_BYTES: usize = 6 << 10;
+const EAGER_ENCODING_BYTES: usize = 6 << 10;
 
 /// Identifies a field in both encodings.
 #[derive(Clone, Copy)]
-struct Name {
+struct FieldName {
     /// The protobuf tag. It must be below 16, so that it is encoded in one byte.
     tag: u32,
     json: &'static str,
 }
 
-const fn field(tag: u32, json: &'static str) -> Name {
-    Name { tag, json }
+const fn field(tag: u32, json: &'static str) -> FieldName {
+    FieldName { tag, json }
 }
 
 /// The elements of a repeated field, and their total size in protobuf.
@@ -51,159 +51,161 @@ fn begin_field(tag: u32, length: usize, to: &mut Body) {
 }
 
 /// Writes the fields of one message, omitting those that are zero or empty.
-struct Fields<'a> {
-    form: Form,
+struct FieldWriter<'a> {
+    format: WireFormat,
     to: &'a mut Body,
     /// The JSON punctuation that precedes the next field name.
     next_prefix: &'static str,
 }
 
-impl<'a> Fields<'a> {
-    fn new(form: Form, to: &'a mut Body) -> Fields<'a> {
-        Fields { form, to, next_prefix: "{\"" }
+impl<'a> FieldWriter<'a> {
+    fn new(format: WireFormat, to: &'a mut Body) -> FieldWriter<'a> {
+        FieldWriter { format, to, next_prefix: "{\"" }
     }
 
     /// Encodes `message`, and returns a writer that adds further fields to it. `message` must have
     /// at least one non-empty field.
-    fn after(message: &impl Message, form: Form, to: &'a mut Body) -> Fields<'a> {
-        to.append(form.encode(message));
-        if form == Form::Json {
+    fn after(message: &impl Message, format: WireFormat, to: &'a mut Body) -> FieldWriter<'a> {
+        to.append(format.encode(message));
+        if format == WireFormat::Json {
             // Remove the closing brace.
             to.tail.pop();
         }
-        Fields { form, to, next_prefix: ",\"" }
+        FieldWriter { format, to, next_prefix: ",\"" }
     }
 
     /// Writes the key of a field. `length` is the size of its content in protobuf, or `None` for a
     /// varint.
-    fn begin(&mut self, Name { tag, json }: Name, length: Option<usize>) {
-        match (self.form, length) {
-            (Form::Json, _) => {
+    fn begin(&mut self, FieldName { tag, json }: FieldName, length: Option<usize>) {
+        match (self.format, length) {
+            (WireFormat::Json, _) => {
                 self.to.push_str(std::mem::replace(&mut self.next_prefix, ",\""));
                 self.to.push_str(json);
                 self.to.push_str("\":");
             }
-            (Form::Protobuf, Some(length)) => begin_field(tag, length, self.to),
-            (Form::Protobuf, None) => encode_key(tag, WireType::Varint, &mut self.to.tail),
+            (WireFormat::Protobuf, Some(length)) => begin_field(tag, length, self.to),
+            (WireFormat::Protobuf, None) => encode_key(tag, WireType::Varint, &mut self.to.tail),
         }
     }
 
     /// Writes a scalar field, as `number` in protobuf or as `json` in JSON.
-    fn scalar(&mut self, name: Name, number: i64, json: impl std::fmt::Display) {
+    fn scalar(&mut self, name: FieldName, number: i64, json: impl std::fmt::Display) {
         if number != 0 {
             self.begin(name, None);
-            match self.form {
-                Form::Protobuf => encode_varint(number as u64, &mut self.to.tail),
-                Form::Json => drop(std::io::Write::write_fmt(&mut self.to.tail, format_args!("{json}"))),
+            match self.format {
+                WireFormat::Protobuf => encode_varint(number as u64, &mut self.to.tail),
+                WireFormat::Json => drop(std::io::Write::write_fmt(&mut self.to.tail, format_args!("{json}"))),
             }
         }
     }
 
-    fn number(&mut self, name: Name, number: i64) {
+    fn number(&mut self, name: FieldName, number: i64) {
         self.scalar(name, number, format_args!("\"{number}\""));
     }
 
-    fn flag(&mut self, name: Name, is_set: bool) {
+    fn flag(&mut self, name: FieldName, is_set: bool) {
         self.scalar(name, is_set.into(), "true");
     }
 
-    fn bytes(&mut self, name: Name, bytes: &mvcc::Bytes) {
+    fn bytes(&mut self, name: FieldName, bytes: &mvcc::Bytes) {
         if !bytes.is_empty() {
             self.begin(name, Some(bytes.len()));
-            write_bytes(self.form, bytes, self.to);
+            write_bytes(self.format, bytes, self.to);
         }
     }
 
-    fn message(&mut self, name: Name, message: Body) {
+    fn message(&mut self, name: FieldName, message: Body) {
         self.begin(name, Some(message.len()));
         self.to.append(message);
     }
 
-    fn record(&mut self, name: Name, record: &Record) {
+    fn record(&mut self, name: FieldName, record: &Record) {
         self.begin(name, Some(record_len(record)));
-        write_record(self.form, record, self.to);
+        write_record(self.format, record, self.to);
     }
 
     /// Writes a repeated field. `write` appends all its elements.
-    fn repeated(&mut self, name: Name, write: impl FnOnce(&mut Body)) {
-        if self.form == Form::Json {
+    fn repeated(&mut self, name: FieldName, write: impl FnOnce(&mut Body)) {
+        if self.format == WireFormat::Json {
             self.begin(name, None);
             self.to.push_str("[");
         }
         write(self.to);
-        if self.form == Form::Json {
+        if self.format == WireFormat::Json {
             self.to.push_str("]");
         }
     }
 
     /// Writes a repeated field whose elements are encoded lazily.
-    fn list<P: Paged<Item: Content>>(&mut self, name: Name, MeasuredList { items, length }: MeasuredList<P>) {
-        let form = self.form;
+    fn list<P: Paged<Item: ListElement>>(&mut self, name: FieldName, MeasuredList { items, length }: MeasuredList<P>) {
+        let format = self.format;
         if length > 0 {
             self.repeated(name, |to| {
-                to.push_list(items, length, form.list_separator(), move |item, to| item.write_field(form, name.tag, to))
+                to.push_list(items, length, format.list_separator(), move |item, to| {
+                    item.write_field(format, name.tag, to)
+                })
             });
         }
     }
 
     /// Writes a repeated field of records: the `inline` records if there are any, and otherwise the
     /// next list in `lists`.
-    fn records(&mut self, name: Name, inline: &[Record], lists: &mut impl Iterator<Item = MeasuredList<Records>>) {
+    fn records(&mut self, name: FieldName, inline: &[Record], lists: &mut impl Iterator<Item = MeasuredList<Records>>) {
         if inline.is_empty() {
             return self.list(name, lists.next().unwrap_or_default());
         }
-        let form = self.form;
+        let format = self.format;
         self.repeated(name, |to| {
             to.tail.reserve(inline.iter().map(Record::size).sum());
             for (index, record) in inline.iter().enumerate() {
-                to.push_str(if index == 0 { "" } else { form.list_separator() });
-                record.write_field(form, name.tag, to);
+                to.push_str(if index == 0 { "" } else { format.list_separator() });
+                record.write_field(format, name.tag, to);
             }
         });
     }
 
     fn end(self) {
-        if self.form == Form::Json {
+        if self.format == WireFormat::Json {
             self.to.push_str(if self.next_prefix == ",\"" { "}" } else { "{}" });
         }
     }
 }
 
 /// An element of a repeated field.
-trait Content {
+trait ListElement {
     /// Returns the element's size in protobuf, without its tag and length prefix.
     fn length(&self) -> usize;
 
-    fn write(&self, form: Form, to: &mut Body);
+    fn write(&self, format: WireFormat, to: &mut Body);
 
-    fn write_field(&self, form: Form, tag: u32, to: &mut Body) {
-        if form == Form::Protobuf {
+    fn write_field(&self, format: WireFormat, tag: u32, to: &mut Body) {
+        if format == WireFormat::Protobuf {
             begin_field(tag, self.length(), to);
         }
-        self.write(form, to);
+        self.write(format, to);
     }
 }
 
 /// Computes the size of `items` as a repeated protobuf field.
-async fn measured<P: Paged<Item: Content>>(items: P) -> MeasuredList<P> {
+async fn measure_list<P: Paged<Item: ListElement>>(items: P) -> MeasuredList<P> {
     let length = body::total_bytes(&items, |item| field_len(item.length())).await;
     MeasuredList { items, length }
 }
 
-fn write_bytes(form: Form, bytes: &mvcc::Bytes, to: &mut Body) {
-    match form {
-        Form::Protobuf => to.push_bytes(bytes),
-        Form::Json => to.push_json_string(bytes, false),
+fn write_bytes(format: WireFormat, bytes: &mvcc::Bytes, to: &mut Body) {
+    match format {
+        WireFormat::Protobuf => to.push_bytes(bytes),
+        WireFormat::Json => to.push_json_string(bytes, false),
     }
 }
 
-impl Content for mvcc::Bytes {
+impl ListElement for mvcc::Bytes {
     fn length(&self) -> usize {
         self.len()
     }
 
-    fn write(&self, form: Form, to: &mut Body) {
-        write_bytes(form, self, to);
+    fn write(&self, format: WireFormat, to: &mut Body) {
+        write_bytes(format, self, to);
     }
 }
 
@@ -214,8 +216,8 @@ fn record_len(record: &Record) -> usize {
     texts.map(|bytes| field_len(bytes.len())).chain(numbers).sum()
 }
 
-fn write_record(form: Form, record: &Record, to: &mut Body) {
-    let mut fields = Fields::new(form, to);
+fn write_record(format: WireFormat, record: &Record, to: &mut Body) {
+    let mut fields = FieldWriter::new(format, to);
     fields.bytes(field(1, "key"), &record.key);
     fields.number(field(2, "create_revision"), record.create_revision);
     fields.number(field(3, "mod_revision"), record.mod_revision);
@@ -225,13 +227,13 @@ fn write_record(form: Form, record: &Record, to: &mut Body) {
     fields.end();
 }
 
-impl Content for Record {
+impl ListElement for Record {
     fn length(&self) -> usize {
         record_len(self)
     }
 
-    fn write(&self, form: Form, to: &mut Body) {
-        write_record(form, self, to);
+    fn write(&self, format: WireFormat, to: &mut Body) {
+        write_record(format, self, to);
     }
 }
 
@@ -246,13 +248,13 @@ pub(super) fn event_len(event: &Event) -> usize {
     type_len + field_len(record_len(&event.record)) + event.previous.as_ref().map_or(0, |it| field_len(record_len(it)))
 }
 
-impl Content for Event {
+impl ListElement for Event {
     fn length(&self) -> usize {
         event_len(self)
     }
 
-    fn write(&self, form: Form, to: &mut Body) {
-        let mut fields = Fields::new(form, to);
+    fn write(&self, format: WireFormat, to: &mut Body) {
+        let mut fields = FieldWriter::new(format, to);
         fields.scalar(field(1, "type"), event_type(self).into(), "\"DELETE\"");
         fields.record(field(2, "kv"), &self.record);
         self.previous.iter().for_each(|previous| fields.record(field(3, "prev_kv"), previous));
@@ -261,7 +263,7 @@ impl Content for Event {
 }
 
 /// The response to a `Range`, `Put`, `DeleteRange` or `Txn` call.
-pub(super) struct Done {
+pub(super) struct KvResponse {
     pub(super) header: Header,
     pub(super) response: OperationResponse,
     pub(super) stored: DeferredRecords,
@@ -292,21 +294,21 @@ fn take_lists(response: &mut OperationResponse, stored: &mut DeferredRecords, li
 
 /// Encodes `response`, and also returns the name of the field that holds it in a transaction's
 /// response. `header` is `None` within a transaction, where the header contains only a revision.
-fn of_operation(
-    form: Form,
+fn encode_operation(
+    format: WireFormat,
     header: Option<Header>,
     response: &OperationResponse,
     lists: &mut impl Iterator<Item = MeasuredList<Records>>,
-) -> (Name, Body) {
-    let (name, revision): (Name, Revision) = match response {
+) -> (FieldName, Body) {
+    let (name, revision): (FieldName, Revision) = match response {
         OperationResponse::Range(range) => (field(1, "response_range"), range.revision),
         OperationResponse::Put { revision, .. } => (field(2, "response_put"), *revision),
         OperationResponse::Delete { revision, .. } => (field(3, "response_delete_range"), *revision),
         _ => (field(4, "response_txn"), 0),
     };
     let mut body = Body::from(Vec::with_capacity(64));
-    let mut fields = Fields::new(form, &mut body);
-    fields.message(field(1, "header"), form.encode(&header.unwrap_or(Header { revision, ..Header::default() })));
+    let mut fields = FieldWriter::new(format, &mut body);
+    fields.message(field(1, "header"), format.encode(&header.unwrap_or(Header { revision, ..Header::default() })));
     match response {
         OperationResponse::Range(range) => {
             fields.records(field(2, "kvs"), &range.records, lists);
@@ -323,7 +325,7 @@ fn of_operation(
         OperationResponse::Txn(txn) => {
             fields.flag(field(2, "succeeded"), txn.succeeded);
             if !txn.responses.is_empty() {
-                fields.repeated(field(3, "responses"), |to| write_responses(form, &txn.responses, lists, to));
+                fields.repeated(field(3, "responses"), |to| write_responses(format, &txn.responses, lists, to));
             }
         }
         _ => {}
@@ -333,34 +335,35 @@ fn of_operation(
 }
 
 fn write_responses(
-    form: Form,
+    format: WireFormat,
     responses: &[OperationResponse],
     lists: &mut impl Iterator<Item = MeasuredList<Records>>,
     to: &mut Body,
 ) {
     for (index, response) in responses.iter().enumerate() {
-        let (name, message) = of_operation(form, None, response, lists);
-        match form {
-            Form::Protobuf => begin_field(3, field_len(message.len()), to),
-            Form::Json => to.push_str(if index == 0 { "" } else { "," }),
+        let (name, message) = encode_operation(format, None, response, lists);
+        match format {
+            WireFormat::Protobuf => begin_field(3, field_len(message.len()), to),
+            WireFormat::Json => to.push_str(if index == 0 { "" } else { "," }),
         }
-        let mut fields = Fields::new(form, to);
+        let mut fields = FieldWriter::new(format, to);
         fields.message(name, message);
         fields.end();
     }
 }
 
-impl Answer for Done {
-    async fn encode(mut self, form: Form) -> Body {
+impl EncodeResponse for KvResponse {
+    async fn encode(mut self, format: WireFormat) -> Body {
         let mut lists = Vec::new();
-        if !self.stored.is_empty() || listed_bytes(&self.response) > AT_ONCE_BYTES {
+        if !self.stored.is_empty() || listed_bytes(&self.response) > EAGER_ENCODING_BYTES {
             take_lists(&mut self.response, &mut self.stored, &mut lists);
         }
         for list in lists.iter_mut().filter(|list| !list.items.is_empty()) {
             // JSON has no length prefixes, so any non-zero length will do.
-            list.length = if form == Form::Json { 1 } else { Box::pin(measured(list.items.clone())).await.length };
+            list.length =
+                if format == WireFormat::Json { 1 } else { Box::pin(measure_list(list.items.clone())).await.length };
         }
-        of_operation(form, Some(self.header), &self.response, &mut lists.into_iter()).1
+        encode_operation(format, Some(self.header), &self.response, &mut lists.into_iter()).1
     }
 }
 
@@ -371,12 +374,12 @@ pub(super) fn record_field_len(record: &Record) -> usize {
 
 /// Encodes one message of `RangeStream`. The encoding is always protobuf, since the gateway lacks
 /// this call.
-pub(super) fn range_part(records: &[Record], ending: Option<&Ending>) -> Body {
-    let form = Form::Protobuf;
+pub(super) fn range_part(records: &[Record], ending: Option<&LastPartFields>) -> Body {
+    let format = WireFormat::Protobuf;
     let mut range = Body::default();
-    let mut fields = Fields::new(form, &mut range);
+    let mut fields = FieldWriter::new(format, &mut range);
     if let Some(ending) = ending {
-        fields.message(field(1, "header"), form.encode(&ending.header));
+        fields.message(field(1, "header"), format.encode(&ending.header));
     }
     fields.records(field(2, "kvs"), records, &mut std::iter::empty());
     if let Some(ending) = ending {
@@ -384,21 +387,21 @@ pub(super) fn range_part(records: &[Record], ending: Option<&Ending>) -> Body {
         fields.number(field(4, "count"), ending.count);
     }
     let mut part = Body::default();
-    Fields::new(form, &mut part).message(field(1, "range_response"), range);
+    FieldWriter::new(format, &mut part).message(field(1, "range_response"), range);
     part
 }
 
 /// A [`LeaseTimeToLiveResponse`] together with the keys attached to the lease.
-pub(super) struct WithKeys {
+pub(super) struct LeaseWithKeys {
     pub(super) response: LeaseTimeToLiveResponse,
     pub(super) keys: Vec<mvcc::Bytes>,
 }
 
-impl Answer for WithKeys {
-    async fn encode(self, form: Form) -> Body {
+impl EncodeResponse for LeaseWithKeys {
+    async fn encode(self, format: WireFormat) -> Body {
         let mut body = Body::default();
-        let keys = measured(InMemoryPages::from(self.keys)).await;
-        let mut fields = Fields::after(&self.response, form, &mut body);
+        let keys = measure_list(InMemoryPages::from(self.keys)).await;
+        let mut fields = FieldWriter::after(&self.response, format, &mut body);
         fields.list(field(5, "keys"), keys);
         fields.end();
         body
@@ -414,36 +417,37 @@ pub(super) enum Events<P = InMemoryPages<Event>> {
     Large(P, usize),
 }
 
-const EVENTS: Name = field(11, "events");
+const EVENTS: FieldName = field(11, "events");
 /// An upper bound on the protobuf size of a [`WatchResponse`] without its events, in bytes.
 const WATCH_HEAD_BYTES: usize = 64;
 
 impl Events {
-    pub(super) fn new(form: Form, events: Vec<Event>) -> Events {
+    pub(super) fn new(format: WireFormat, events: Vec<Event>) -> Events {
         static CACHES: [EventEncodingCache; 2] = [EventEncodingCache::new(), EventEncodingCache::new()];
-        let write = |event: &Event, to: &mut Body| event.write_field(form, EVENTS.tag, to);
-        CACHES[form as usize].get_or_encode(&events, form.list_separator(), write).map(Events::Shared).unwrap_or_else(
-            || {
+        let write = |event: &Event, to: &mut Body| event.write_field(format, EVENTS.tag, to);
+        CACHES[format as usize]
+            .get_or_encode(&events, format.list_separator(), write)
+            .map(Events::Shared)
+            .unwrap_or_else(|| {
                 let length = events.iter().map(|event| field_len(event_len(event))).sum();
                 Events::Large(events.into(), length)
-            },
-        )
+            })
     }
 }
 
 impl<P: Paged<Item = Event>> Events<P> {
     /// Prepares paged `events` for lazy encoding. Returns `None` if there are no events.
-    pub(super) async fn of_pages(events: P) -> Option<Events<P>> {
-        let MeasuredList { items: events, length } = measured(events).await;
+    pub(super) async fn from_pages(events: P) -> Option<Events<P>> {
+        let MeasuredList { items: events, length } = measure_list(events).await;
         (length > 0).then_some(Events::Large(events, length))
     }
 
     /// Encodes a watch response with these events. The other fields are taken from `head`.
-    pub(super) fn message(&self, form: Form, head: &WatchResponse) -> Body {
+    pub(super) fn message(&self, format: WireFormat, head: &WatchResponse) -> Body {
         // This runs once for each watcher, so allocate the full buffer up front.
         let shared = if let Events::Shared(bytes) = self { bytes.len() } else { 0 };
         let mut body = Body::from(Vec::with_capacity(WATCH_HEAD_BYTES + shared));
-        let mut fields = Fields::after(head, form, &mut body);
+        let mut fields = FieldWriter::after(head, format, &mut body);
         match self {
             Events::Shared(bytes) => fields.repeated(EVENTS, |to| to.tail.extend_from_slice(bytes)),
             Events::Large(events, length) => {
@@ -469,13 +473,13 @@ mod tests {
         Range { 1 header: Header, 2 kvs: list(KeyValue), 3 more: bool, 4 count: int64 }
         Put { 1 header: Header, 2 prev_kv: KeyValue }
         Delete { 1 header: Header, 2 deleted: int64, 3 prev_kvs: list(KeyValue) }
-        Step {
+        ResponseOp {
             1 response_range: boxed(Range), 2 response_put: boxed(Put), 3 response_delete_range: boxed(Delete),
             4 response_txn: boxed(Txn),
         }
-        Txn { 1 header: Header, 2 succeeded: bool, 3 responses: list(Step) }
+        Txn { 1 header: Header, 2 succeeded: bool, 3 responses: list(ResponseOp) }
         Change { 1 kind "type": one_of(PUT DELETE), 2 kv: KeyValue, 3 prev_kv: KeyValue }
-        Watched { 2 watch_id: int64, 11 events: list(Change) }
+        WatchEvents { 2 watch_id: int64, 11 events: list(Change) }
     }
 
     fn events() -> Vec<Event> {
@@ -491,15 +495,17 @@ mod tests {
         store.poll(&Caller::Anonymous, &store.watch(KeyRange::all(), 1), usize::MAX).expect("allowed").events
     }
 
-    fn assert_same(form: Form, body: Body, expected: &impl Message) {
+    fn assert_same(format: WireFormat, body: Body, expected: &impl Message) {
         let length = body.len();
-        let expected = form.encode(expected).tail;
-        assert!(body.into_vec() == expected && (form == Form::Json || length == expected.len()), "{form:?}");
+        let expected = format.encode(expected).tail;
+        assert!(body.into_vec() == expected && (format == WireFormat::Json || length == expected.len()), "{format:?}");
     }
 
     #[test]
     fn events_are_what_prost_would_have_encoded() {
-        for (form, count) in [Form::Protobuf, Form::Json].into_iter().flat_map(|form| [(form, 4), (form, 4), (form, 5)])
+        for (format, count) in [WireFormat::Protobuf, WireFormat::Json]
+            .into_iter()
+            .flat_map(|format| [(format, 4), (format, 4), (format, 5)])
         {
             let events = events()[..count].to_vec();
             let change = |it: Event| Change {
@@ -507,12 +513,12 @@ mod tests {
                 kv: Some(it.record.into()),
                 prev_kv: it.previous.map(Into::into),
             };
-            let expected = Watched { watch_id: 3, events: events.iter().cloned().map(change).collect() };
-            let events = Events::new(form, events);
+            let expected = WatchEvents { watch_id: 3, events: events.iter().cloned().map(change).collect() };
+            let events = Events::new(format, events);
             assert_eq!(matches!(events, Events::Shared(_)), count == 4);
             assert_same(
-                form,
-                events.message(form, &WatchResponse { watch_id: 3, ..WatchResponse::default() }),
+                format,
+                events.message(format, &WatchResponse { watch_id: 3, ..WatchResponse::default() }),
                 &expected,
             );
         }
@@ -537,30 +543,32 @@ mod tests {
             OperationResponse::Delete { revision: 2, deleted: 300, previous: records },
         ];
         let at = |revision| Some(Header { revision, ..Header::default() });
-        let range = |range: Range| Step { response_range: Some(range.into()), ..Step::default() };
-        let nested = |succeeded, responses| Step {
+        let range = |range: Range| ResponseOp { response_range: Some(range.into()), ..ResponseOp::default() };
+        let nested = |succeeded, responses| ResponseOp {
             response_txn: Some(Txn { header: at(0), succeeded, responses }.into()),
-            ..Step::default()
+            ..ResponseOp::default()
         };
-        let put =
-            Step { response_put: Some(Put { header: at(2), prev_kv: Some(last.into()) }.into()), ..Step::default() };
+        let put = ResponseOp {
+            response_put: Some(Put { header: at(2), prev_kv: Some(last.into()) }.into()),
+            ..ResponseOp::default()
+        };
         let delete = Delete { header: at(2), deleted: 300, prev_kvs: kvs.clone() };
         let steps = vec![
             range(Range { header: at(1), kvs, more: true, count: 9 }),
             range(Range { header: at(0), ..Range::default() }),
             nested(false, vec![]),
             nested(true, vec![put]),
-            Step { response_delete_range: Some(delete.into()), ..Step::default() },
+            ResponseOp { response_delete_range: Some(delete.into()), ..ResponseOp::default() },
         ];
         let header = Header { member_id: 7, revision: 2, ..Header::default() };
         let expected = Txn { header: Some(header.clone()), succeeded: true, responses: steps };
-        for form in [Form::Protobuf, Form::Json] {
-            let done = Done {
+        for format in [WireFormat::Protobuf, WireFormat::Json] {
+            let done = KvResponse {
                 header: header.clone(),
                 response: txn(true, responses.clone()),
                 stored: DeferredRecords::default(),
             };
-            assert_same(form, done.encode(form).await, &expected);
+            assert_same(format, done.encode(format).await, &expected);
         }
     }
 }

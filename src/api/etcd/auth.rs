@@ -15,7 +15,7 @@ use base64::engine::general_purpose::STANDARD;
 use paxos_model::mvcc::{Access, Caller, Error, Grant, PasswordHash, Required, RoleChange, Users};
 use std::sync::Arc;
 
-type Changed = Result<HeaderResponse, Status>;
+type ChangeResult = Result<HeaderResponse, Status>;
 
 pub(super) async fn authenticate(call: &Call, request: AuthenticateRequest) -> Result<AuthenticateResponse, Status> {
     let login = call.service().users.log_in(&call.context(), &request.name, request.password).await?;
@@ -37,21 +37,21 @@ pub(super) async fn status(call: &Call, _: Empty) -> Result<AuthStatusResponse, 
     })
 }
 
-async fn change(call: &Call, change: RoleChange) -> Changed {
+async fn change(call: &Call, change: RoleChange) -> ChangeResult {
     Ok(HeaderResponse { header: call.header(call.service().users.change_roles(&call.context(), change).await?) })
 }
 
-pub(super) async fn enable(call: &Call, _: Empty) -> Changed {
+pub(super) async fn enable(call: &Call, _: Empty) -> ChangeResult {
     change(call, RoleChange::Enforce(true)).await
 }
 
-pub(super) async fn disable(call: &Call, _: Empty) -> Changed {
+pub(super) async fn disable(call: &Call, _: Empty) -> ChangeResult {
     change(call, RoleChange::Enforce(false)).await
 }
 
 /// Returns the bcrypt hash to store. A client may send a base64-encoded hash in `hashed` instead of
 /// the password.
-async fn hash_of(call: &Call, password: String, hashed: &str) -> Result<PasswordHash, Status> {
+async fn password_hash(call: &Call, password: String, hashed: &str) -> Result<PasswordHash, Status> {
     if !password.is_empty() || hashed.is_empty() {
         return Ok(call.service().users.hash_password(&call.context(), password).await?);
     }
@@ -59,43 +59,43 @@ async fn hash_of(call: &Call, password: String, hashed: &str) -> Result<Password
     hash.ok_or(Code::InvalidArgument.with_text("hashedPassword is not a base64-encoded bcrypt hash"))
 }
 
-pub(super) async fn add_user(call: &Call, request: AuthUserAddRequest) -> Changed {
+pub(super) async fn add_user(call: &Call, request: AuthUserAddRequest) -> ChangeResult {
     let hash = match request.options {
         Some(options) if options.no_password => None,
-        _ => Some(hash_of(call, request.password, &request.hashed_password).await?),
+        _ => Some(password_hash(call, request.password, &request.hashed_password).await?),
     };
     change(call, RoleChange::AddUser(request.name.into(), hash)).await
 }
 
 /// Changes a user's password. As in etcd, an empty password disables the user's login.
-pub(super) async fn set_password(call: &Call, request: AuthUserPasswordRequest) -> Changed {
+pub(super) async fn set_password(call: &Call, request: AuthUserPasswordRequest) -> ChangeResult {
     let AuthUserPasswordRequest { name, password, hashed_password } = request;
     let is_empty = password.is_empty() && hashed_password.is_empty();
-    let hash = if is_empty { None } else { Some(hash_of(call, password, &hashed_password).await?) };
+    let hash = if is_empty { None } else { Some(password_hash(call, password, &hashed_password).await?) };
     change(call, RoleChange::SetPassword(name.into(), hash)).await
 }
 
-pub(super) async fn remove_user(call: &Call, request: AuthRequest) -> Changed {
+pub(super) async fn remove_user(call: &Call, request: AuthRequest) -> ChangeResult {
     change(call, RoleChange::RemoveUser(request.name.into())).await
 }
 
-pub(super) async fn give_role(call: &Call, request: AuthUserGrantRequest) -> Changed {
+pub(super) async fn grant_role(call: &Call, request: AuthUserGrantRequest) -> ChangeResult {
     change(call, RoleChange::GiveRole(request.user.into(), request.role.into())).await
 }
 
-pub(super) async fn take_role(call: &Call, request: AuthUserRevokeRequest) -> Changed {
+pub(super) async fn revoke_role(call: &Call, request: AuthUserRevokeRequest) -> ChangeResult {
     change(call, RoleChange::TakeRole(request.name.into(), request.role.into())).await
 }
 
-pub(super) async fn add_role(call: &Call, request: AuthRequest) -> Changed {
+pub(super) async fn add_role(call: &Call, request: AuthRequest) -> ChangeResult {
     change(call, RoleChange::AddRole(request.name.into())).await
 }
 
-pub(super) async fn remove_role(call: &Call, request: AuthRoleRequest) -> Changed {
+pub(super) async fn remove_role(call: &Call, request: AuthRoleRequest) -> ChangeResult {
     change(call, RoleChange::RemoveRole(request.role.into())).await
 }
 
-pub(super) async fn grant(call: &Call, request: AuthRoleGrantRequest) -> Changed {
+pub(super) async fn grant(call: &Call, request: AuthRoleGrantRequest) -> ChangeResult {
     let asked = request.perm.ok_or(Code::InvalidArgument.with_text("etcdserver: permission not given"))?;
     let access = Access::ALL
         .get(asked.kind as usize)
@@ -104,7 +104,7 @@ pub(super) async fn grant(call: &Call, request: AuthRoleGrantRequest) -> Changed
     change(call, RoleChange::Grant(request.name.into(), grant)).await
 }
 
-pub(super) async fn revoke(call: &Call, request: AuthRoleRevokeRequest) -> Changed {
+pub(super) async fn revoke(call: &Call, request: AuthRoleRevokeRequest) -> ChangeResult {
     change(call, RoleChange::Revoke(request.role.into(), key_range(&request.key, &request.range_end))).await
 }
 

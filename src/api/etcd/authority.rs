@@ -68,7 +68,8 @@ impl<S> AnyAuthority<S> {
     pub(super) fn new(stream: S) -> Self {
         let mut decoder = Decoder::new();
         decoder.set_max_allowed_table_size(TABLE_BYTES);
-        let transcoder = Transcoder { input: BytesMut::new(), passing: PREFACE_BYTES, decoder, has_replaced: false };
+        let transcoder =
+            Transcoder { input: BytesMut::new(), forward_bytes: PREFACE_BYTES, decoder, has_replaced: false };
         AnyAuthority { stream, transcoder: Some(Box::new(transcoder)), output: BytesMut::new() }
     }
 }
@@ -82,11 +83,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for AnyAuthority<S> {
             };
             match transcoder.next_output() {
                 Ok(output) => this.output = output,
-                Err(Stop::PassThrough) => {
+                Err(NoOutput::PassThrough) => {
                     this.output = std::mem::take(&mut transcoder.input);
                     this.transcoder = None;
                 }
-                Err(Stop::Incomplete) => {
+                Err(NoOutput::Incomplete) => {
                     let before = buffer.filled().len();
                     ready!(Pin::new(&mut this.stream).poll_read(cx, buffer))?;
                     let read = &buffer.filled()[before..];
@@ -138,7 +139,7 @@ fn take_front(bytes: &mut BytesMut, count: usize) -> BytesMut {
 }
 
 /// Why the transcoder has no output.
-enum Stop {
+enum NoOutput {
     Incomplete,
     /// The connection needs no transcoding, or has an error that `h2` will report.
     PassThrough,
@@ -148,7 +149,7 @@ struct Transcoder {
     /// The client's bytes that have not been forwarded yet: at most one header block plus one read.
     input: BytesMut,
     /// The number of bytes that remain of the preface, or of a frame that is forwarded unchanged.
-    passing: usize,
+    forward_bytes: usize,
     decoder: Decoder<'static>,
     has_replaced: bool,
 }
@@ -157,18 +158,18 @@ impl Transcoder {
     /// Processes newly read `bytes`. Returns the length of the prefix that can be forwarded in
     /// place, and buffers the rest.
     fn receive(&mut self, bytes: &[u8]) -> usize {
-        let passed = if self.input.is_empty() { skip_to_block(bytes, &mut self.passing) } else { 0 };
+        let passed = if self.input.is_empty() { skip_to_block(bytes, &mut self.forward_bytes) } else { 0 };
         self.input.extend_from_slice(&bytes[passed..]);
         passed
     }
 
-    fn next_output(&mut self) -> Result<BytesMut, Stop> {
-        let passed = skip_to_block(&self.input, &mut self.passing);
+    fn next_output(&mut self) -> Result<BytesMut, NoOutput> {
+        let passed = skip_to_block(&self.input, &mut self.forward_bytes);
         if passed > 0 {
             return Ok(take_front(&mut self.input, passed));
         }
         let block = Block::parse(&self.input)?;
-        let fields = self.transcode(&block.fields).filter(|_| self.has_replaced).ok_or(Stop::PassThrough)?;
+        let fields = self.transcode(&block.fields).filter(|_| self.has_replaced).ok_or(NoOutput::PassThrough)?;
         take_front(&mut self.input, block.wire_bytes);
         Ok(block.frames_with(&fields))
     }
@@ -206,14 +207,14 @@ impl Transcoder {
     }
 }
 
-/// Returns the number of bytes before the next header block or incomplete frame header. `passing`
+/// Returns the number of bytes before the next header block or incomplete frame header. `forward_bytes`
 /// carries the remaining length of a frame from one call to the next.
-fn skip_to_block(bytes: &[u8], passing: &mut usize) -> usize {
-    let mut end = *passing;
+fn skip_to_block(bytes: &[u8], forward_bytes: &mut usize) -> usize {
+    let mut end = *forward_bytes;
     while let Some(head) = bytes.get(end..).and_then(FrameHead::parse).filter(|head| head.kind != HEADERS) {
         end += FRAME_HEAD_BYTES + head.length;
     }
-    *passing = end.saturating_sub(bytes.len());
+    *forward_bytes = end.saturating_sub(bytes.len());
     end.min(bytes.len())
 }
 
@@ -251,22 +252,23 @@ struct Block {
 impl Block {
     /// Parses the header block at the start of `input`. Nothing is copied until the block is
     /// complete, since this runs again after each read.
-    fn parse(input: &[u8]) -> Result<Block, Stop> {
-        let first = FrameHead::parse(input).ok_or(Stop::Incomplete)?;
+    fn parse(input: &[u8]) -> Result<Block, NoOutput> {
+        let first = FrameHead::parse(input).ok_or(NoOutput::Incomplete)?;
         let mut rest = input;
         let mut payloads = [&[][..]; BLOCK_FRAMES_MAX];
         for index in 0..BLOCK_FRAMES_MAX {
-            let head = FrameHead::parse(rest).ok_or(Stop::Incomplete)?;
+            let head = FrameHead::parse(rest).ok_or(NoOutput::Incomplete)?;
             if head.length > PAYLOAD_MAX || head.stream != first.stream || (index > 0 && head.kind != CONTINUATION) {
-                return Err(Stop::PassThrough);
+                return Err(NoOutput::PassThrough);
             }
-            (payloads[index], rest) = rest[FRAME_HEAD_BYTES..].split_at_checked(head.length).ok_or(Stop::Incomplete)?;
+            (payloads[index], rest) =
+                rest[FRAME_HEAD_BYTES..].split_at_checked(head.length).ok_or(NoOutput::Incomplete)?;
             if head.flags & END_HEADERS != 0 {
-                let priority = take_padding_and_priority(&mut payloads[0], first.flags).ok_or(Stop::PassThrough)?;
+                let priority = take_padding_and_priority(&mut payloads[0], first.flags).ok_or(NoOutput::PassThrough)?;
                 return Ok(Block { first, priority, fields: payloads.concat(), wire_bytes: input.len() - rest.len() });
             }
         }
-        Err(Stop::PassThrough)
+        Err(NoOutput::PassThrough)
     }
 
     /// Builds the frames of this block with `fields` as its content. Dropping padding and changing

@@ -5,7 +5,7 @@ use super::KIND;
 use super::inbox::{CALL_TIME_MAX, Inbox, Source};
 use super::messages::Header;
 use super::methods::{Admission, Method, Shape};
-use super::metrics::Calls;
+use super::metrics::RpcMetrics;
 use super::outbox::Outbox;
 use super::status::{
     CLIENT_GONE, Code, DEADLINE_EXCEEDED, DENIED, INVALID_TOKEN, NO_CREDENTIALS, NO_LEADER, OVERLOADED, STOPPED,
@@ -34,16 +34,16 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// an ID in hexadecimal ends with the node's number.
 const FIRST_MEMBER_ID: u64 = 0x1000;
 const STARTING: Status = Code::Unavailable.with_text("this node is starting: try another node");
-const NOT_IN_TIME: Status =
+const NODE_TOO_SLOW: Status =
     Code::Unavailable.with_text("the request timed out and was not carried out: this node is lagging or overloaded");
 const LOST_CERTIFICATE: Status = Code::Unavailable.with_text("the client's certificate has expired or was revoked");
 
 // These metrics are looked up once rather than for each call.
-static DONE: LazyLock<Counter> = LazyLock::new(|| calls_with("done"));
+static DONE: LazyLock<Counter> = LazyLock::new(|| request_counter("done"));
 static SECONDS: LazyLock<Histogram> =
     LazyLock::new(|| metrics::histogram!("paxos_http_request_seconds", "kind" => KIND));
 
-fn calls_with(outcome: &'static str) -> Counter {
+fn request_counter(outcome: &'static str) -> Counter {
     metrics::counter!("paxos_http_requests_total", "kind" => KIND, "outcome" => outcome)
 }
 
@@ -59,7 +59,7 @@ pub(in crate::api) struct Client {
     pub(in crate::api) certificate: Option<ClientCertificate>,
     pub(in crate::api) is_encrypted: bool,
     /// Whether the node closes the connection when the certificate expires or is revoked.
-    pub(in crate::api) reconnects: bool,
+    pub(in crate::api) closes_on_invalid_certificate: bool,
     pub(in crate::api) share: Arc<ConnectionShare>,
     /// Set if the connection exceeds `connections_max`. Only administrative calls are then served,
     /// and the others fail with this message.
@@ -77,7 +77,7 @@ pub(super) struct Call {
     caller: Caller,
     /// The deadline that the client has set with `grpc-timeout`.
     deadline: Option<Instant>,
-    work: Arc<Work>,
+    deadline_inputs: Arc<DeadlineInputs>,
     needs_leader: bool,
     /// Whether the call occupies a whole connection for an unbounded time, as a watch or a lock
     /// does at the gateway.
@@ -95,7 +95,7 @@ pub(super) struct LongLivedGuard {
 
 /// The inputs from which the default deadline of a call is computed.
 #[derive(Default)]
-struct Work {
+struct DeadlineInputs {
     is_admin: AtomicBool,
     request_bytes: AtomicUsize,
     waited_ms: AtomicU64,
@@ -132,7 +132,7 @@ impl Call {
         };
         client.activity.stalls.set_uses_etcd_api(true);
         Call {
-            certificate: client.certificate.clone().filter(|_| client.reconnects),
+            certificate: client.certificate.clone().filter(|_| client.closes_on_invalid_certificate),
             service,
             activity: client.activity.clone(),
             share: client.share.clone(),
@@ -140,7 +140,7 @@ impl Call {
             is_encrypted: client.is_encrypted,
             caller: Caller::new(credentials).with_address(Some(client.address)),
             deadline: text("grpc-timeout").and_then(|text| Instant::now().checked_add(parse_timeout(&text)?)),
-            work: Arc::default(),
+            deadline_inputs: Arc::default(),
             keeps_connection: false,
             needs_leader: text("hasleader").or_else(|| text("grpc-metadata-hasleader")).is_some_and(|it| it == "true"),
         }
@@ -166,7 +166,7 @@ impl Call {
             Waiter::ExtendableDeadline => Waiter::Sliding(SlidingDeadline {
                 timeout: context.deadline - now,
                 limit: cap_at_client_deadline(context.deadline.max(now + CALL_TIME_MAX)).into_std(),
-                waited: Duration::from_millis(self.work.waited_ms.load(Relaxed)),
+                waited: Duration::from_millis(self.deadline_inputs.waited_ms.load(Relaxed)),
             }),
             // The operator has configured a fixed timeout.
             fixed => fixed,
@@ -177,9 +177,9 @@ impl Call {
     /// Returns a context that ignores the client's deadline, for cleanup after the client has given
     /// up.
     pub(super) fn context_without_deadline(&self) -> Context<'_> {
-        let time = match self.work.is_admin.load(Relaxed) {
+        let time = match self.deadline_inputs.is_admin.load(Relaxed) {
             true => self.service.default_admin_timeout(),
-            false => self.service.default_request_timeout(self.work.request_bytes.load(Relaxed)),
+            false => self.service.default_request_timeout(self.deadline_inputs.request_bytes.load(Relaxed)),
         };
         Context {
             caller: &self.caller,
@@ -192,8 +192,8 @@ impl Call {
     /// Records the request's size and the time it was queued, on which its default deadline
     /// depends.
     pub(super) fn note_request(&self, bytes: usize, waited: Duration) {
-        self.work.request_bytes.store(bytes, Relaxed);
-        self.work.waited_ms.store(waited.as_millis() as u64, Relaxed);
+        self.deadline_inputs.request_bytes.store(bytes, Relaxed);
+        self.deadline_inputs.waited_ms.store(waited.as_millis() as u64, Relaxed);
     }
 
     /// Keeps the caller's login from expiring. Call this when a request arrives on a stream.
@@ -221,7 +221,7 @@ impl Call {
 
     /// Retries `attempt` while the node lacks a quorum or is busy, as long as `should_retry`
     /// returns true.
-    pub(super) async fn despite_faults<T, E: Into<Status>, F: Future<Output = Result<T, E>>>(
+    pub(super) async fn retry_transient<T, E: Into<Status>, F: Future<Output = Result<T, E>>>(
         &self,
         mut should_retry: impl FnMut() -> bool,
         attempt: impl Fn() -> F,
@@ -267,13 +267,13 @@ impl Call {
 
     /// Refuses a call on a connection beyond `connections_max`.
     pub(super) fn check_connection(&self) -> Result<(), Status> {
-        self.over_limit.as_ref().map_or(Ok(()), |why| Err(Code::Unavailable.because(why)))
+        self.over_limit.as_ref().map_or(Ok(()), |why| Err(Code::Unavailable.with_message(why)))
     }
 
     /// Replaces "invalid auth token" with "permission denied" for a caller without a token. Clients
     /// react to the former by logging in and retrying, and a client that has only a certificate
     /// would retry for ever.
-    pub(super) fn for_this_caller(&self, error: Status) -> Status {
+    pub(super) fn adjust_error_for_caller(&self, error: Status) -> Status {
         if error == INVALID_TOKEN && !self.caller.has_token() { DENIED } else { error }
     }
 
@@ -287,12 +287,12 @@ impl Call {
     /// reconnect.
     pub(super) async fn run(&self, method: &Method, inbox: &mut Inbox, outbox: Outbox) -> bool {
         let started_at = Instant::now();
-        let calls = Calls::for_method(method);
+        let calls = RpcMetrics::for_method(method);
         calls.started.increment(1);
         self.activity.load.count_request();
         let result = tokio::select! {
             biased;
-            result = self.answer(method, inbox, &outbox) => result.map_err(|error| self.for_this_caller(error)),
+            result = self.answer(method, inbox, &outbox) => result.map_err(|error| self.adjust_error_for_caller(error)),
             () = outbox.closed() => Err(CLIENT_GONE),
         };
         if let Err(error) = &result {
@@ -307,7 +307,7 @@ impl Call {
         if result != Err(CLIENT_GONE) {
             match &result {
                 Ok(()) => DONE.increment(1),
-                Err(error) => calls_with(error.outcome()).increment(1),
+                Err(error) => request_counter(error.outcome()).increment(1),
             }
             if method.shape == Shape::Unary {
                 SECONDS.record(time);
@@ -323,7 +323,7 @@ impl Call {
         if self.over_limit.is_some() && !method.runs_over_connection_limit() {
             return self.check_connection();
         }
-        self.work.is_admin.store(method.admission == Admission::Admin, Relaxed);
+        self.deadline_inputs.is_admin.store(method.admission == Admission::Admin, Relaxed);
         let _permit = match method.admission {
             Admission::Admin | Admission::Unqueued => None,
             Admission::Write => {
@@ -353,15 +353,15 @@ impl Call {
             // The service enforces the deadline, since only it knows whether a write may have been
             // executed.
             let has_leader = |error: &Status| *error == NO_LEADER && self.service.leader.knows_leader();
-            return answered.await.map_err(|error| if has_leader(&error) { NOT_IN_TIME } else { error });
+            return answered.await.map_err(|error| if has_leader(&error) { NODE_TOO_SLOW } else { error });
         }
         // Boxed, so that the future of a unary call stays small.
-        Box::pin(self.until_ended(answered)).await
+        Box::pin(self.run_long_lived(answered)).await
     }
 
     /// Runs a long-lived call until it finishes, the node stops, a required leader is lost, or the
     /// client's deadline passes.
-    async fn until_ended(&self, answered: impl Future<Output = Result<(), Status>>) -> Result<(), Status> {
+    async fn run_long_lived(&self, answered: impl Future<Output = Result<(), Status>>) -> Result<(), Status> {
         let mut stop = self.service().stop().clone();
         let leaderless = self.needs_leader.then(|| self.service().leader.leaderless());
         tokio::select! {

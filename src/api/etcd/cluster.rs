@@ -63,16 +63,16 @@ fn to_member(call: &Call, ListedMember { node, member_state, addresses, store, l
     member
 }
 
-fn listed(call: &Call, members: Vec<ListedMember>) -> MemberListResponse {
+fn list_response(call: &Call, members: Vec<ListedMember>) -> MemberListResponse {
     let members = members.into_iter().map(|member| to_member(call, member)).collect();
     MemberListResponse { header: call.header(0), members }
 }
 
 /// Builds the response to a successful membership change.
-async fn changed(call: &Call) -> MemberListResponse {
+async fn change_response(call: &Call) -> MemberListResponse {
     // A node that has removed itself cannot list the members. Return an empty list, because an
     // error would suggest that the change had failed.
-    listed(call, members(call, Consistency::Local).await.unwrap_or_default())
+    list_response(call, members(call, Consistency::Local).await.unwrap_or_default())
 }
 
 /// Validates a member's peer URLs, and returns the `host:port` of the first one, which peers dial.
@@ -87,7 +87,7 @@ fn peer_address(urls: &[String]) -> Result<String, Status> {
 }
 
 /// Fails if the peer address `rpc` belongs to a member other than `node`.
-fn refuse_taken(prepared: &PreparedChange, rpc: &str, node: Option<u64>) -> Result<(), Status> {
+fn check_address_unused(prepared: &PreparedChange, rpc: &str, node: Option<u64>) -> Result<(), Status> {
     let mut known = prepared.members.iter().filter(|member| member.member_state != MemberState::Leaving);
     if known.any(|member| member.addresses.rpc == rpc && Some(member.node) != node) {
         return Err(Code::FailedPrecondition.with_text("etcdserver: Peer URLs already exists"));
@@ -97,7 +97,7 @@ fn refuse_taken(prepared: &PreparedChange, rpc: &str, node: Option<u64>) -> Resu
 
 pub(super) async fn list(call: &Call, request: MemberListRequest) -> Result<MemberListResponse, Status> {
     let consistency = if request.linearizable { Consistency::Linearizable } else { Consistency::Local };
-    Ok(listed(call, members(call, consistency).await?))
+    Ok(list_response(call, members(call, consistency).await?))
 }
 
 pub(super) async fn add(call: &Call, request: MemberAddRequest) -> Result<MemberAddResponse, Status> {
@@ -105,13 +105,13 @@ pub(super) async fn add(call: &Call, request: MemberAddRequest) -> Result<Member
     let new =
         NewMember { rpc: rpc.clone(), http: None, role: request.is_learner.then_some(Role::Learner), replaces: None };
     let mut prepared = call.service().cluster.prepare_to_add(&call.context(), new, ChangeOptions::default()).await?;
-    refuse_taken(&prepared, &rpc, None)?;
+    check_address_unused(&prepared, &rpc, None)?;
     prepared.peer_urls = Some(request.peer_urls.join(","));
     let added = call.service().cluster.execute_change(&call.context(), prepared).await?;
     if let Some(command) = added.command.filter(|_| !call.service().is_like_etcd()) {
         tracing::info!("a member was added through etcd's API. Start it with: {command}");
     }
-    let MemberListResponse { header, members } = changed(call).await;
+    let MemberListResponse { header, members } = change_response(call).await;
     let member = members.iter().find(|member| Some(member.id) == added.node.map(member_id)).cloned();
     Ok(MemberAddResponse { header, member, members })
 }
@@ -121,7 +121,7 @@ pub(super) async fn remove(call: &Call, request: MemberRequest) -> Result<Member
     let prepared = call.service().cluster.prepare(&call.context(), desired, ChangeOptions::default()).await?;
     find_member(&prepared, request.id)?;
     call.service().cluster.execute_change(&call.context(), prepared).await?;
-    Ok(changed(call).await)
+    Ok(change_response(call).await)
 }
 
 pub(super) async fn update(call: &Call, request: MemberRequest) -> Result<MemberListResponse, Status> {
@@ -131,10 +131,10 @@ pub(super) async fn update(call: &Call, request: MemberRequest) -> Result<Member
     // member cannot be required to answer at the new address yet.
     let how = ChangeOptions { force: call.service().is_like_etcd(), ..ChangeOptions::default() };
     let mut prepared = call.service().cluster.prepare(&call.context(), desired, how).await?;
-    refuse_taken(&prepared, &rpc, Some(find_member(&prepared, request.id)?.node))?;
+    check_address_unused(&prepared, &rpc, Some(find_member(&prepared, request.id)?.node))?;
     prepared.peer_urls = Some(request.peer_urls.join(","));
     call.service().cluster.execute_change(&call.context(), prepared).await?;
-    Ok(changed(call).await)
+    Ok(change_response(call).await)
 }
 
 pub(super) async fn promote(call: &Call, request: MemberRequest) -> Result<MemberListResponse, Status> {
@@ -149,5 +149,5 @@ pub(super) async fn promote(call: &Call, request: MemberRequest) -> Result<Membe
         return Err(Code::FailedPrecondition.with_text(text));
     }
     call.service().cluster.execute_change(&call.context(), prepared).await?;
-    Ok(changed(call).await)
+    Ok(change_response(call).await)
 }

@@ -17,14 +17,14 @@ use paxos_model::mvcc::{self, Bytes, KeyRange, OperationResponse, Range, Record,
 use tokio::sync::oneshot;
 
 /// The TTL of the lease that is granted to a contender that supplies none, in seconds.
-const OWN_TTL: i64 = 60;
+const DEFAULT_LEASE_TTL: i64 = 60;
 /// Maximum number of attempts to delete a contender's key. Without a quorum, each attempt lasts one
 /// request timeout.
-const WITHDRAWALS_MAX: usize = 12;
+const WITHDRAW_ATTEMPTS_MAX: usize = 12;
 const NO_LEADER_KEY: Status = Code::Unknown.with_text("\"leader\" field must be provided");
 
 /// Collects all records of the next range in a response. Use this only for ranges with few records.
-fn few(stored: &mut DeferredRecords, listed: Vec<Record>) -> Vec<Record> {
+fn collect_records(stored: &mut DeferredRecords, listed: Vec<Record>) -> Vec<Record> {
     let mut records = stored.next_or(listed);
     std::iter::from_fn(|| records.next_page()).flatten().collect()
 }
@@ -37,7 +37,7 @@ async fn transact(call: &Call, txn: Txn) -> Result<AtRevision<TxnResponse>, Stat
         if let OperationResponse::Range(mvcc::RangeResponse { records, .. })
         | OperationResponse::Delete { previous: records, .. } = response
         {
-            *records = few(&mut stored, std::mem::take(records));
+            *records = collect_records(&mut stored, std::mem::take(records));
         }
     }
     Ok(AtRevision { revision, repeated, value })
@@ -85,13 +85,13 @@ type ContendResult = Result<Acquisition, Status>;
 /// Competes for a lock or a leadership, and sends the outcome to `answer`. If the attempt fails, or
 /// the receiver of `answer` is dropped, it deletes the contender's key.
 async fn contend(call: Call, request: CampaignRequest, mut answer: oneshot::Sender<ContendResult>) {
-    let own = match call.despite_faults(|| !answer.is_closed(), || create_contender_key(&call, &request)).await {
+    let own = match call.retry_transient(|| !answer.is_closed(), || create_contender_key(&call, &request)).await {
         Ok(own) => own,
         Err(error) => return drop(answer.send(Err(error))),
     };
     call.note_authorized();
     let won = tokio::select! {
-        won = call.despite_faults(|| true, || until_first(&call, &request.name, &own)) => Some(won),
+        won = call.retry_transient(|| true, || until_first(&call, &request.name, &own)) => Some(won),
         () = answer.closed() => None,
     };
     if let Some(Ok(revision)) = won {
@@ -109,7 +109,7 @@ async fn contend(call: Call, request: CampaignRequest, mut answer: oneshot::Send
 /// Creates the contender's key, and returns its record.
 async fn create_contender_key(call: &Call, request: &CampaignRequest) -> Result<Record, Status> {
     let lease = match request.lease {
-        0 => call.service().store.grant_lease(&call.context(), 0, OWN_TTL, None).await?.value.0,
+        0 => call.service().store.grant_lease(&call.context(), 0, DEFAULT_LEASE_TTL, None).await?.value.0,
         lease => lease,
     };
     let entered = transact(call, lock::enter(&request.name, lease, request.value[..].into())).await?;
@@ -126,11 +126,11 @@ async fn withdraw(call: &Call, name: &[u8], own: &Record) {
             .transact(&call.context_without_deadline(), txn.clone(), Consistency::Linearizable, None)
             .await
     };
-    let mut attempts = 1..WITHDRAWALS_MAX;
-    let _ = call.despite_faults(|| attempts.next().is_some(), attempt).await;
+    let mut attempts = 1..WITHDRAW_ATTEMPTS_MAX;
+    let _ = call.retry_transient(|| attempts.next().is_some(), attempt).await;
 }
 
-async fn win(call: &Call, request: CampaignRequest) -> ContendResult {
+async fn acquire(call: &Call, request: CampaignRequest) -> ContendResult {
     let (answer, answered) = oneshot::channel();
     let _long_lived = call.long_lived()?;
     // Use a separate task, so that the key is still deleted if the client cancels the call.
@@ -139,7 +139,8 @@ async fn win(call: &Call, request: CampaignRequest) -> ContendResult {
 }
 
 pub(super) async fn lock(call: &Call, request: CampaignRequest) -> Result<LockResponse, Status> {
-    let Acquisition { revision, own } = win(call, CampaignRequest { value: bytes::Bytes::new(), ..request }).await?;
+    let Acquisition { revision, own } =
+        acquire(call, CampaignRequest { value: bytes::Bytes::new(), ..request }).await?;
     Ok(LockResponse { header: call.header(revision), key: to_shared_bytes(own.key) })
 }
 
@@ -151,7 +152,7 @@ pub(super) async fn unlock(call: &Call, UnlockRequest { key }: UnlockRequest) ->
 
 pub(super) async fn campaign(call: &Call, request: CampaignRequest) -> Result<CampaignResponse, Status> {
     let name = request.name.clone();
-    let Acquisition { revision, own } = win(call, request).await?;
+    let Acquisition { revision, own } = acquire(call, request).await?;
     let leader = LeaderKey { name, key: to_shared_bytes(own.key), rev: own.create_revision, lease: own.lease };
     Ok(CampaignResponse { header: call.header(revision), leader: Some(leader) })
 }
@@ -179,7 +180,7 @@ async fn leader_at(call: &Call, name: &[u8], revision: Revision) -> Result<(Opti
     let consistency = if revision > 0 { Consistency::Local } else { Consistency::Linearizable };
     let found = call.service().store.range(&call.context(), first, consistency).await?;
     let (range, mut stored) = found.value;
-    Ok((few(&mut stored, range.records).pop(), found.revision))
+    Ok((collect_records(&mut stored, range.records).pop(), found.revision))
 }
 
 pub(super) async fn leader(call: &Call, request: LeaderRequest) -> Result<LeaderResponse, Status> {
@@ -190,22 +191,27 @@ pub(super) async fn leader(call: &Call, request: LeaderRequest) -> Result<Leader
 
 /// Streams each new leader, and each value that a leader proclaims.
 pub(super) async fn observe(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
-    let LeaderRequest { name } = inbox.only().await?;
+    let LeaderRequest { name } = inbox.receive_single().await?;
     let mut last_sent = None;
     loop {
         // If the history was compacted, a slow observer restarts from the current leader.
-        match Box::pin(show_leaders(call, &name, &mut last_sent, outbox)).await {
+        match Box::pin(stream_leaders(call, &name, &mut last_sent, outbox)).await {
             Err(error) if error == COMPACTED => {}
             ended => return ended,
         }
     }
 }
 
-async fn show_leaders(call: &Call, name: &[u8], last_sent: &mut Option<Record>, outbox: &Outbox) -> Result<(), Status> {
+async fn stream_leaders(
+    call: &Call,
+    name: &[u8],
+    last_sent: &mut Option<Record>,
+    outbox: &Outbox,
+) -> Result<(), Status> {
     let mut group = call.service().watches.group();
     let confirmed = confirm(call).await?;
     let mut revision = group.add(&call.context(), confirmed, lock::contenders(name), 0, false).await?.revision;
-    let mut leader = call.despite_faults(|| true, || leader_at(call, name, revision)).await?.0;
+    let mut leader = call.retry_transient(|| true, || leader_at(call, name, revision)).await?.0;
     call.note_authorized();
     let _long_lived = call.long_lived()?;
     outbox.open()?;
@@ -225,7 +231,7 @@ async fn show_leaders(call: &Call, name: &[u8], last_sent: &mut Option<Record>, 
         };
         if leader.as_ref().is_none_or(|leader| leader.key == record.key) && record.mod_revision > revision {
             revision = record.mod_revision;
-            leader = call.despite_faults(|| true, || leader_at(call, name, revision)).await?.0;
+            leader = call.retry_transient(|| true, || leader_at(call, name, revision)).await?.0;
         }
     }
 }

@@ -20,40 +20,40 @@ pub(super) const FIELDS_MAX: usize = 1 << 16;
 const DEPTH_MAX: usize = 64;
 
 /// The names of an enum's values, indexed by their numbers.
-type Names = &'static [&'static str];
+type EnumNames = &'static [&'static str];
 
 pub(super) trait Message: prost::Message + Field + Default + 'static {}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum WireFormat {
     Protobuf,
     Json,
 }
 
-impl Form {
+impl WireFormat {
     pub(super) fn encode(self, message: &impl Message) -> Body {
         let mut json = String::new();
         match self {
-            Form::Protobuf => return message.encode_to_vec().into(),
-            Form::Json => message.write_json(&[], &mut json),
+            WireFormat::Protobuf => return message.encode_to_vec().into(),
+            WireFormat::Json => message.write_json(&[], &mut json),
         }
         json.into_bytes().into()
     }
 
     /// Returns the separator between the elements of a list.
     pub(super) fn list_separator(self) -> &'static str {
-        if self == Form::Json { "," } else { "" }
+        if self == WireFormat::Json { "," } else { "" }
     }
 }
 
 /// A response that can be encoded as protobuf or JSON.
-pub(super) trait Answer: Send + 'static {
-    fn encode(self, form: Form) -> impl Future<Output = Body> + Send;
+pub(super) trait EncodeResponse: Send + 'static {
+    fn encode(self, format: WireFormat) -> impl Future<Output = Body> + Send;
 }
 
-impl<M: Message> Answer for M {
-    async fn encode(self, form: Form) -> Body {
-        form.encode(&self)
+impl<M: Message> EncodeResponse for M {
+    async fn encode(self, format: WireFormat) -> Body {
+        format.encode(&self)
     }
 }
 
@@ -64,9 +64,9 @@ pub(super) fn fields_max(limits: RequestLimits) -> usize {
 
 /// A type that a field of a message can have.
 pub(super) trait Field: Sized {
-    fn write_json(&self, names: Names, to: &mut String);
+    fn write_json(&self, names: EnumNames, to: &mut String);
 
-    fn from_json(value: Value, names: Names) -> Result<Self, String>;
+    fn from_json(value: Value, names: EnumNames) -> Result<Self, String>;
 
     /// Subtracts the fields nested in `protobuf`, which is one occurrence of this field, from the
     /// remaining budget `fields`.
@@ -180,7 +180,7 @@ fn integer<T: TryFrom<i128>>(value: &Value) -> Result<T, String> {
 ///
 /// etcdctl prints lease IDs in hexadecimal, padded with zeros. An ID in that form is refused,
 /// because read as a decimal number it would identify a different lease.
-pub(super) fn read_field<T: Field>(name: &str, value: Value, names: Names) -> Result<T, String> {
+pub(super) fn read_field<T: Field>(name: &str, value: Value, names: EnumNames) -> Result<T, String> {
     let is_padded = |text: &str| text.len() == 16 && text.trim_start_matches('-').starts_with('0');
     if matches!(name, "ID" | "lease") && value.as_str().is_some_and(is_padded) {
         return Err(expected("a decimal number without leading zeros"));
@@ -193,11 +193,11 @@ pub(super) fn read_field<T: Field>(name: &str, value: Value, names: Names) -> Re
 macro_rules! integers {
     ($($type:ty: $format:literal),*) => {$(
         impl Field for $type {
-            fn write_json(&self, _: Names, to: &mut String) {
+            fn write_json(&self, _: EnumNames, to: &mut String) {
                 let _ = write!(to, $format, self);
             }
 
-            fn from_json(value: Value, _: Names) -> Result<Self, String> {
+            fn from_json(value: Value, _: EnumNames) -> Result<Self, String> {
                 integer(&value)
             }
         }
@@ -209,11 +209,11 @@ integers!(i64: "\"{}\"", u64: "\"{}\"", u32: "{}");
 /// An enum. An unknown name is an error here. etcd reads it as the first value, and so executes a
 /// request that the client did not intend.
 impl Field for i32 {
-    fn write_json(&self, names: Names, to: &mut String) {
+    fn write_json(&self, names: EnumNames, to: &mut String) {
         let _ = write!(to, "\"{}\"", names[*self as usize]);
     }
 
-    fn from_json(value: Value, names: Names) -> Result<Self, String> {
+    fn from_json(value: Value, names: EnumNames) -> Result<Self, String> {
         match value.as_str() {
             Some(name) => match names.iter().position(|known| *known == name) {
                 Some(number) => Ok(number as i32),
@@ -225,33 +225,33 @@ impl Field for i32 {
 }
 
 impl Field for bool {
-    fn write_json(&self, _: Names, to: &mut String) {
+    fn write_json(&self, _: EnumNames, to: &mut String) {
         let _ = write!(to, "{self}");
     }
 
-    fn from_json(value: Value, _: Names) -> Result<Self, String> {
+    fn from_json(value: Value, _: EnumNames) -> Result<Self, String> {
         value.as_bool().ok_or_else(|| expected("true or false"))
     }
 }
 
 impl Field for String {
-    fn write_json(&self, _: Names, to: &mut String) {
+    fn write_json(&self, _: EnumNames, to: &mut String) {
         let _ = write!(to, "{}", Value::from(self.as_str()));
     }
 
-    fn from_json(value: Value, _: Names) -> Result<Self, String> {
+    fn from_json(value: Value, _: EnumNames) -> Result<Self, String> {
         if let Value::String(text) = value { Ok(text) } else { Err(expected("a string")) }
     }
 }
 
 impl Field for Bytes {
-    fn write_json(&self, _: Names, to: &mut String) {
+    fn write_json(&self, _: EnumNames, to: &mut String) {
         to.push('"');
         STANDARD.encode_string(self, to);
         to.push('"');
     }
 
-    fn from_json(value: Value, _: Names) -> Result<Self, String> {
+    fn from_json(value: Value, _: EnumNames) -> Result<Self, String> {
         let mut text = String::from_json(value, &[])?;
         // MIME encoders insert line breaks, and Go's decoder accepts them.
         if text.contains(['\n', '\r']) {
@@ -264,11 +264,11 @@ impl Field for Bytes {
 }
 
 impl<T: Field> Field for Box<T> {
-    fn write_json(&self, names: Names, to: &mut String) {
+    fn write_json(&self, names: EnumNames, to: &mut String) {
         T::write_json(self, names, to);
     }
 
-    fn from_json(value: Value, names: Names) -> Result<Self, String> {
+    fn from_json(value: Value, names: EnumNames) -> Result<Self, String> {
         T::from_json(value, names).map(Box::new)
     }
 
@@ -278,11 +278,11 @@ impl<T: Field> Field for Box<T> {
 }
 
 impl<T: Field> Field for Option<T> {
-    fn write_json(&self, names: Names, to: &mut String) {
+    fn write_json(&self, names: EnumNames, to: &mut String) {
         self.iter().for_each(|field| field.write_json(names, to));
     }
 
-    fn from_json(value: Value, names: Names) -> Result<Self, String> {
+    fn from_json(value: Value, names: EnumNames) -> Result<Self, String> {
         T::from_json(value, names).map(Some)
     }
 
@@ -292,7 +292,7 @@ impl<T: Field> Field for Option<T> {
 }
 
 impl<T: Field> Field for Vec<T> {
-    fn write_json(&self, names: Names, to: &mut String) {
+    fn write_json(&self, names: EnumNames, to: &mut String) {
         to.push('[');
         for field in self {
             separate(to);
@@ -301,7 +301,7 @@ impl<T: Field> Field for Vec<T> {
         to.push(']');
     }
 
-    fn from_json(value: Value, names: Names) -> Result<Self, String> {
+    fn from_json(value: Value, names: EnumNames) -> Result<Self, String> {
         let Value::Array(values) = value else { return Err(expected("a list")) };
         // As in etcd, unknown enum names in a list are ignored.
         let is_known = |value: &Value| names.is_empty() || value.as_str().is_none_or(|name| names.contains(&name));
@@ -320,7 +320,7 @@ fn separate(to: &mut String) {
 }
 
 /// Writes a field of an object, unless it is zero, false or empty.
-pub(super) fn write_field<T: Field + Default + PartialEq>(name: &str, field: &T, names: Names, to: &mut String) {
+pub(super) fn write_field<T: Field + Default + PartialEq>(name: &str, field: &T, names: EnumNames, to: &mut String) {
     if *field != T::default() {
         separate(to);
         to.extend(["\"", name, "\":"]);

@@ -9,7 +9,7 @@ use super::encoding::JsonScanner;
 use super::inbox::{AnyBody, Source};
 use super::methods::{self, Method, Shape};
 use super::outbox::{Outbox, Sink};
-use super::slow_reader::for_any_reader;
+use super::slow_reader::guard_against_slow_reader;
 use super::status::{Code, Status};
 use crate::api::body::{Body, CHUNK_BYTES, chunks, with_guard};
 use crate::api::http::{HttpResponse, add_length, endless, json_body, refuse_foreign_page, stream};
@@ -34,7 +34,7 @@ const LINE_BYTES: usize = 32 << 20;
 
 /// Strips the gateway's prefix from `path`. Returns `None` if the path does not belong to the
 /// gateway.
-pub(in crate::api) fn below_prefix(path: &str) -> Option<&str> {
+pub(in crate::api) fn strip_gateway_prefix(path: &str) -> Option<&str> {
     path.strip_prefix("/v3/").or_else(|| path.strip_prefix("/v3beta/"))
 }
 
@@ -66,17 +66,17 @@ fn failure(error: Status, is_stream: bool) -> HttpResponse {
 }
 
 fn method_of(service: &Service, request: &Request<AnyBody>) -> Result<&'static Method, Status> {
-    let method = methods::of_gateway(below_prefix(request.uri().path()).unwrap_or_default())?;
+    let method = methods::find_by_gateway_path(strip_gateway_prefix(request.uri().path()).unwrap_or_default())?;
     if request.method() != http::Method::POST {
         return Err(Code::Unimplemented.with_text("Method Not Allowed"));
     }
     let refused = refuse_foreign_page(request.headers(), || service.monitor.addresses());
-    refused.map(|()| method).map_err(|error| Code::PermissionDenied.because(error.message))
+    refused.map(|()| method).map_err(|error| Code::PermissionDenied.with_message(error.message))
 }
 
 /// Converts each of `lines` to one chunk, or to several if the connection cannot reserve enough
 /// memory.
-fn in_chunks(
+fn lines_to_chunks(
     lines: impl Stream<Item = Body> + Send + Sync + Unpin + 'static,
     share: Arc<ConnectionShare>,
 ) -> impl Stream<Item = Result<Bytes, String>> + Send + Sync + 'static {
@@ -108,7 +108,7 @@ fn in_chunks(
     })
 }
 
-/// Answers a request for one of the gateway's paths: see [`below_prefix`].
+/// Answers a request for one of the gateway's paths: see [`strip_gateway_prefix`].
 pub(in crate::api) async fn answer(
     service: Arc<Service>,
     client: Client,
@@ -168,7 +168,7 @@ pub(in crate::api) async fn answer(
             response.extensions_mut().insert(large.clone());
             add_length(&mut response, service.memory()).await;
             let length = response.headers().get(CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
-            let large = for_any_reader(large, length.unwrap_or(i32::MAX as usize), &service, &client.share);
+            let large = guard_against_slow_reader(large, length.unwrap_or(i32::MAX as usize), &service, &client.share);
             *response.body_mut() = stream(chunks(iter([large]))).into_body();
         }
         add_length(&mut response, service.memory()).await;
@@ -178,7 +178,7 @@ pub(in crate::api) async fn answer(
     }
     let rest = poll_fn(move |cx| sent.poll_recv(cx))
         .map(|line| line.unwrap_or_else(|error| error_text(&error, true).into_bytes().into()));
-    let lines = in_chunks(iter(first).chain(rest), client.share);
+    let lines = lines_to_chunks(iter(first).chain(rest), client.share);
     // Do not send `connection: close`. It makes Python release the socket, so Patroni could not
     // interrupt its watch on a hung node, and would demote its primary.
     as_json(if is_long_lived { endless(lines) } else { stream(lines) })

@@ -6,13 +6,13 @@
 
 use super::authority::AnyAuthority;
 use super::call::{Call, Client};
-use super::gateway::below_prefix;
+use super::gateway::strip_gateway_prefix;
 use super::inbox::{AnyBody, Source};
 use super::methods::{self, Shape};
 use super::outbox::{Outbox, Sink};
 use super::paced_socket::PacedSocket;
 use super::request_body::RequestBody;
-use super::response_stream::{Backlog, ResponseStream};
+use super::response_stream::{ResponseStream, SendBudget};
 use super::status::{Code, OVERLOADED, Status, TOO_MANY_REQUESTS};
 use super::windows::Windows;
 use crate::api::http::{HEAD_MAX, HttpResponse};
@@ -41,7 +41,7 @@ use tokio::time::{Instant, sleep, timeout};
 pub(in crate::api) const PREFACE: &[u8] = b"PRI * HTTP/2";
 /// The number of locally reset streams that `h2` remembers, in order to ignore their frames that
 /// are still in flight.
-const ENDED_MAX: usize = 1024;
+const RESET_STREAMS_MAX: usize = 1024;
 /// The approximate memory of an open stream, excluding its headers, in bytes.
 const STREAM_BYTES: usize = 3 << 10;
 /// Maximum number of unsent bytes that `h2` buffers for one stream.
@@ -69,8 +69,9 @@ pub(in crate::api) async fn serve(
     accepted: ConnectionSetup<'_>,
 ) {
     let ConnectionSetup { mut client, activity, idle_timeout, refusal, route } = accepted;
-    client.reconnects = client.certificate.as_ref().is_some_and(|certificate| certificate.holder().is_some());
-    let refusal = refusal.map(|why| Code::Unavailable.because(why));
+    client.closes_on_invalid_certificate =
+        client.certificate.as_ref().is_some_and(|certificate| certificate.holder().is_some());
+    let refusal = refusal.map(|why| Code::Unavailable.with_message(why));
     // A removed or fenced node closes the connection. Clients balance their calls over all nodes
     // that accept a connection, and do not retry writes.
     if service.monitor.is_excluded() {
@@ -78,7 +79,7 @@ pub(in crate::api) async fn serve(
     }
     let mut stop = service.stop().clone();
     let socket = PacedSocket::new(AnyAuthority::new(stream));
-    let backlog = Arc::new(Backlog::new(client.share.pools));
+    let send_budget = Arc::new(SendBudget::new(client.share.pools));
     let mut windows = Windows::new(service.memory());
     let handshake = Builder::new()
         .max_header_list_size(HEAD_MAX as u32)
@@ -92,7 +93,7 @@ pub(in crate::api) async fn serve(
         .data_frame_budget(usize::MAX)
         .max_pending_accept_reset_streams(usize::MAX)
         .max_local_error_reset_streams(None)
-        .max_concurrent_reset_streams(ENDED_MAX)
+        .max_concurrent_reset_streams(RESET_STREAMS_MAX)
         .handshake::<_, Bytes>(&socket);
     let mut connection = tokio::select! {
         handshake_result = timeout(idle_timeout, handshake) => match handshake_result {
@@ -122,7 +123,7 @@ pub(in crate::api) async fn serve(
             if accepted.is_pending() {
                 socket.restart_burst(cx);
                 if is_flushed {
-                    backlog.clear();
+                    send_budget.clear();
                 }
             }
             accepted.map_err(io::Error::other)
@@ -132,7 +133,7 @@ pub(in crate::api) async fn serve(
             Some(must_reconnect) = calls.next() => is_closing |= must_reconnect,
             accepted = accept => match accepted {
                 Some(Ok((request, response))) => {
-                    let response = ResponseStream::new(response, backlog.clone(), client.activity.clone());
+                    let response = ResponseStream::new(response, send_budget.clone(), client.activity.clone());
                     calls.push(answer(&service, route, &client, refusal.as_ref(), request, response));
                     is_closing |= service.monitor.is_excluded();
                 }
@@ -187,7 +188,7 @@ async fn answer(
         return false;
     }
     let outbox = Outbox { sink: Sink::Grpc(response), service: service.clone(), share: client.share.clone() };
-    let method = refusal.cloned().map_or_else(|| methods::of_grpc(request.uri().path()), Err);
+    let method = refusal.cloned().map_or_else(|| methods::find_by_grpc_path(request.uri().path()), Err);
     let out_of_memory_error = |shape| if shape == Shape::Unary { TOO_MANY_REQUESTS } else { OVERLOADED };
     let (method, reservation) =
         match method.and_then(|method| Ok((method, reservation.ok_or(out_of_memory_error(method.shape))?))) {
@@ -201,9 +202,9 @@ async fn answer(
             }
         };
     let call = Call::new(service.clone(), client, request.headers());
-    let takes_gzip = request.headers().get("grpc-encoding").is_some_and(|encoding| encoding == "gzip");
+    let uses_gzip = request.headers().get("grpc-encoding").is_some_and(|encoding| encoding == "gzip");
     let body = RequestBody::new(request.into_body(), reservation, None);
-    let mut inbox = call.inbox(method, Source::Grpc { body: body.clone(), takes_gzip });
+    let mut inbox = call.inbox(method, Source::Grpc { body: body.clone(), uses_gzip });
     body.receive_during(pin!(call.run(method, &mut inbox, outbox))).await
 }
 
@@ -215,7 +216,7 @@ async fn answer_plain(
     request: Request<RecvStream>,
     mut stream: ResponseStream,
 ) -> bool {
-    stream.uses_etcd_api = below_prefix(request.uri().path()).is_some();
+    stream.uses_etcd_api = strip_gateway_prefix(request.uri().path()).is_some();
     let (mut head, body) = request.into_parts();
     if let Some(Ok(host)) = head.uri.authority().map(|authority| authority.as_str().try_into()) {
         head.headers.entry(HOST).or_insert(host);

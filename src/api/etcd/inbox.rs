@@ -29,11 +29,12 @@ pub(super) const GRPC_PREFIX_BYTES: usize = 5;
 /// stall.
 const UPLOAD_WAIT: Duration = Duration::from_secs(10);
 /// An upload may be this many times slower than an upload to the native HTTP API.
-const SLOWNESS: usize = 4;
+const UPLOAD_TIME_FACTOR: usize = 4;
 /// The longest time that a unary call waits in the queue. The same limit applies again to its wait
 /// for the cluster.
 pub(super) const CALL_TIME_MAX: Duration = Duration::from_secs(120);
-const LATE: Status = Code::Unavailable.with_text("the request did not arrive in time, and was not carried out");
+const RECEIVE_TIMED_OUT: Status =
+    Code::Unavailable.with_text("the request did not arrive in time, and was not carried out");
 static RECEIVED_BYTES: LazyLock<Counter> = LazyLock::new(|| metrics::counter!("paxos_http_received_bytes_total"));
 
 /// A request body of either HTTP/1.1 or HTTP/2.
@@ -41,7 +42,7 @@ pub(in crate::api) type AnyBody = http_body_util::combinators::BoxBody<Bytes, St
 
 /// The transport from which the bytes of the requests are read.
 pub(super) enum Source {
-    Grpc { body: RequestBody, takes_gzip: bool },
+    Grpc { body: RequestBody, uses_gzip: bool },
     Gateway(AnyBody, JsonScanner),
 }
 
@@ -57,9 +58,9 @@ pub(super) struct Inbox {
     upload: Option<Upload>,
     /// Whether the node expects more bytes from the client. This is false between two messages of a
     /// stream.
-    is_due: bool,
+    expects_bytes: bool,
     /// When the node began to wait for the expected bytes.
-    due_since: Option<Instant>,
+    waiting_since: Option<Instant>,
     /// The client's deadline, if the call is unary and has one.
     pub(super) deadline: Option<Instant>,
     /// The total time that the request has spent in queues.
@@ -67,19 +68,22 @@ pub(super) struct Inbox {
 }
 
 fn unreadable(why: String) -> Status {
-    Code::InvalidArgument.because(format!("the request cannot be read: {why}"))
+    Code::InvalidArgument.with_message(format!("the request cannot be read: {why}"))
 }
 
 fn check_length(length: usize, max: usize) -> Result<usize, Status> {
     if length <= max {
         return Ok(length);
     }
-    Err(Code::ResourceExhausted.because(format!("grpc: received message larger than max ({length} vs. {max})")))
+    Err(Code::ResourceExhausted.with_message(format!("grpc: received message larger than max ({length} vs. {max})")))
 }
 
 /// Returns the result of `work`, or `None` if the future created by `end` resolves first. `end` is
 /// called only if `work` is not ready immediately, which usually saves a timer.
-pub(super) async fn within<T, F: Future>(end: impl FnOnce() -> F, work: impl Future<Output = T>) -> Option<T> {
+pub(super) async fn unless_interrupted<T, F: Future>(
+    end: impl FnOnce() -> F,
+    work: impl Future<Output = T>,
+) -> Option<T> {
     let mut work = pin!(work);
     match poll_fn(|cx| Poll::Ready(work.as_mut().poll(cx))).await {
         Poll::Ready(done) => Some(done),
@@ -130,8 +134,8 @@ impl Inbox {
             service,
             activity,
             upload: None,
-            is_due: true,
-            due_since: None,
+            expects_bytes: true,
+            waiting_since: None,
             deadline: None,
             waited: Duration::ZERO,
         }
@@ -175,7 +179,7 @@ impl Inbox {
                 inbox.service.write_queues().note_refusal();
             }
         };
-        let permit = within(end, permit).await.ok_or(TOO_MANY_REQUESTS);
+        let permit = unless_interrupted(end, permit).await.ok_or(TOO_MANY_REQUESTS);
         self.waited += since.map_or(Duration::ZERO, |since| since.elapsed());
         permit
     }
@@ -183,7 +187,7 @@ impl Inbox {
     async fn begin_upload(&mut self, bytes: usize) -> Result<Upload, Status> {
         let stalls = &self.activity.clone().stalls;
         let since = Instant::now() + if stalls.is_authorized() { UPLOAD_WAIT } else { Duration::ZERO };
-        within(|| stalls.until_call_evicted(since), self.queue(|_| bytes, stalls.share.upload(bytes)))
+        unless_interrupted(|| stalls.until_call_evicted(since), self.queue(|_| bytes, stalls.share.upload(bytes)))
             .await
             .ok_or(TOO_MANY_REQUESTS)?
     }
@@ -202,20 +206,20 @@ impl Inbox {
                 self.upload = None;
             } else if self.upload.as_ref().is_none_or(|upload| upload.bytes < needed) {
                 self.upload = None;
-                self.due_since = None;
+                self.waiting_since = None;
                 self.upload = Some(Box::pin(self.begin_upload(needed)).await?);
                 self.buffer.reserve((GRPC_PREFIX_BYTES + needed).saturating_sub(self.buffer.len()));
             }
             if let Some(message) = self.decode_next()? {
-                self.is_due = false;
-                self.due_since = None;
+                self.expects_bytes = false;
+                self.waiting_since = None;
                 return Ok(Some(message));
             }
             if self.is_empty() {
                 // Free the buffer while the stream is idle.
                 self.buffer = BytesMut::new();
             } else {
-                self.is_due = true;
+                self.expects_bytes = true;
             }
             let Some(data) = self.next_bytes().await? else {
                 return if self.is_empty() { Ok(None) } else { Err(unreadable("it broke off".into())) };
@@ -230,20 +234,20 @@ impl Inbox {
     }
 
     async fn next_bytes(&mut self) -> Result<Option<Bytes>, Status> {
-        let Inbox { source, buffer, upload, activity, is_due, due_since, deadline, .. } = self;
-        if !*is_due {
+        let Inbox { source, buffer, upload, activity, expects_bytes, waiting_since, deadline, .. } = self;
+        if !*expects_bytes {
             return source.next().await;
         }
         let end = move || async move {
             let _pending = activity.stalls.share.pending(upload.as_ref().map_or(buffer.capacity(), |it| it.bytes));
-            let too_slow = upload.as_ref().map(|upload| upload.until_too_slow(SLOWNESS * buffer.len()));
+            let too_slow = upload.as_ref().map(|upload| upload.until_too_slow(UPLOAD_TIME_FACTOR * buffer.len()));
             tokio::select! {
-                () = activity.stalls.until_call_evicted(*due_since.get_or_insert_with(Instant::now)) => {}
+                () = activity.stalls.until_call_evicted(*waiting_since.get_or_insert_with(Instant::now)) => {}
                 Some(()) = OptionFuture::from(deadline.map(sleep_until)) => {}
                 Some(()) = OptionFuture::from(too_slow) => {}
             }
         };
-        within(end, source.next()).await.ok_or(LATE)?
+        unless_interrupted(end, source.next()).await.ok_or(RECEIVE_TIMED_OUT)?
     }
 
     fn is_empty(&self) -> bool {
@@ -266,7 +270,7 @@ impl Inbox {
                 Ok(all.unwrap_or(usize::MAX).min(2 * self.message_max()))
             }
             (Source::Grpc { .. }, None) => Ok(0),
-            (Source::Grpc { takes_gzip: false, .. }, Some((true, _))) => {
+            (Source::Grpc { uses_gzip: false, .. }, Some((true, _))) => {
                 Err(Code::Unimplemented.with_text("grpc: messages may be compressed only with gzip"))
             }
             (Source::Grpc { .. }, Some((is_compressed, length))) => {
@@ -313,13 +317,13 @@ impl Inbox {
 
     /// Receives the request of a call that takes exactly one. At the gateway, the request may be
     /// omitted, and anything after it is ignored.
-    pub(super) async fn only<M: Message>(&mut self) -> Result<M, Status> {
+    pub(super) async fn receive_single<M: Message>(&mut self) -> Result<M, Status> {
         let message = self.receive().await?;
         if let Source::Gateway(..) = self.source {
             self.buffer = BytesMut::new();
             return Ok(message.unwrap_or_default());
         }
-        self.is_due = true;
+        self.expects_bytes = true;
         while let Some(more) = self.next_bytes().await? {
             if !more.is_empty() {
                 return Err(unreadable("this call requires exactly one request message".into()));
@@ -342,7 +346,7 @@ impl Inbox {
         let end = Instant::now() + time;
         self.buffer = BytesMut::new();
         self.upload = None;
-        self.is_due = true;
+        self.expects_bytes = true;
         self.deadline = Some(end);
         while Instant::now() < end && matches!(self.next_bytes().await, Ok(Some(_))) {}
     }

@@ -1,6 +1,6 @@
 //! etcd's `KV` service: ranges, puts, deletions, transactions and compaction.
 
-use super::answers::Done;
+use super::answers::KvResponse;
 use super::call::Call;
 use super::messages::{
     Compare, DeleteRangeRequest, HeaderResponse, KeyValue, PutRequest, RangeRequest, RequestOp, RevisionRequest,
@@ -37,20 +37,24 @@ fn consistency(is_serializable: bool) -> Consistency {
 }
 
 /// Returns the variant in `all` with the protobuf enum value `number`, or fails with the message
-/// `wrong`.
-fn numbered<T: Clone>(all: &[T], number: i32, wrong: &'static str) -> Result<T, Status> {
-    usize::try_from(number).ok().and_then(|at| all.get(at)).cloned().ok_or(Code::InvalidArgument.with_text(wrong))
+/// `error_text`.
+fn enum_variant<T: Clone>(all: &[T], number: i32, error_text: &'static str) -> Result<T, Status> {
+    usize::try_from(number).ok().and_then(|at| all.get(at)).cloned().ok_or(Code::InvalidArgument.with_text(error_text))
 }
 
 pub(super) fn to_range(request: &RangeRequest) -> Result<Range, Status> {
     use SortTarget::{Create, Key, Mod, Value, Version};
-    let wrong = "etcdserver: invalid sort option";
+    let error_text = "etcdserver: invalid sort option";
     Ok(Range {
         keys: key_range(&request.key, &request.range_end),
         limit: request.limit,
         revision: request.revision,
-        sort_order: numbered(&[SortOrder::None, SortOrder::Ascend, SortOrder::Descend], request.sort_order, wrong)?,
-        sort_target: numbered(&[Key, Version, Create, Mod, Value], request.sort_target, wrong)?,
+        sort_order: enum_variant(
+            &[SortOrder::None, SortOrder::Ascend, SortOrder::Descend],
+            request.sort_order,
+            error_text,
+        )?,
+        sort_target: enum_variant(&[Key, Version, Create, Mod, Value], request.sort_target, error_text)?,
         keys_only: request.keys_only,
         count_only: request.count_only,
         min_mod_revision: request.min_mod_revision,
@@ -81,25 +85,25 @@ fn to_compare(compare: &Compare) -> Result<mvcc::Compare, Status> {
     ];
     Ok(mvcc::Compare {
         keys: key_range(&compare.key, &compare.range_end),
-        relation: numbered(&relations, compare.result, "a compare has an unknown result")?,
-        target: numbered(&targets, compare.target, "a compare has an unknown target")?,
+        relation: enum_variant(&relations, compare.result, "a compare has an unknown result")?,
+        target: enum_variant(&targets, compare.target, "a compare has an unknown target")?,
     })
 }
 
-/// Converts a transaction. Sets `in_place_of_empty` if it contains an empty operation, which the
+/// Converts a transaction. Sets `empty_placeholder` if it contains an empty operation, which the
 /// store cannot represent.
 ///
 /// etcd reports an empty operation unless another error comes first. To reproduce this order, the
 /// empty operation is replaced by a put whose key is too long, an error that etcd does not have.
 /// The store's validation then finds the first error.
-fn to_txn(request: TxnRequest, in_place_of_empty: &mut Option<Operation>) -> Result<Txn, Status> {
+fn to_txn(request: TxnRequest, empty_placeholder: &mut Option<Operation>) -> Result<Txn, Status> {
     let too_long = || Operation::Put(Put { key: vec![0; KEY_BYTES_MAX + 1].into(), ..Put::default() });
     let mut operation = |operation| match operation {
-        RequestOp { request_txn: Some(txn), .. } => Ok(Operation::Txn(to_txn(*txn, in_place_of_empty)?.into())),
+        RequestOp { request_txn: Some(txn), .. } => Ok(Operation::Txn(to_txn(*txn, empty_placeholder)?.into())),
         RequestOp { request_delete_range: Some(delete), .. } => Ok(to_delete(&delete)),
         RequestOp { request_put: Some(put), .. } => Ok(to_put(*put)),
         RequestOp { request_range: Some(range), .. } => Ok(Operation::Range(to_range(&range)?.into())),
-        _ => Ok(in_place_of_empty.get_or_insert_with(too_long).clone()),
+        _ => Ok(empty_placeholder.get_or_insert_with(too_long).clone()),
     };
     Ok(Txn {
         compares: request.compare.iter().map(to_compare).collect::<Result<_, _>>()?,
@@ -112,13 +116,13 @@ fn to_kv_response<T>(
     call: &Call,
     done: AtRevision<(T, DeferredRecords)>,
     as_operation: impl FnOnce(T) -> OperationResponse,
-) -> Done {
+) -> KvResponse {
     let header = call.header(done.revision).unwrap_or_default();
     let (response, stored) = done.value;
-    Done { header, response: as_operation(response), stored }
+    KvResponse { header, response: as_operation(response), stored }
 }
 
-pub(super) async fn range(call: &Call, request: RangeRequest) -> Result<Done, Status> {
+pub(super) async fn range(call: &Call, request: RangeRequest) -> Result<KvResponse, Status> {
     // `etcdctl endpoint health` reads this key, so that read is served even beyond
     // `connections_max`.
     if *request.key != *b"health" || !request.range_end.is_empty() {
@@ -130,13 +134,13 @@ pub(super) async fn range(call: &Call, request: RangeRequest) -> Result<Done, St
 }
 
 /// Executes a single write as a transaction.
-async fn write(call: &Call, operation: Operation) -> Result<Done, Status> {
+async fn write(call: &Call, operation: Operation) -> Result<KvResponse, Status> {
     let txn = Txn::of(vec![operation]);
     let written = call.service().store.transact(&call.context(), txn, Consistency::Linearizable, None).await?;
     Ok(to_kv_response(call, written, |mut txn| txn.responses.pop().unwrap_or(OperationResponse::Txn(txn))))
 }
 
-pub(super) async fn put(call: &Call, request: PutRequest) -> Result<Done, Status> {
+pub(super) async fn put(call: &Call, request: PutRequest) -> Result<KvResponse, Status> {
     let lease = request.lease;
     match write(call, to_put(request)).await {
         // If both the key and the lease are missing, etcd reports the key in a transaction, but the
@@ -149,17 +153,17 @@ pub(super) async fn put(call: &Call, request: PutRequest) -> Result<Done, Status
     }
 }
 
-pub(super) async fn delete_range(call: &Call, request: DeleteRangeRequest) -> Result<Done, Status> {
+pub(super) async fn delete_range(call: &Call, request: DeleteRangeRequest) -> Result<KvResponse, Status> {
     write(call, to_delete(&request)).await
 }
 
-pub(super) async fn txn(call: &Call, request: TxnRequest) -> Result<Done, Status> {
+pub(super) async fn txn(call: &Call, request: TxnRequest) -> Result<KvResponse, Status> {
     let operations = || request.success.iter().chain(&request.failure);
     let is_serializable = |operation: &RequestOp| operation.request_range.as_ref().is_some_and(|it| it.serializable);
     let consistency = consistency(operations().next().is_some() && operations().all(is_serializable));
-    let mut in_place_of_empty = None;
-    let txn = to_txn(request, &mut in_place_of_empty)?;
-    if in_place_of_empty.is_some() {
+    let mut empty_placeholder = None;
+    let txn = to_txn(request, &mut empty_placeholder)?;
+    if empty_placeholder.is_some() {
         let other = mvcc::Request::Txn(txn)
             .validate_within(call.service().request_limits())
             .err()

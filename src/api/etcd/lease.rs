@@ -1,9 +1,9 @@
 //! etcd's `Lease` service: grants, renews, revokes and lists leases.
 
-use super::answers::WithKeys;
+use super::answers::LeaseWithKeys;
 use super::call::Call;
-use super::encoding::Form;
-use super::inbox::{Inbox, within};
+use super::encoding::WireFormat;
+use super::inbox::{Inbox, unless_interrupted};
 use super::messages::{
     Empty, HeaderResponse, LeaseGrantRequest, LeaseId, LeaseLeasesResponse, LeaseResponse, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 
 /// A denied batch of renewals is split into this many parts, which are retried separately.
 /// Splitting in halves would take many more round trips.
-const PARTS: usize = 32;
+const DENIED_BATCH_PARTS: usize = 32;
 
 pub(super) async fn grant(call: &Call, request: LeaseGrantRequest) -> Result<LeaseResponse, Status> {
     let granted = call.service().store.grant_lease(&call.context(), request.id, request.ttl, None).await?;
@@ -49,7 +49,7 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut Inbox, outbox: &Outbox) 
         let mut delay = delay_of(id);
         while ids.len() < LEASE_BATCH_MAX && ended.is_none() {
             let next = match &mut delay {
-                Some(delay) => within(|| delay.wait(), inbox.receive()).await,
+                Some(delay) => unless_interrupted(|| delay.wait(), inbox.receive()).await,
                 None => inbox.receive().now_or_never(),
             };
             match next {
@@ -72,7 +72,7 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut Inbox, outbox: &Outbox) 
         let should_retry = || ended.is_none() && !inbox.has_ended();
         // Boxed, so that the future of an idle stream stays small.
         let (answers, denial) =
-            Box::pin(call.despite_faults(should_retry, || renew(call, &ids, outbox.form()))).await?;
+            Box::pin(call.retry_transient(should_retry, || renew(call, &ids, outbox.format()))).await?;
         refusal = denial.or(refusal);
         if long_lived.is_none() {
             long_lived = Some(call.long_lived()?);
@@ -84,13 +84,13 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut Inbox, outbox: &Outbox) 
 
 /// Renews the leases `ids`. Returns the responses for the permitted renewals, and an error if any
 /// renewal was denied.
-async fn renew(call: &Call, ids: &[i64], form: Form) -> Result<(Vec<Body>, Option<Status>), Status> {
+async fn renew(call: &Call, ids: &[i64], format: WireFormat) -> Result<(Vec<Body>, Option<Status>), Status> {
     let context = &call.context();
     let renew = |ids: Vec<i64>| async move {
         let renewed = call.service().store.renew_leases(context, ids.clone(), None).await?;
         let header = call.header(renewed.revision);
         let answer = |(id, ttl): (i64, Option<i64>)| {
-            form.encode(&LeaseResponse { header: header.clone(), id, ttl: ttl.unwrap_or(0) })
+            format.encode(&LeaseResponse { header: header.clone(), id, ttl: ttl.unwrap_or(0) })
         };
         Ok(Vec::from_iter(ids.into_iter().zip(renewed.value).map(answer)))
     };
@@ -105,7 +105,7 @@ async fn renew(call: &Call, ids: &[i64], form: Form) -> Result<(Vec<Body>, Optio
     let mut allowed = BTreeMap::new();
     while !denied.is_empty() {
         let parts = denied.drain(..).filter(|(_, ids)| ids.len() > 1).flat_map(|(first, ids)| {
-            let length = ids.len().div_ceil(PARTS);
+            let length = ids.len().div_ceil(DENIED_BATCH_PARTS);
             (first..).step_by(length).zip(ids.chunks(length))
         });
         let parts = Vec::from_iter(parts);
@@ -124,7 +124,7 @@ async fn renew(call: &Call, ids: &[i64], form: Form) -> Result<(Vec<Body>, Optio
 pub(super) async fn time_to_live(
     call: &Call,
     LeaseTimeToLiveRequest { id, keys }: LeaseTimeToLiveRequest,
-) -> Result<WithKeys, Status> {
+) -> Result<LeaseWithKeys, Status> {
     let found = call.service().store.lease(&call.context(), id, keys, Consistency::Linearizable).await?;
     let mut response =
         LeaseTimeToLiveResponse { header: call.header(found.revision), id, ttl: -1, ..Default::default() };
@@ -133,9 +133,9 @@ pub(super) async fn time_to_live(
         // counted it yet.
         response.ttl = (lease.remaining as i64).min(lease.ttl - 1);
         response.granted_ttl = lease.ttl;
-        return Ok(WithKeys { response, keys: lease.keys });
+        return Ok(LeaseWithKeys { response, keys: lease.keys });
     }
-    Ok(WithKeys { response, keys: Vec::new() })
+    Ok(LeaseWithKeys { response, keys: Vec::new() })
 }
 
 pub(super) async fn list(call: &Call, _: Empty) -> Result<LeaseLeasesResponse, Status> {

@@ -3,13 +3,13 @@
 
 use super::call::{Call, member_id};
 use super::cluster::members;
-use super::inbox::{Inbox, within};
+use super::inbox::{Inbox, unless_interrupted};
 use super::messages::{
     AlarmMember, AlarmRequest, AlarmResponse, Empty, HashResponse, HealthRequest, HealthResponse, MoveLeaderRequest,
     RevisionRequest, SnapshotResponse, StatusResponse,
 };
 use super::outbox::Outbox;
-use super::slow_reader::{UNREAD_MAX, until_outdated};
+use super::slow_reader::{READ_TIMEOUT, until_outdated};
 use super::status::{Code, STOPPED, Status};
 use super::{MINOR_VERSION, VERSION};
 use crate::service::{BackupFormat, Consistency, MemberState};
@@ -148,16 +148,16 @@ fn snapshot_part(blob: Vec<u8>, remaining_bytes: u64) -> SnapshotResponse {
 /// Sends one message of a snapshot.
 ///
 /// A snapshot keeps a whole version of the store in memory, and only a few may be sent at a time.
-/// It is therefore aborted if the client reads nothing for [`UNREAD_MAX`], and the store has been
+/// It is therefore aborted if the client reads nothing for [`READ_TIMEOUT`], and the store has been
 /// compacted meanwhile or the limit on concurrent backups is reached.
 async fn send_blob(call: &Call, outbox: &Outbox, blob: Vec<u8>, remaining_bytes: u64) -> Result<(), Status> {
     call.note_authorized();
     let until_too_slow = || async {
         let _pending = call.share.pending(call.share.pools.reservable_bytes());
-        tokio::join!(sleep(UNREAD_MAX), until_outdated(call.service(), || call.service().backups.are_at_limit()));
+        tokio::join!(sleep(READ_TIMEOUT), until_outdated(call.service(), || call.service().backups.are_at_limit()));
     };
-    let sent = within(until_too_slow, outbox.send(snapshot_part(blob, remaining_bytes))).await;
-    sent.unwrap_or_else(|| Err(outbox.break_off()))
+    let sent = unless_interrupted(until_too_slow, outbox.send(snapshot_part(blob, remaining_bytes))).await;
+    sent.unwrap_or_else(|| Err(outbox.abort()))
 }
 
 async fn etcd_snapshot(call: &Call, outbox: &Outbox) -> Result<(), Status> {
@@ -178,7 +178,7 @@ async fn etcd_snapshot(call: &Call, outbox: &Outbox) -> Result<(), Status> {
 /// native backup, padded with empty lines to a whole block, followed by the SHA-256 of the padded
 /// backup.
 pub(super) async fn snapshot(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
-    let Empty {} = inbox.only().await?;
+    let Empty {} = inbox.receive_single().await?;
     if call.service().has_etcd_snapshots() {
         return etcd_snapshot(call, outbox).await;
     }

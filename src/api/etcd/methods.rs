@@ -13,7 +13,7 @@ pub(super) struct Method {
     /// The gRPC path, `/SERVICE/METHOD`.
     pub(super) path: &'static str,
     /// The paths at the JSON gateway, without the prefix `/v3/`.
-    pub(super) at_gateway: &'static [&'static str],
+    pub(super) gateway_paths: &'static [&'static str],
     pub(super) shape: Shape,
     pub(super) admission: Admission,
     pub(super) handler: Handler,
@@ -81,10 +81,10 @@ type Handler = for<'a> fn(&'a Call, &'a mut Inbox, &'a Outbox) -> BoxFuture<'a, 
 
 /// Builds the table of RPCs. A row has the fields of a [`Method`], in their order.
 macro_rules! methods {
-    ($($path:literal $at_gateway:tt $shape:ident $(($streaming:ident))? $admission:ident $handler:path;)*) => {
+    ($($path:literal $gateway_paths:tt $shape:ident $(($streaming:ident))? $admission:ident $handler:path;)*) => {
         &[$(Method {
             path: $path,
-            at_gateway: &$at_gateway,
+            gateway_paths: &$gateway_paths,
             shape: Shape::$shape $((Streaming::$streaming))?,
             admission: Admission::$admission,
             handler: handler!($shape $handler),
@@ -95,7 +95,7 @@ macro_rules! methods {
 macro_rules! handler {
     (Unary $handler:path) => {
         |call, inbox, outbox| Box::pin(async move {
-            let request = inbox.only().await?;
+            let request = inbox.receive_single().await?;
             call.note_request(prost::Message::encoded_len(&request), inbox.waited);
             let answer = $handler(call, request).await?;
             inbox.release();
@@ -154,8 +154,8 @@ pub(super) static METHODS: &[Method] = methods! {
     "/etcdserverpb.Auth/UserList" ["auth/user/list"] Unary Admin auth::users;
     "/etcdserverpb.Auth/UserDelete" ["auth/user/delete"] Unary Admin auth::remove_user;
     "/etcdserverpb.Auth/UserChangePassword" ["auth/user/changepw"] Unary Admin auth::set_password;
-    "/etcdserverpb.Auth/UserGrantRole" ["auth/user/grant"] Unary Admin auth::give_role;
-    "/etcdserverpb.Auth/UserRevokeRole" ["auth/user/revoke"] Unary Admin auth::take_role;
+    "/etcdserverpb.Auth/UserGrantRole" ["auth/user/grant"] Unary Admin auth::grant_role;
+    "/etcdserverpb.Auth/UserRevokeRole" ["auth/user/revoke"] Unary Admin auth::revoke_role;
     "/etcdserverpb.Auth/RoleAdd" ["auth/role/add"] Unary Admin auth::add_role;
     "/etcdserverpb.Auth/RoleGet" ["auth/role/get"] Unary Admin auth::role;
     "/etcdserverpb.Auth/RoleList" ["auth/role/list"] Unary Admin auth::roles;
@@ -165,7 +165,7 @@ pub(super) static METHODS: &[Method] = methods! {
 };
 
 /// etcd's RPCs that are deliberately not implemented.
-const ABSENT: [UnsupportedRpc; 1] = [UnsupportedRpc {
+const UNSUPPORTED_RPCS: [UnsupportedRpc; 1] = [UnsupportedRpc {
     grpc_prefix: "/etcdserverpb.Maintenance/Downgrade",
     gateway_prefix: "maintenance/downgrade",
     advice: "`kv upgrade status` shows the feature level",
@@ -180,20 +180,23 @@ struct UnsupportedRpc {
 
 impl UnsupportedRpc {
     fn error(&self) -> Status {
-        Code::Unimplemented.because(format!("this call is not supported: {}", self.advice))
+        Code::Unimplemented.with_message(format!("this call is not supported: {}", self.advice))
     }
 }
 
-pub(super) fn of_grpc(path: &str) -> Result<&'static Method, Status> {
+pub(super) fn find_by_grpc_path(path: &str) -> Result<&'static Method, Status> {
     METHODS.iter().find(|method| method.path == path).ok_or_else(|| {
-        let unknown = || Code::Unimplemented.because(format!("unknown method {path:.200}"));
-        ABSENT.iter().find(|rpc| path.starts_with(rpc.grpc_prefix)).map_or_else(unknown, UnsupportedRpc::error)
+        let unknown = || Code::Unimplemented.with_message(format!("unknown method {path:.200}"));
+        UNSUPPORTED_RPCS
+            .iter()
+            .find(|rpc| path.starts_with(rpc.grpc_prefix))
+            .map_or_else(unknown, UnsupportedRpc::error)
     })
 }
 
-pub(super) fn of_gateway(path: &str) -> Result<&'static Method, Status> {
-    METHODS.iter().find(|method| method.at_gateway.contains(&path)).ok_or_else(|| {
-        let unsupported = ABSENT.iter().find(|rpc| path.starts_with(rpc.gateway_prefix));
+pub(super) fn find_by_gateway_path(path: &str) -> Result<&'static Method, Status> {
+    METHODS.iter().find(|method| method.gateway_paths.contains(&path)).ok_or_else(|| {
+        let unsupported = UNSUPPORTED_RPCS.iter().find(|rpc| path.starts_with(rpc.gateway_prefix));
         unsupported.map_or(Code::NotFound.with_text("Not Found"), UnsupportedRpc::error)
     })
 }

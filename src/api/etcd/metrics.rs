@@ -26,7 +26,7 @@ const fn alias(etcd_name: &'static str, kind: &'static str, native_name: &'stati
 
 /// The etcd metrics that are copies of native ones. In a copy, the label `peer` is renamed to `To`,
 /// and the label `node` is dropped.
-const COPIES: [MetricAlias; 17] = [
+const ALIASES: [MetricAlias; 17] = [
     alias("etcd_server_is_leader", "gauge", "paxos_leading"),
     alias("etcd_server_leader_changes_seen_total", "counter", "paxos_leader_changes_total"),
     alias("etcd_server_proposals_committed_total", "gauge", "paxos_slots_decided"),
@@ -56,7 +56,7 @@ const OPERATIONS: [(&str, &str); 4] = [
 
 /// Rewrites a `line` of the native metric under etcd's name. Returns `None` if the line belongs to
 /// another metric, to another node in this process, or to a peer that is not a member.
-fn copy_of(line: &str, etcd_name: &str, native_name: &str, figures: &EtcdMetrics) -> Option<String> {
+fn aliased_line(line: &str, etcd_name: &str, native_name: &str, figures: &EtcdMetrics) -> Option<String> {
     let (series, value) = line.strip_prefix(native_name)?.rsplit_once(' ')?;
     let (suffix, labels) = series.trim_end_matches('}').split_once('{').unwrap_or((series, ""));
     let mut new_labels = Vec::new();
@@ -78,9 +78,9 @@ fn copy_of(line: &str, etcd_name: &str, native_name: &str, figures: &EtcdMetrics
 /// Appends etcd's metrics to `text`, which contains the rendered native metrics.
 pub(in crate::api) fn append_to(text: &mut String, figures: &EtcdMetrics) {
     let mut added = String::new();
-    for MetricAlias { etcd_name, kind, native_name } in COPIES {
+    for MetricAlias { etcd_name, kind, native_name } in ALIASES {
         let _ = writeln!(added, "# HELP {etcd_name} the same as {native_name}\n# TYPE {etcd_name} {kind}");
-        added.extend(text.lines().filter_map(|line| copy_of(line, etcd_name, native_name, figures)));
+        added.extend(text.lines().filter_map(|line| aliased_line(line, etcd_name, native_name, figures)));
     }
     let (minor, _) = VERSION.rsplit_once('.').expect("a version has three parts");
     let id = member_id(figures.node);
@@ -108,7 +108,7 @@ pub(in crate::api) fn append_to(text: &mut String, figures: &EtcdMetrics) {
 }
 
 /// The metrics of one RPC. They are looked up once rather than for each call.
-pub(super) struct Calls {
+pub(super) struct RpcMetrics {
     labels: Vec<(&'static str, &'static str)>,
     pub(super) started: Counter,
     succeeded: Counter,
@@ -117,40 +117,40 @@ pub(super) struct Calls {
 
 /// The metrics of each RPC, by path. A linear search suffices, because [`METHODS`] lists the
 /// frequent RPCs first.
-static CALLS: LazyLock<Vec<(&'static str, Calls)>> =
-    LazyLock::new(|| METHODS.iter().map(|method| (method.path, Calls::new(method))).collect());
+static RPC_METRICS: LazyLock<Vec<(&'static str, RpcMetrics)>> =
+    LazyLock::new(|| METHODS.iter().map(|method| (method.path, RpcMetrics::new(method))).collect());
 
-fn handled(labels: &[(&'static str, &'static str)], code: String) -> Counter {
+fn handled_counter(labels: &[(&'static str, &'static str)], code: String) -> Counter {
     let labels = labels.iter().map(|(name, value)| (*name, value.to_string()));
     counter!("grpc_server_handled_total", &Vec::from_iter([("grpc_code", code)].into_iter().chain(labels)))
 }
 
 /// Registers the counters of all RPCs, so that they appear in the first scrape.
 pub(in crate::api) fn register_series() {
-    LazyLock::force(&CALLS);
+    LazyLock::force(&RPC_METRICS);
 }
 
-impl Calls {
-    fn new(method: &Method) -> Calls {
+impl RpcMetrics {
+    fn new(method: &Method) -> RpcMetrics {
         let (service, name) = method.path[1..].split_once('/').expect("a path has a service and a method");
         let labels = vec![("grpc_method", name), ("grpc_service", service), ("grpc_type", method.grpc_type())];
         let started = counter!("grpc_server_started_total", &labels);
-        let succeeded = handled(&labels, "OK".into());
+        let succeeded = handled_counter(&labels, "OK".into());
         let histogram_labels = labels.clone();
         let seconds =
             LazyLock::new(Box::new(move || histogram!("grpc_server_handling_seconds", &histogram_labels)) as _);
-        Calls { labels, started, succeeded, seconds }
+        RpcMetrics { labels, started, succeeded, seconds }
     }
 
-    pub(super) fn for_method(method: &Method) -> &'static Calls {
-        &CALLS.iter().find(|(path, _)| *path == method.path).expect("each method is in the table").1
+    pub(super) fn for_method(method: &Method) -> &'static RpcMetrics {
+        &RPC_METRICS.iter().find(|(path, _)| *path == method.path).expect("each method is in the table").1
     }
 
     pub(super) fn record_result(&self, result: &Result<(), Status>, time: Duration) {
         match result {
             Ok(()) => self.succeeded.increment(1),
-            Err(error) if *error == CLIENT_GONE => handled(&self.labels, "Canceled".into()).increment(1),
-            Err(error) => handled(&self.labels, format!("{:?}", error.code)).increment(1),
+            Err(error) if *error == CLIENT_GONE => handled_counter(&self.labels, "Canceled".into()).increment(1),
+            Err(error) => handled_counter(&self.labels, format!("{:?}", error.code)).increment(1),
         }
         self.seconds.record(time);
     }

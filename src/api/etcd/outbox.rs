@@ -1,10 +1,10 @@
 //! Sends the response messages of one call. Sending waits until the client is ready, so messages
 //! never accumulate in memory.
 
-use super::encoding::{Answer, Form};
+use super::encoding::{EncodeResponse, WireFormat};
 use super::inbox::GRPC_PREFIX_BYTES;
 use super::response_stream::ResponseStream;
-use super::slow_reader::for_any_reader;
+use super::slow_reader::guard_against_slow_reader;
 use super::status::{CLIENT_GONE, Code, STALLED, Status};
 use crate::api::body::{Body, CHUNK_BYTES};
 use crate::api::shares::ConnectionShare;
@@ -62,8 +62,8 @@ pub(super) fn append_framed(message: Body, to: &mut Body) {
 }
 
 impl Outbox {
-    pub(super) fn form(&self) -> Form {
-        if let Sink::Grpc(_) = &self.sink { Form::Protobuf } else { Form::Json }
+    pub(super) fn format(&self) -> WireFormat {
+        if let Sink::Grpc(_) = &self.sink { WireFormat::Protobuf } else { WireFormat::Json }
     }
 
     /// Sends the response headers, which tell the client that its stream is accepted. Some clients
@@ -72,8 +72,8 @@ impl Outbox {
         if let Sink::Grpc(stream) = &self.sink { stream.open(|| head(HeaderMap::new())) } else { Ok(()) }
     }
 
-    pub(super) async fn send(&self, message: impl Answer) -> Result<(), Status> {
-        self.send_each([message.encode(self.form()).await]).await
+    pub(super) async fn send(&self, message: impl EncodeResponse) -> Result<(), Status> {
+        self.send_each([message.encode(self.format()).await]).await
     }
 
     /// Sends encoded `messages`. Over gRPC, small messages are combined into one frame to save
@@ -90,14 +90,15 @@ impl Outbox {
                 // Estimate the size of a line: base64 adds a third. For a unary response, the
                 // gateway measures the size itself.
                 let bytes = line.len() / 3 * 4;
-                let line = if *is_stream { for_any_reader(line, bytes, &self.service, &self.share) } else { line };
+                let line =
+                    if *is_stream { guard_against_slow_reader(line, bytes, &self.service, &self.share) } else { line };
                 lines.send(Ok(line)).await.map_err(|_| CLIENT_GONE)?;
                 continue;
             }
             let length = message.len();
             if length > MESSAGE_MAX {
                 let why = format!("grpc: trying to send message larger than max ({length} vs. {MESSAGE_MAX})");
-                return Err(Code::ResourceExhausted.because(why));
+                return Err(Code::ResourceExhausted.with_message(why));
             }
             // Preallocate on the assumption that the remaining messages have about the same length.
             let each = GRPC_PREFIX_BYTES + message.tail.len();
@@ -119,12 +120,12 @@ impl Outbox {
         let bytes = messages.len();
         SENT_BYTES.increment(bytes as u64);
         self.open()?;
-        stream.send(for_any_reader(messages, bytes, &self.service, &self.share)).await
+        stream.send(guard_against_slow_reader(messages, bytes, &self.service, &self.share)).await
     }
 
     /// Aborts the call, possibly in the middle of a message. Returns the error that the handler
     /// should return.
-    pub(super) fn break_off(&self) -> Status {
+    pub(super) fn abort(&self) -> Status {
         if let Sink::Grpc(stream) = &self.sink { stream.reset() } else { STALLED }
     }
 

@@ -24,37 +24,37 @@ const BURST_BYTES: usize = 32 << 10;
 /// Maximum number of bytes that are read while writes to the socket are blocked.
 const READ_AHEAD_BYTES: usize = 256 << 10;
 /// Buffered writes are sent once they reach this many bytes.
-const GATHERED_BYTES: usize = 64 << 10;
+const WRITE_BUFFER_BYTES: usize = 64 << 10;
 /// A write buffer up to this size is kept for reuse. A larger one is freed once it is sent.
-const KEPT_BYTES: usize = 2 << 10;
+const RETAINED_BUFFER_BYTES: usize = 2 << 10;
 
 /// A socket that paces reads and buffers writes. It needs a mutex because both `h2` and the
 /// connection's task hold a reference to it.
-pub(super) struct PacedSocket<S>(Mutex<State<S>>);
+pub(super) struct PacedSocket<S>(Mutex<SocketState<S>>);
 
-struct State<S> {
+struct SocketState<S> {
     socket: S,
     /// The bytes that `h2` has read since the calls last ran.
     burst: usize,
-    gathered: Vec<u8>,
+    write_buffer: Vec<u8>,
     /// Whether the last write to the socket had to wait.
     is_blocked: bool,
     /// Whether the last write by `h2` returned `Pending`, so that `h2` still has unsent data.
-    has_refused: bool,
+    h2_has_unsent_data: bool,
     /// The bytes read while writes were blocked, minus the bytes written since.
     read_ahead: usize,
 }
 
-impl<S> State<S> {
+impl<S> SocketState<S> {
     fn is_too_far_ahead(&self) -> bool {
         self.is_blocked && self.read_ahead >= READ_AHEAD_BYTES
     }
 }
 
-impl<S: AsyncWrite + Unpin> State<S> {
+impl<S: AsyncWrite + Unpin> SocketState<S> {
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while !self.gathered.is_empty() {
-            let written = Pin::new(&mut self.socket).poll_write(cx, &self.gathered);
+        while !self.write_buffer.is_empty() {
+            let written = Pin::new(&mut self.socket).poll_write(cx, &self.write_buffer);
             if written.is_ready() && self.is_too_far_ahead() {
                 cx.waker().wake_by_ref();
             }
@@ -64,7 +64,7 @@ impl<S: AsyncWrite + Unpin> State<S> {
                 return Poll::Ready(Err(ErrorKind::WriteZero.into()));
             }
             self.read_ahead = self.read_ahead.saturating_sub(count);
-            self.gathered.drain(..count);
+            self.write_buffer.drain(..count);
         }
         Poll::Ready(Ok(()))
     }
@@ -72,12 +72,13 @@ impl<S: AsyncWrite + Unpin> State<S> {
 
 impl<S> PacedSocket<S> {
     pub(super) fn new(socket: S) -> Self {
-        let gathered = Vec::new();
-        let state = State { socket, burst: 0, gathered, is_blocked: false, has_refused: false, read_ahead: 0 };
+        let write_buffer = Vec::new();
+        let state =
+            SocketState { socket, burst: 0, write_buffer, is_blocked: false, h2_has_unsent_data: false, read_ahead: 0 };
         PacedSocket(Mutex::new(state))
     }
 
-    fn lock(&self) -> MutexGuard<'_, State<S>> {
+    fn lock(&self) -> MutexGuard<'_, SocketState<S>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -97,10 +98,10 @@ impl<S: AsyncWrite + Unpin> PacedSocket<S> {
         if state.poll_send(cx)?.is_pending() {
             return Ok(false);
         }
-        if state.gathered.capacity() > KEPT_BYTES {
-            state.gathered = Vec::new();
+        if state.write_buffer.capacity() > RETAINED_BUFFER_BYTES {
+            state.write_buffer = Vec::new();
         }
-        Ok(Pin::new(&mut state.socket).poll_flush(cx)?.is_ready() && !state.has_refused)
+        Ok(Pin::new(&mut state.socket).poll_flush(cx)?.is_ready() && !state.h2_has_unsent_data)
     }
 }
 
@@ -133,14 +134,14 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for &PacedSocket<S> {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let mut state = self.lock();
-        let must_send = state.is_blocked || state.gathered.len() >= GATHERED_BYTES;
-        state.has_refused = must_send && state.poll_send(cx)?.is_pending();
-        if state.has_refused {
+        let must_send = state.is_blocked || state.write_buffer.len() >= WRITE_BUFFER_BYTES;
+        state.h2_has_unsent_data = must_send && state.poll_send(cx)?.is_pending();
+        if state.h2_has_unsent_data {
             return Poll::Pending;
         }
         let bytes = slices.iter().map(|slice| slice.len()).sum();
-        state.gathered.reserve(bytes);
-        slices.iter().for_each(|slice| state.gathered.extend_from_slice(slice));
+        state.write_buffer.reserve(bytes);
+        slices.iter().for_each(|slice| state.write_buffer.extend_from_slice(slice));
         Poll::Ready(Ok(bytes))
     }
 
@@ -204,8 +205,8 @@ mod tests {
         assert_eq!(read_burst(&mut client), 0);
         assert!(send(&socket));
         assert_eq!(read_burst(&mut client), 4096);
-        assert!(write(&socket, &[3; GATHERED_BYTES]) && write(&socket, b"end"));
-        assert_eq!(read_burst(&mut client), GATHERED_BYTES);
+        assert!(write(&socket, &[3; WRITE_BUFFER_BYTES]) && write(&socket, b"end"));
+        assert_eq!(read_burst(&mut client), WRITE_BUFFER_BYTES);
         assert!((&socket).shutdown().now_or_never().is_some());
         assert_eq!(read_burst(&mut client), 3);
     }

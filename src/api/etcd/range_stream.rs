@@ -4,7 +4,7 @@
 //! are therefore read from one version of the store as the client consumes them, and
 //! `slow_reader.rs` handles a client that stalls.
 
-use super::answers::{Done, range_part, record_field_len};
+use super::answers::{KvResponse, range_part, record_field_len};
 use super::call::Call;
 use super::inbox::Inbox;
 use super::kv;
@@ -27,7 +27,7 @@ const FIRST_PART_RECORDS: usize = 10;
 
 /// The fields that only the last part contains.
 #[derive(Clone)]
-pub(super) struct Ending {
+pub(super) struct LastPartFields {
     pub(super) header: Header,
     pub(super) more: bool,
     pub(super) count: i64,
@@ -37,7 +37,7 @@ pub(super) struct Ending {
 #[derive(Clone)]
 struct Part {
     records: Vec<Record>,
-    ending: Option<Ending>,
+    ending: Option<LastPartFields>,
 }
 
 /// Divides records into parts. Every part has a record, unless the range is empty. The header is
@@ -51,7 +51,7 @@ struct Parts {
     pending_bytes: usize,
     records_max: usize,
     /// `None` after the last part.
-    ending: Option<Ending>,
+    ending: Option<LastPartFields>,
 }
 
 impl Parts {
@@ -111,7 +111,7 @@ fn refuse_unsupported(request: &RangeRequest) -> Result<(), Status> {
 }
 
 pub(super) async fn range_stream(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
-    let request: RangeRequest = inbox.only().await?;
+    let request: RangeRequest = inbox.receive_single().await?;
     // Report an empty key or an unknown sort option first, with the same error as `Range`.
     if !request.key.is_empty() {
         kv::to_range(&request)?;
@@ -119,7 +119,7 @@ pub(super) async fn range_stream(call: &Call, inbox: &mut Inbox, outbox: &Outbox
     }
     // Queue with the connection's unary reads, since this call needs as much memory as they do.
     let _permit = call.share.acquire_call_permit(false, call.service().writes_in_flight_max()).await;
-    let Done { header, response, mut stored } = kv::range(call, request).await?;
+    let KvResponse { header, response, mut stored } = kv::range(call, request).await?;
     inbox.release();
     let OperationResponse::Range(range) = response else {
         return Err(Code::Internal.with_text("a range request returned a response of the wrong type"));
@@ -131,7 +131,7 @@ pub(super) async fn range_stream(call: &Call, inbox: &mut Inbox, outbox: &Outbox
         pending: VecDeque::new(),
         pending_bytes: 0,
         records_max: FIRST_PART_RECORDS,
-        ending: Some(Ending { header, more: range.more, count: range.count }),
+        ending: Some(LastPartFields { header, more: range.more, count: range.count }),
     };
     let mut messages = Body::default();
     // The length omits the few bytes of framing in each part. It is used only for memory

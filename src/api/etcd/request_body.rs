@@ -20,9 +20,9 @@ use std::task::{Context, Poll, Waker};
 const CHUNK_BYTES: usize = 16 << 10;
 
 #[derive(Clone)]
-pub(super) struct RequestBody(Arc<Mutex<Received>>);
+pub(super) struct RequestBody(Arc<Mutex<ReceiveState>>);
 
-struct Received {
+struct ReceiveState {
     stream: RecvStream,
     chunks: VecDeque<BytesMut>,
     /// Set once the stream has ended. The reader sees this result after the last of `chunks`.
@@ -35,7 +35,7 @@ struct Received {
     reader: Option<Waker>,
 }
 
-impl Received {
+impl ReceiveState {
     fn poll_next(&mut self) -> Poll<Result<Option<Bytes>, Status>> {
         let Some(chunk) = self.chunks.pop_front() else {
             return self.end.clone().map_or(Poll::Pending, |end| Poll::Ready(end.map(|()| None)));
@@ -87,7 +87,7 @@ impl Received {
 
 impl RequestBody {
     pub(super) fn new(stream: RecvStream, reservation: Reservation, length: Option<u64>) -> RequestBody {
-        RequestBody(Arc::new(Mutex::new(Received {
+        RequestBody(Arc::new(Mutex::new(ReceiveState {
             stream,
             chunks: VecDeque::new(),
             end: None,
@@ -97,7 +97,7 @@ impl RequestBody {
         })))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Received> {
+    fn lock(&self) -> MutexGuard<'_, ReceiveState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

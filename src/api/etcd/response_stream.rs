@@ -1,7 +1,7 @@
 //! The sending half of an HTTP/2 stream. It generates the next chunk of a response only when the
 //! client's flow-control window allows sending it.
 
-use super::inbox::within;
+use super::inbox::unless_interrupted;
 use super::status::{CLIENT_GONE, Status};
 use crate::api::body::{Body, CHUNK_BYTES};
 use crate::api::listener::{ConnectionActivity, until_write_timeout};
@@ -24,16 +24,21 @@ const BORROWED_BYTES_MAX: usize = 256 << 10;
 
 /// Limits the unsent bytes that `h2` buffers for a connection. Flow control is not enough, because
 /// a client can grant a huge window and then read nothing.
-pub(super) struct Backlog {
+pub(super) struct SendBudget {
     shared: &'static MemoryPools,
     free: Semaphore,
     taken: AtomicUsize,
     borrowed: AtomicUsize,
 }
 
-impl Backlog {
-    pub(super) fn new(shared: &'static MemoryPools) -> Backlog {
-        Backlog { shared, free: Semaphore::new(OWN_BYTES), taken: AtomicUsize::new(0), borrowed: AtomicUsize::new(0) }
+impl SendBudget {
+    pub(super) fn new(shared: &'static MemoryPools) -> SendBudget {
+        SendBudget {
+            shared,
+            free: Semaphore::new(OWN_BYTES),
+            taken: AtomicUsize::new(0),
+            borrowed: AtomicUsize::new(0),
+        }
     }
 
     /// Reserves buffer space for up to `bytes` bytes, and returns the amount reserved.
@@ -60,22 +65,22 @@ impl Backlog {
     }
 }
 
-impl Drop for Backlog {
+impl Drop for SendBudget {
     fn drop(&mut self) {
         self.clear();
     }
 }
 
 pub(super) struct ResponseStream {
-    halves: Mutex<Halves>,
-    backlog: Arc<Backlog>,
+    handles: Mutex<SendHandles>,
+    send_budget: Arc<SendBudget>,
     activity: Arc<ConnectionActivity>,
     /// Whether the stream belongs to etcd's API. If not, the write timeout of the native HTTP API
     /// applies.
     pub(super) uses_etcd_api: bool,
 }
 
-struct Halves {
+struct SendHandles {
     head: SendResponse<Bytes>,
     /// Set once the response headers have been sent.
     body: Option<SendStream<Bytes>>,
@@ -84,14 +89,19 @@ struct Halves {
 impl ResponseStream {
     pub(super) fn new(
         head: SendResponse<Bytes>,
-        backlog: Arc<Backlog>,
+        send_budget: Arc<SendBudget>,
         activity: Arc<ConnectionActivity>,
     ) -> ResponseStream {
-        ResponseStream { halves: Mutex::new(Halves { head, body: None }), backlog, activity, uses_etcd_api: true }
+        ResponseStream {
+            handles: Mutex::new(SendHandles { head, body: None }),
+            send_budget,
+            activity,
+            uses_etcd_api: true,
+        }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Halves> {
-        self.halves.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, SendHandles> {
+        self.handles.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn with_body<T>(&self, work: impl FnOnce(&mut SendStream<Bytes>) -> T) -> Result<T, Status> {
@@ -100,16 +110,16 @@ impl ResponseStream {
 
     /// Sends the response headers built by `head`, unless headers were already sent.
     pub(super) fn open(&self, head: impl FnOnce() -> Response<()>) -> Result<(), Status> {
-        let mut halves = self.lock();
-        if halves.body.is_none() {
-            halves.body = Some(halves.head.send_response(head(), false).map_err(|_| CLIENT_GONE)?);
+        let mut handles = self.lock();
+        if handles.body.is_none() {
+            handles.body = Some(handles.head.send_response(head(), false).map_err(|_| CLIENT_GONE)?);
         }
         Ok(())
     }
 
     /// Returns how many of the `wanted` bytes the flow-control window allows. It is pending until
     /// that is at least one.
-    fn poll_room(&self, cx: &mut Context<'_>, wanted: usize) -> Poll<Result<usize, Status>> {
+    fn poll_window(&self, cx: &mut Context<'_>, wanted: usize) -> Poll<Result<usize, Status>> {
         self.with_body(|stream| {
             stream.reserve_capacity(wanted);
             while stream.capacity() == 0 {
@@ -122,13 +132,13 @@ impl ResponseStream {
     /// Waits until some bytes may be sent, and returns their number, which is at most `wanted`.
     /// Resets the stream if the client stalls and must be dropped.
     async fn wait_for_capacity(&self, wanted: usize) -> Result<usize, Status> {
-        let capacity = within(
+        let capacity = unless_interrupted(
             || until_write_timeout(&self.activity, self.uses_etcd_api),
-            poll_fn(|cx| self.poll_room(cx, wanted)),
+            poll_fn(|cx| self.poll_window(cx, wanted)),
         )
         .await;
         let capacity = capacity.ok_or_else(|| self.reset())??;
-        Ok(self.backlog.reserve(capacity).await)
+        Ok(self.send_budget.reserve(capacity).await)
     }
 
     pub(super) async fn send_bytes(&self, mut bytes: Bytes) -> Result<(), Status> {
@@ -168,17 +178,17 @@ impl ResponseStream {
     pub(super) fn finish(&self, trailers: Option<HeaderMap>, head: impl FnOnce(HeaderMap) -> Response<()>) {
         // Each of these calls fails only if the client is gone.
         let _ = match (&mut *self.lock(), trailers) {
-            (Halves { body: Some(body), .. }, Some(trailers)) => body.send_trailers(trailers),
-            (Halves { body: Some(body), .. }, None) => body.send_data(Bytes::new(), true),
-            (halves, trailers) => halves.head.send_response(head(trailers.unwrap_or_default()), true).map(drop),
+            (SendHandles { body: Some(body), .. }, Some(trailers)) => body.send_trailers(trailers),
+            (SendHandles { body: Some(body), .. }, None) => body.send_data(Bytes::new(), true),
+            (handles, trailers) => handles.head.send_response(head(trailers.unwrap_or_default()), true).map(drop),
         };
     }
 
     /// Resolves when the client has reset the stream or disconnected.
     pub(super) async fn closed(&self) {
         let reset = |cx: &mut Context<'_>| match &mut *self.lock() {
-            Halves { body: Some(body), .. } => body.poll_reset(cx),
-            Halves { head, .. } => head.poll_reset(cx),
+            SendHandles { body: Some(body), .. } => body.poll_reset(cx),
+            SendHandles { head, .. } => head.poll_reset(cx),
         };
         let _ = poll_fn(reset).await;
     }

@@ -3,7 +3,7 @@
 //! A large response is generated from one version of the store as the client reads it. This costs
 //! no extra memory until a compaction discards data that this version still references. At that
 //! point, the rest of the response is copied into the connection's memory share, and the version is
-//! released. If the rest does not fit, and the client reads nothing for [`UNREAD_MAX`], the
+//! released. If the rest does not fit, and the client reads nothing for [`READ_TIMEOUT`], the
 //! response is aborted.
 
 use crate::api::body::{Body, CHUNK_BYTES, ChunkSource};
@@ -18,16 +18,16 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
 /// The interval between two checks of a response that is being read.
-const PAUSE: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a client may read nothing while its response keeps compacted data in memory.
-pub(super) const UNREAD_MAX: Duration = Duration::from_secs(30);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// While memory is plentiful, a response may keep this many bytes of compacted data in memory.
 const PINNED_BYTES_MAX: u64 = 16 << 20;
 
 /// A response that is shared between its connection and the task that runs [`unpin`].
-struct Answer(Mutex<Unread>);
+struct SharedResponse(Mutex<UnreadResponse>);
 
-struct Unread {
+struct UnreadResponse {
     copied: VecDeque<Bytes>,
     /// The part of the response that follows `copied`. `None` if the response was aborted.
     rest: Option<Body>,
@@ -37,14 +37,14 @@ struct Unread {
     read_at: Instant,
 }
 
-impl Answer {
-    fn lock(&self) -> MutexGuard<'_, Unread> {
+impl SharedResponse {
+    fn lock(&self) -> MutexGuard<'_, UnreadResponse> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Moves one chunk from `rest` to `copied`. Returns false if no chunk was left.
     fn copy_chunk(&self) -> bool {
-        let Unread { copied, rest, .. } = &mut *self.lock();
+        let UnreadResponse { copied, rest, .. } = &mut *self.lock();
         let chunk = rest.as_mut().filter(|rest| !rest.is_empty()).map(|rest| rest.next_chunk(CHUNK_BYTES));
         // Copy into a buffer of the exact size, since the chunk's own may be twice as large as its
         // content.
@@ -52,9 +52,9 @@ impl Answer {
     }
 }
 
-impl ChunkSource for Answer {
+impl ChunkSource for SharedResponse {
     fn next_chunk(&self, wanted: usize) -> (Bytes, bool) {
-        let Unread { copied, rest: Some(rest), bytes, read_at, .. } = &mut *self.lock() else {
+        let UnreadResponse { copied, rest: Some(rest), bytes, read_at, .. } = &mut *self.lock() else {
             return (Bytes::new(), true);
         };
         let chunk = copied.pop_front().unwrap_or_else(|| rest.next_chunk(wanted));
@@ -73,7 +73,7 @@ impl ChunkSource for Answer {
 pub(super) async fn until_outdated(service: &Service, is_needed: impl Fn() -> bool) {
     let mut before = service.store_extent().await;
     loop {
-        sleep(PAUSE).await;
+        sleep(CHECK_INTERVAL).await;
         let pinned = service.store_extent().await.map_or(0, |now| {
             let then = *before.get_or_insert(now);
             if now.compacted > then.revision {
@@ -90,7 +90,7 @@ pub(super) async fn until_outdated(service: &Service, is_needed: impl Fn() -> bo
 }
 
 /// Prepares `body`, which is about `bytes` long, for a client that may read it arbitrarily slowly.
-pub(super) fn for_any_reader(
+pub(super) fn guard_against_slow_reader(
     mut body: Body,
     bytes: usize,
     service: &Arc<Service>,
@@ -100,9 +100,14 @@ pub(super) fn for_any_reader(
         return body;
     }
     if let pins @ (PinnedResource::State | PinnedResource::SortingMemory) = body.pins {
-        let unread =
-            Unread { copied: VecDeque::new(), rest: Some(body), bytes, reservation: None, read_at: Instant::now() };
-        let answer = Arc::new(Answer(Mutex::new(unread)));
+        let unread = UnreadResponse {
+            copied: VecDeque::new(),
+            rest: Some(body),
+            bytes,
+            reservation: None,
+            read_at: Instant::now(),
+        };
+        let answer = Arc::new(SharedResponse(Mutex::new(unread)));
         tokio::spawn(unpin(Arc::downgrade(&answer), pins, service.clone(), share.clone()));
         body = Body::external(answer);
     }
@@ -114,7 +119,7 @@ pub(super) fn for_any_reader(
 /// Waits until the resources that `answer` keeps alive are needed, and then releases them by
 /// copying or aborting the rest of the response.
 async fn unpin(
-    answer: Weak<Answer>,
+    answer: Weak<SharedResponse>,
     pins: PinnedResource,
     service: Arc<Service>,
     share: Arc<ConnectionShare>,
@@ -126,18 +131,18 @@ async fn unpin(
             let answer = answer.upgrade()?;
             let mut unread = answer.lock();
             let idle_time = unread.read_at.elapsed();
-            if idle_time >= PAUSE || started_at.elapsed() >= UNREAD_MAX {
+            if idle_time >= CHECK_INTERVAL || started_at.elapsed() >= READ_TIMEOUT {
                 unread.reservation = share.reserve(unread.bytes);
             }
             if unread.reservation.is_some() {
                 break;
             }
-            let timeout = if pins.is_awaited(service.memory()) { PAUSE } else { UNREAD_MAX };
+            let timeout = if pins.is_awaited(service.memory()) { CHECK_INTERVAL } else { READ_TIMEOUT };
             if idle_time >= timeout {
                 return unread.rest.take().map(drop);
             }
         }
-        sleep(PAUSE).await;
+        sleep(CHECK_INTERVAL).await;
     }
     while answer.upgrade()?.copy_chunk() {
         yield_now().await;

@@ -63,7 +63,7 @@ impl Code {
         Status { code: self, message: Cow::Borrowed(message) }
     }
 
-    pub(super) fn because(self, message: impl ToString) -> Status {
+    pub(super) fn with_message(self, message: impl ToString) -> Status {
         Status { code: self, message: message.to_string().into() }
     }
 
@@ -122,13 +122,13 @@ impl From<mvcc::Error> for Status {
             E::FutureRevision => Code::OutOfRange.with_text("etcdserver: mvcc: required revision is a future revision"),
             E::Alarm(_) => Code::DataLoss.with_text("etcdserver: corrupt cluster"),
             E::Roles(RoleError::EmptyUser | RoleError::EmptyRole | RoleError::Invalid) => {
-                Code::InvalidArgument.because(format!("etcdserver: {error}"))
+                Code::InvalidArgument.with_message(format!("etcdserver: {error}"))
             }
-            E::Roles(_) => Code::FailedPrecondition.because(format!("etcdserver: {error}")),
+            E::Roles(_) => Code::FailedPrecondition.with_message(format!("etcdserver: {error}")),
             E::TooManyLeases | E::LeaseFull | E::TooManyKeys | E::ReplyTooLarge(_) => {
-                Code::ResourceExhausted.because(error)
+                Code::ResourceExhausted.with_message(error)
             }
-            _ => Code::InvalidArgument.because(error),
+            _ => Code::InvalidArgument.with_message(error),
         }
     }
 }
@@ -141,13 +141,12 @@ impl From<Error> for Status {
                 Rejection::NoCredentials => NO_CREDENTIALS,
                 Rejection::UnknownCaller => INVALID_TOKEN,
                 Rejection::Denied => DENIED,
-                Rejection::LevelTooLow => Code::FailedPrecondition.because(why),
+                Rejection::LevelTooLow => Code::FailedPrecondition.with_message(why),
                 Rejection::NoSuchUser => Code::FailedPrecondition.with_text("etcdserver: user name not found"),
-                Rejection::NoUsers => {
-                    Code::FailedPrecondition.because(format!("{why}, unless the nodes are started with --etcd-auth"))
-                }
+                Rejection::NoUsers => Code::FailedPrecondition
+                    .with_message(format!("{why}, unless the nodes are started with --etcd-auth")),
                 Rejection::NoSuchNode => MEMBER_NOT_FOUND,
-                _ => Code::InvalidArgument.because(why),
+                _ => Code::InvalidArgument.with_message(why),
             },
             Error::Unavailable(kind, why) => match kind {
                 Unavailable::Busy => TOO_MANY_REQUESTS,
@@ -157,11 +156,11 @@ impl From<Error> for Status {
                     Code::ResourceExhausted.with_text("etcdserver: mvcc: database space exceeded")
                 }
                 Unavailable::TooFewVoters | Unavailable::WrongAddress => Code::FailedPrecondition
-                    .because(format!("{why}. To override this check, use `kv member` with --force")),
-                _ => Code::Unavailable.because(why),
+                    .with_message(format!("{why}. To override this check, use `kv member` with --force")),
+                _ => Code::Unavailable.with_message(why),
             },
             Error::Unknown(..) => OUTCOME_UNKNOWN,
-            Error::ConditionFailed(_) | Error::Internal(_) => Code::Internal.because(error),
+            Error::ConditionFailed(_) | Error::Internal(_) => Code::Internal.with_message(error),
         }
     }
 }

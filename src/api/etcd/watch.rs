@@ -7,14 +7,14 @@
 
 use super::answers::{DELETE, Events, PUT, event_len, event_type};
 use super::call::{Call, LongLivedGuard};
-use super::encoding::Form;
+use super::encoding::WireFormat;
 use super::inbox::Inbox;
 use super::kv::key_range;
 use super::messages::{WatchCreateRequest, WatchResponse};
 use super::outbox::Outbox;
-use super::slow_reader::{UNREAD_MAX, until_outdated};
+use super::slow_reader::{READ_TIMEOUT, until_outdated};
 use super::status::{COMPACTED, STALLED, Status};
-use super::watch_requests::{Request, Requests};
+use super::watch_requests::{Request, RequestQueue};
 use crate::api::body;
 use crate::api::shares::Reservation;
 use crate::service::{self, BarrierPosition, Error, Paged, PinnedResource, PollResult, WatchGroup};
@@ -36,23 +36,23 @@ const FRAGMENT_BYTES: usize = 1 << 20;
 const FRAGMENT_EVENTS: usize = 4096;
 /// Maximum number of batches that a watch may need to catch up. If it needs more, a progress
 /// request gets no response.
-const CATCH_UP_MAX: usize = 16;
+const CATCH_UP_BATCHES_MAX: usize = 16;
 /// While a watch catches up, its batches are merged into responses of about this many bytes, if the
 /// client can accept large responses.
-const JOINED_BYTES: usize = 16 << 20;
+const MERGED_BYTES_MAX: usize = 16 << 20;
 /// The size of a merged response that every client accepts, in bytes.
-const JOINED_BYTES_FOR_ANY: usize = 256 << 10;
+const MERGED_BYTES_SAFE: usize = 256 << 10;
 /// The approximate memory of an event, excluding its keys and values, in bytes.
 const EVENT_BYTES: usize = 2 * size_of::<Event>();
 
 struct Watch {
     id: i64,
     /// Whether the client chose the watch ID.
-    is_named: bool,
+    has_client_id: bool,
     /// The types of events that the client wants.
-    wants: EventFilter,
+    filter: EventFilter,
     wants_progress: bool,
-    takes_fragments: bool,
+    accepts_fragments: bool,
     /// Whether the watch has had no events since the last progress interval.
     is_quiet: bool,
     /// The store's revision when the watch was created.
@@ -89,12 +89,12 @@ impl EventFilter {
 
 /// A batch of events, restricted to the types that a watch wants.
 #[derive(Clone)]
-struct Wanted {
+struct FilteredEvents {
     events: service::Events,
     filter: EventFilter,
 }
 
-impl Paged for Wanted {
+impl Paged for FilteredEvents {
     type Item = Event;
 
     fn next_page(&mut self) -> Option<Vec<Event>> {
@@ -108,7 +108,7 @@ impl Paged for Wanted {
     }
 }
 
-impl Wanted {
+impl FilteredEvents {
     /// Copies the remaining events, so that they no longer keep their version of the store in
     /// memory. Returns `None` if they do not fit in the connection's memory share.
     async fn copy(&mut self, call: &Call) -> Option<Reservation> {
@@ -124,7 +124,7 @@ impl Wanted {
 }
 
 /// The state of one `Watch` call.
-struct Stream<'a> {
+struct WatchStream<'a> {
     call: &'a Call,
     outbox: &'a Outbox,
     group: WatchGroup,
@@ -141,7 +141,7 @@ pub(super) async fn watch(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Re
     outbox.open()?;
     let group = call.service().watches.group();
     let progress_interval = call.service().watches.progress_interval();
-    let mut stream = Stream {
+    let mut stream = WatchStream {
         call,
         outbox,
         group,
@@ -152,7 +152,7 @@ pub(super) async fn watch(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Re
     };
     let mut ticks = interval_at(Instant::now() + progress_interval, progress_interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut requests = Requests::new(call, inbox);
+    let mut requests = RequestQueue::new(call, inbox);
     let mut has_requests = true;
     let mut expiring = None;
     let mut idle_eviction = None;
@@ -160,7 +160,7 @@ pub(super) async fn watch(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Re
     // Watches continue after the client's last request, and a stream continues after its last
     // watch. The Java client closes a stream by ending both its requests and its watches, and then
     // waits for the node to end the stream.
-    while has_requests || !stream.watches.is_empty() || outbox.form() == Form::Json && was_used {
+    while has_requests || !stream.watches.is_empty() || outbox.format() == WireFormat::Json && was_used {
         if stream.watches.is_empty() {
             stream.long_lived = None;
             idle_eviction.get_or_insert_with(|| Box::pin(call.until_call_evicted()));
@@ -201,7 +201,7 @@ async fn next_value(values: &mut Option<Receiver<Revision>>) -> Option<Revision>
 /// error must end the whole stream instead.
 fn reason(call: &Call, error: Error) -> Result<String, Status> {
     let cancels = matches!(error, Error::Rejected(..) | Error::Store(_)) && !call.has_lost_certificate();
-    let status = call.for_this_caller(error.into());
+    let status = call.adjust_error_for_caller(error.into());
     if !cancels {
         return Err(status);
     }
@@ -209,7 +209,7 @@ fn reason(call: &Call, error: Error) -> Result<String, Status> {
     Ok(format!("rpc error: code = {:?} desc = {}", status.code, status.message))
 }
 
-impl Stream<'_> {
+impl WatchStream<'_> {
     fn response(&self, watch_id: i64, revision: Revision) -> WatchResponse {
         WatchResponse { header: self.call.header(revision), watch_id, ..WatchResponse::default() }
     }
@@ -221,8 +221,8 @@ impl Stream<'_> {
     }
 
     /// Whether the response with `events` may exceed the 4 MiB that most clients accept.
-    fn joins_many(&self, number: u64, events: &service::Events) -> bool {
-        self.watches[&number].takes_fragments || self.is_in_past(number, events)
+    fn allows_large_response(&self, number: u64, events: &service::Events) -> bool {
+        self.watches[&number].accepts_fragments || self.is_in_past(number, events)
     }
 
     fn head(&self, watch_id: i64, is_in_past: bool, events: &service::Events) -> WatchResponse {
@@ -271,10 +271,10 @@ impl Stream<'_> {
         }
         let watch = Watch {
             id,
-            is_named: request.watch_id != 0,
-            wants: EventFilter { puts: !request.filters.contains(&PUT), deletes: !request.filters.contains(&DELETE) },
+            has_client_id: request.watch_id != 0,
+            filter: EventFilter { puts: !request.filters.contains(&PUT), deletes: !request.filters.contains(&DELETE) },
             wants_progress: request.progress_notify,
-            takes_fragments: request.fragment,
+            accepts_fragments: request.fragment,
             is_quiet: true,
             created: added.revision,
             reported: if request.start_revision > 0 { request.start_revision - 1 } else { added.revision },
@@ -307,7 +307,7 @@ impl Stream<'_> {
         numbers: Vec<u64>,
         events: Result<service::Events, Error>,
     ) -> Result<(), Status> {
-        let wants_all = |number| self.watches.get(number).is_some_and(|watch| watch.wants.accepts_all());
+        let wants_all = |number| self.watches.get(number).is_some_and(|watch| watch.filter.accepts_all());
         let is_whole = |it: &service::Events| {
             (it.batch.progress.is_some() || numbers.len() > 1)
                 && it.batch.rest.is_none()
@@ -322,7 +322,7 @@ impl Stream<'_> {
                 return Ok(());
             }
         };
-        let form = self.outbox.form();
+        let format = self.outbox.format();
         let mut ids = Vec::new();
         for number in &numbers {
             if let Some(watch) = self.watches.get_mut(number) {
@@ -332,8 +332,8 @@ impl Stream<'_> {
         }
         let is_in_past = numbers.iter().all(|number| self.is_in_past(*number, &whole));
         let head = self.head(NO_ID, is_in_past, &whole);
-        let events = Events::new(form, whole.batch.events);
-        let message = move |watch_id| events.message(form, &WatchResponse { watch_id, ..head.clone() });
+        let events = Events::new(format, whole.batch.events);
+        let message = move |watch_id| events.message(format, &WatchResponse { watch_id, ..head.clone() });
         self.outbox.send_each(ids.into_iter().map(message)).await
     }
 
@@ -352,9 +352,10 @@ impl Stream<'_> {
         };
         // Merged events are encoded all at once, and stay in memory until the client has read them.
         // So merge many only while memory is plentiful.
-        let joins_many = self.joins_many(number, &events) && self.call.service().memory().pressure() == Pressure::Low;
-        let max_bytes = if joins_many { JOINED_BYTES } else { JOINED_BYTES_FOR_ANY };
-        for _ in 0..CATCH_UP_MAX {
+        let allows_large_response =
+            self.allows_large_response(number, &events) && self.call.service().memory().pressure() == Pressure::Low;
+        let max_bytes = if allows_large_response { MERGED_BYTES_MAX } else { MERGED_BYTES_SAFE };
+        for _ in 0..CATCH_UP_BATCHES_MAX {
             let batch = &mut events.batch;
             let has_capacity = batch.events.iter().map(event_len).sum::<usize>() < max_bytes;
             let can_merge = has_capacity && batch.progress.is_none() && batch.rest.is_none();
@@ -380,7 +381,7 @@ impl Stream<'_> {
         // Send the earlier revisions separately, since the last revision alone may still fit in one
         // message.
         if is_large
-            && !self.joins_many(number, &events)
+            && !self.allows_large_response(number, &events)
             && let Some(earlier) = events.split_off_earlier()
         {
             self.send_as_one(number, earlier).await?;
@@ -389,18 +390,21 @@ impl Stream<'_> {
     }
 
     async fn send_as_one(&mut self, number: u64, events: service::Events) -> Result<(), Status> {
-        let Watch { id, wants, takes_fragments, .. } = self.watches[&number];
-        let last_revision = events.batch.events.iter().rfind(|it| wants.accepts(it)).map(|it| it.record.mod_revision);
-        let form = self.outbox.form();
+        let Watch { id, filter, accepts_fragments, .. } = self.watches[&number];
+        let last_revision = events.batch.events.iter().rfind(|it| filter.accepts(it)).map(|it| it.record.mod_revision);
+        let format = self.outbox.format();
         let head = self.head(id, self.is_in_past(number, &events), &events);
-        let mut wanted = Wanted { events, filter: wants };
-        let last = if takes_fragments {
+        let mut wanted = FilteredEvents { events, filter };
+        let last = if accepts_fragments {
             let events = Box::pin(self.send_fragments(wanted, &head)).await?;
-            (!events.is_empty()).then(|| Events::new(form, events).message(form, &head))
+            (!events.is_empty()).then(|| Events::new(format, events).message(format, &head))
         } else if wanted.events.batch.rest.is_some() {
-            Events::of_pages(wanted).await.map(|events| events.message(form, &head))
+            Events::from_pages(wanted).await.map(|events| events.message(format, &head))
         } else {
-            wanted.next_page().filter(|it| !it.is_empty()).map(|events| Events::new(form, events).message(form, &head))
+            wanted
+                .next_page()
+                .filter(|it| !it.is_empty())
+                .map(|events| Events::new(format, events).message(format, &head))
         };
         if last.is_some() {
             self.watches.entry(number).and_modify(|watch| watch.note_events(last_revision));
@@ -409,8 +413,8 @@ impl Stream<'_> {
     }
 
     /// Sends all fragments except the last, and returns the events for the last one.
-    async fn send_fragments(&self, mut wanted: Wanted, head: &WatchResponse) -> Result<Vec<Event>, Status> {
-        let form = self.outbox.form();
+    async fn send_fragments(&self, mut wanted: FilteredEvents, head: &WatchResponse) -> Result<Vec<Event>, Status> {
+        let format = self.outbox.format();
         let head = WatchResponse { fragment: true, ..head.clone() };
         let mut events = Vec::new();
         let mut bytes = 0;
@@ -422,7 +426,7 @@ impl Stream<'_> {
             for event in page {
                 bytes += event_len(&event);
                 if !events.is_empty() && (bytes > FRAGMENT_BYTES || events.len() == FRAGMENT_EVENTS) {
-                    let fragment = Events::new(form, std::mem::take(&mut events)).message(form, &head);
+                    let fragment = Events::new(format, std::mem::take(&mut events)).message(format, &head);
                     let mut sent = pin!(self.outbox.send_each([fragment]));
                     loop {
                         // As in `slow_reader.rs`: after a compaction, copy the remaining events. If
@@ -434,7 +438,7 @@ impl Stream<'_> {
                                 _copied = wanted.copy(self.call).await;
                                 outdated = None;
                             }
-                            () = sleep(UNREAD_MAX), if keeps_old_version => return Err(self.outbox.break_off()),
+                            () = sleep(READ_TIMEOUT), if keeps_old_version => return Err(self.outbox.abort()),
                         }
                     }
                     bytes = event_len(&event);
@@ -450,10 +454,10 @@ impl Stream<'_> {
 
     /// Cancels a watch because of `error`, and notifies the client.
     async fn end(&mut self, number: u64, error: Error) -> Result<(), Status> {
-        let Watch { id, is_named, .. } = self.watches[&number];
+        let Watch { id, has_client_id, .. } = self.watches[&number];
         // As in etcd, an ID that the client chose stays in use after a compaction, until the client
         // cancels it.
-        if is_named && matches!(error, Error::Store(mvcc::Error::Compacted(_))) {
+        if has_client_id && matches!(error, Error::Store(mvcc::Error::Compacted(_))) {
             self.group.remove(number);
         } else {
             self.remove(id);
@@ -488,7 +492,7 @@ impl Stream<'_> {
     /// there is no response if the stream has no watch, or if a watch lags or starts in the future.
     async fn report_all(&mut self) -> Result<(), Status> {
         self.group.catch_up(&self.call.context()).await;
-        for _ in 0..CATCH_UP_MAX {
+        for _ in 0..CATCH_UP_BATCHES_MAX {
             let (batches, progress) = self.group.poll_all();
             let has_moved = !batches.is_empty();
             for polled in batches {

@@ -30,17 +30,17 @@ pub(super) enum Request {
     Progress,
 }
 
-enum Waiting {
+enum QueueEntry {
     /// A read barrier. It runs in its own task, because its result keeps a version of the store in
     /// memory, and the stream may be stalled.
     Barrier(JoinSet<Result<BarrierPosition, Status>>),
     Request(WatchRequest, Reservation),
 }
 
-pub(super) struct Requests<'a> {
+pub(super) struct RequestQueue<'a> {
     call: &'a Call,
     inbox: &'a mut Inbox,
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<QueueEntry>,
     /// The result of the most recent barrier that was removed from `waiting`.
     confirmed: Option<BarrierPosition>,
     /// Set once no more requests will be read. This result is returned after the queued requests.
@@ -49,12 +49,12 @@ pub(super) struct Requests<'a> {
 
 /// Waits for a read barrier, retrying for as long as the node lacks a quorum or lags behind.
 pub(super) async fn confirm(call: &Call) -> Result<BarrierPosition, Status> {
-    call.despite_faults(|| true, || async { call.service().watches.confirm(&call.context()).await }).await
+    call.retry_transient(|| true, || async { call.service().watches.confirm(&call.context()).await }).await
 }
 
-impl<'a> Requests<'a> {
-    pub(super) fn new(call: &'a Call, inbox: &'a mut Inbox) -> Requests<'a> {
-        Requests { call, inbox, waiting: VecDeque::new(), confirmed: None, end: None }
+impl<'a> RequestQueue<'a> {
+    pub(super) fn new(call: &'a Call, inbox: &'a mut Inbox) -> RequestQueue<'a> {
+        RequestQueue { call, inbox, waiting: VecDeque::new(), confirmed: None, end: None }
     }
 
     /// Returns the next request that is ready to be processed, or `None` at the end of the stream.
@@ -65,8 +65,11 @@ impl<'a> Requests<'a> {
                 return Ok(Some(request));
             }
             let reads = self.end.is_none() && self.waiting.len() < WAITING_MAX;
-            let barrier =
-                if let Some(Waiting::Barrier(task)) = self.waiting.front_mut() { Some(task.join_next()) } else { None };
+            let barrier = if let Some(QueueEntry::Barrier(task)) = self.waiting.front_mut() {
+                Some(task.join_next())
+            } else {
+                None
+            };
             tokio::select! {
                 Some(Some(passed)) = OptionFuture::from(barrier) => {
                     self.confirmed = Some(passed.unwrap_or(Err(super::status::STOPPED))?);
@@ -80,8 +83,8 @@ impl<'a> Requests<'a> {
 
     /// Removes and returns the first request, unless a barrier precedes it.
     fn take(&mut self) -> Option<Request> {
-        while let Some(Waiting::Request(request, reservation)) =
-            self.waiting.pop_front_if(|it| matches!(it, Waiting::Request(..)))
+        while let Some(QueueEntry::Request(request, reservation)) =
+            self.waiting.pop_front_if(|it| matches!(it, QueueEntry::Request(..)))
         {
             if self.waiting.is_empty() {
                 // Free the queue's memory while the stream is idle.
@@ -124,7 +127,7 @@ impl<'a> Requests<'a> {
                 break;
             };
             first_creation = first_creation.or(create.map(|_| self.waiting.len()));
-            self.waiting.push_back(Waiting::Request(request, reservation));
+            self.waiting.push_back(QueueEntry::Request(request, reservation));
         }
         if self.waiting.len() > before {
             self.call.extend_login();
@@ -133,7 +136,7 @@ impl<'a> Requests<'a> {
             let mut task = JoinSet::new();
             let call = self.call.clone();
             task.spawn(async move { confirm(&call).await });
-            self.waiting.insert(index, Waiting::Barrier(task));
+            self.waiting.insert(index, QueueEntry::Barrier(task));
         }
     }
 }

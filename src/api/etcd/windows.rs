@@ -34,7 +34,7 @@ pub(super) struct Windows {
     pub(super) narrow: u32,
     pub(super) wide: u32,
     is_wide: bool,
-    of_connection: u32,
+    connection_window: u32,
     /// Set while the connection may use wide windows.
     permit: Option<WideWindowPermit>,
 }
@@ -48,7 +48,7 @@ impl Windows {
     pub(super) fn new(memory: Gauge) -> Windows {
         let narrow = memory.share(shares::NARROW_WINDOW, 256 << 10).max(64 << 10) as u32;
         let wide = memory.share(shares::WIDE_WINDOW, 8 << 20).max(1 << 20) as u32;
-        Windows { narrow, wide, is_wide: false, of_connection: wide, permit: None }
+        Windows { narrow, wide, is_wide: false, connection_window: wide, permit: None }
     }
 
     /// Adapts the windows to the uploads and unread bytes of `share`. Wakes the task if `h2` must
@@ -85,9 +85,9 @@ impl Windows {
             self.is_wide = is_wide;
             cx.waker().wake_by_ref();
         }
-        let of_connection = if self.is_wide { self.wide } else { (wide + unread).min(WINDOW_MAX) as u32 };
-        if std::mem::replace(&mut self.of_connection, of_connection) != of_connection {
-            connection.set_target_window_size(of_connection);
+        let connection_window = if self.is_wide { self.wide } else { (wide + unread).min(WINDOW_MAX) as u32 };
+        if std::mem::replace(&mut self.connection_window, connection_window) != connection_window {
+            connection.set_target_window_size(connection_window);
         }
     }
 }

@@ -72,7 +72,7 @@ pub(super) async fn serve(
         activity: activity.clone(),
         certificate,
         is_encrypted: matches!(stream, Secured::Encrypted(_)),
-        reconnects: false,
+        closes_on_invalid_certificate: false,
         share: activity.stalls.share.clone(),
         over_limit: over_limit.map(|max| too_many(max).message.into()),
     };
@@ -93,7 +93,7 @@ pub(super) async fn serve(
         {
             return std::future::ready(error.into_response()).boxed();
         }
-        if !lacks_tls && gateway::below_prefix(path).is_some() {
+        if !lacks_tls && gateway::strip_gateway_prefix(path).is_some() {
             return gateway::answer(etcd.clone(), client.clone(), activity, request).boxed();
         }
         activity.load.count_request();
