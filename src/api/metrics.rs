@@ -216,7 +216,7 @@ fn register_series() {
     // Register this histogram now, because the first checkpoint may not happen for a long time.
     let _ = metrics::histogram!("paxos_checkpoint_seconds");
     super::etcd::metrics::register_series();
-    for (kind, outcome) in http::counted() {
+    for (kind, outcome) in http::request_counter_labels() {
         counter!("paxos_http_requests_total", "kind" => kind, "outcome" => outcome).absolute(0);
     }
     for (reason, _) in DROP_REASONS {

@@ -2,7 +2,7 @@
 
 use super::errors::{ErrorCode, HttpError, StoreCode};
 use super::request::HttpRequest;
-use super::response::{self, Handled, entry_of, json_of};
+use super::response::{self, HandlerResult, entry_response, json_response};
 use crate::service::backup_format::format2::{Key, Lease, RolesLine, User};
 use crate::service::{BackupFormat, BackupSource, Error, Rejection, RestoredBatch, Service};
 use futures_util::stream;
@@ -56,7 +56,7 @@ struct RestoredEntry {
 }
 
 /// `GET /backup`: streams a consistent copy of the whole store.
-pub(super) async fn backup(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn backup(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&["format", "consistency", "unfinished"])?;
     let bad = |message| HttpError::new(ErrorCode::BadParameter, message);
     let format = match request.number("format")? {
@@ -81,13 +81,13 @@ pub(super) async fn backup(service: &Service, request: &HttpRequest, _: &str) ->
 }
 
 /// `GET /restore/status`: reports whether a restore has begun but not finished.
-pub(super) async fn restore_status(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn restore_status(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&[])?;
-    Ok(json_of(200, &json!({"unfinished": service.backups.is_restoring(&request.context()).await?})))
+    Ok(json_response(200, &json!({"unfinished": service.backups.is_restoring(&request.context()).await?})))
 }
 
 /// `POST /restore`: writes one part of a backup.
-pub(super) async fn restore(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn restore(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&[])?;
     let form = r#"{"entries": [{"key", "val", "ver"}, …]}, {"floor"}, {"begin"}, {"leases"}, {"records"} or {"end"}"#;
     let body = request.json(form)?;
@@ -120,14 +120,16 @@ pub(super) async fn restore(service: &Service, request: &HttpRequest, _: &str) -
             json!({"kept": service.backups.end_restore(&context, (accounts, roles), enforced).await?})
         }
     };
-    Ok(json_of(200, &answer))
+    Ok(json_response(200, &answer))
 }
 
-fn to_response(restored: RestoredBatch) -> Handled {
+fn to_response(restored: RestoredBatch) -> HandlerResult {
     match restored {
-        RestoredBatch::Done { written, present } => Ok(json_of(200, &json!({"restored": written, "present": present}))),
+        RestoredBatch::Done { written, present } => {
+            Ok(json_response(200, &json!({"restored": written, "present": present})))
+        }
         RestoredBatch::Conflict(Record { key, value, ver, .. }) => match key.as_text().zip(value.as_text()) {
-            Some((key, val)) => Ok(entry_of(409, &Entry { key: key.into(), val: val.into(), ver })),
+            Some((key, val)) => Ok(entry_response(409, &Entry { key: key.into(), val: val.into(), ver })),
             None => {
                 let why = "which cannot be shown as text; nothing of this request was written";
                 let message = format!("the key {key:?} has another value or a greater version ({ver}), {why}");

@@ -26,7 +26,7 @@ pub(in crate::api) fn refuse_foreign_page(
     let origin = header(headers, "origin")?;
     let own = match (site, origin) {
         (Some(site), _) => matches!(site, "same-origin" | "none"),
-        (None, Some(origin)) => is_own(origin, header(headers, "host")?.unwrap_or(""), members),
+        (None, Some(origin)) => is_own_origin(origin, header(headers, "host")?.unwrap_or(""), members),
         (None, None) => true,
     };
     if own {
@@ -44,7 +44,7 @@ pub(super) fn refuse_unlisted_host<B>(request: &Request<B>, allowed: &[String]) 
     }
     // In HTTP/2, the host is part of the request's URI rather than a header.
     let host = request.uri().host().or(header(request.headers(), "host")?).unwrap_or_default();
-    let name = name_of(host).trim_matches(['[', ']']);
+    let name = host_name(host).trim_matches(['[', ']']);
     if allowed.iter().any(|allowed| allowed.trim_matches(['[', ']']).eq_ignore_ascii_case(name)) {
         return Ok(());
     }
@@ -52,23 +52,23 @@ pub(super) fn refuse_unlisted_host<B>(request: &Request<B>, allowed: &[String]) 
 }
 
 /// Whether `origin` is the node itself, which the client reached as `host`.
-fn is_own(origin: &str, host: &str, members: impl FnOnce() -> BTreeMap<u64, Member>) -> bool {
+fn is_own_origin(origin: &str, host: &str, members: impl FnOnce() -> BTreeMap<u64, Member>) -> bool {
     let same = origin.split_once("://").is_some_and(|(_, authority)| authority.eq_ignore_ascii_case(host));
-    let name = name_of(host);
+    let name = host_name(host);
     let is_address = || {
         let unbracketed = name.trim_start_matches('[').trim_end_matches(']');
         unbracketed.parse::<Ipv4Addr>().is_ok() || unbracketed.parse::<Ipv6Addr>().is_ok()
     };
     let is_local = || name.eq_ignore_ascii_case("localhost") || name.to_ascii_lowercase().ends_with(".localhost");
     let is_configured = || {
-        let has_same_host = |address: &String| name_of(address).eq_ignore_ascii_case(name);
+        let has_same_host = |address: &String| host_name(address).eq_ignore_ascii_case(name);
         members().values().any(|member| has_same_host(&member.rpc) || has_same_host(&member.store))
     };
     same && !name.is_empty() && (is_address() || is_local() || is_configured())
 }
 
 /// Strips the port, if any, from `address`.
-fn name_of(address: &str) -> &str {
+fn host_name(address: &str) -> &str {
     match address.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
         _ => address,
@@ -95,7 +95,7 @@ mod tests {
             ("null", "127.0.0.1:4000", false),
             ("http://", "", false),
         ] {
-            assert_eq!(is_own(origin, host, members), own, "{origin} at {host}");
+            assert_eq!(is_own_origin(origin, host, members), own, "{origin} at {host}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! `/config`, `/upgrade` and `/leader`: the cluster's settings, its feature level and its leader.
 
 use super::request::HttpRequest;
-use super::response::{Handled, HttpResponse, json_of};
+use super::response::{HandlerResult, HttpResponse, json_response};
 use crate::service::{ClusterSettings, Service};
 use paxos_runtime::node::cluster_settings;
 use paxos_runtime::util::strict_json::Once;
@@ -19,32 +19,32 @@ fn to_response(ClusterSettings { node, level, in_force, of_store, file }: &Clust
         "members": members,
         "differs_in_file": cluster_settings::differences(in_force, file),
     });
-    json_of(200, &body)
+    json_response(200, &body)
 }
 
 /// `GET /config`: returns the cluster-wide settings, and those in which this node's configuration
 /// file differs.
-pub(super) async fn config(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn config(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&[])?;
     Ok(to_response(&service.cluster.settings(&request.context()).await?))
 }
 
 /// `PUT /config`: changes settings for all nodes.
-pub(super) async fn set_config(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn set_config(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&[])?;
     let Once(wanted) = request.json(r#"{"window": 16}, with any of the settings"#)?;
     Ok(to_response(&service.cluster.change_settings(&request.context_in_session()?, &wanted).await?))
 }
 
 /// `POST /upgrade`: raises the feature level.
-pub(super) async fn upgrade(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn upgrade(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&[])?;
-    Ok(json_of(200, &json!({"level": service.cluster.upgrade(&request.context()).await?})))
+    Ok(json_response(200, &json!({"level": service.cluster.upgrade(&request.context()).await?})))
 }
 
 /// `POST /leader`: transfers the leadership from this node to another.
-pub(super) async fn move_leader(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn move_leader(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&["node"])?;
     let leader = service.cluster.move_leader(&request.context(), request.number("node")?).await?;
-    Ok(json_of(200, &json!({"leader": leader})))
+    Ok(json_response(200, &json!({"leader": leader})))
 }

@@ -59,7 +59,7 @@ pub(super) fn from_request(request: &HttpRequest) -> Result<Option<Condition>, H
 
 /// Returns the raw values of `If-Match` and then `If-None-Match`. The order must not change,
 /// because their checksum is stored with an idempotency key.
-pub(super) fn as_sent(request: &HttpRequest) -> Vec<&[u8]> {
+pub(super) fn raw_header_values(request: &HttpRequest) -> Vec<&[u8]> {
     let values = [IF_MATCH, IF_NONE_MATCH].into_iter().flat_map(|name| request.headers.get_all(name));
     values.map(HeaderValue::as_bytes).collect()
 }

@@ -7,7 +7,7 @@
 
 use super::browsers::refuse_unlisted_host;
 use super::errors::{ErrorCode, HttpError};
-use super::malformed::{self, HEAD_MAX, Muted};
+use super::malformed::{self, HEAD_MAX, HyperErrorFilter};
 use super::response::{HttpResponse, is_endless};
 use super::routes::{is_served_beyond_limit, is_served_to, outcome};
 use crate::api::etcd::gateway::{self, Client};
@@ -38,13 +38,13 @@ use warp::{Filter, Rejection};
 const LAST_ERROR_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a connection has ended.
-enum End {
+enum CloseReason {
     /// hyper has finished serving the connection, or has failed.
     Http(hyper::Result<()>),
     /// The connection is evicted, because another client needs its permit.
     Evicted,
     /// The node is shutting down. A request in progress is answered first.
-    Stops,
+    Shutdown,
 }
 
 /// Serves a connection until it closes.
@@ -74,7 +74,7 @@ pub(super) async fn serve(
         is_encrypted: matches!(stream, Secured::Encrypted(_)),
         closes_on_invalid_certificate: false,
         share: activity.stalls.share.clone(),
-        over_limit: over_limit.map(|max| too_many(max).message.into()),
+        over_limit: over_limit.map(|max| too_many_connections(max).message.into()),
     };
     let activity = &*activity;
     let routes = TowerToHyperService::new(warp::service(routes));
@@ -97,8 +97,9 @@ pub(super) async fn serve(
             return gateway::answer(etcd.clone(), client.clone(), activity, request).boxed();
         }
         activity.load.count_request();
-        let refused =
-            lacks_tls.then(not_encrypted).or(over_limit.filter(|_| !is_served_beyond_limit(path)).map(too_many));
+        let refused = lacks_tls
+            .then(not_encrypted)
+            .or(over_limit.filter(|_| !is_served_beyond_limit(path)).map(too_many_connections));
         if let Some(error) = refused {
             return std::future::ready(error.into_response()).boxed();
         }
@@ -157,44 +158,44 @@ pub(super) async fn serve(
         .keep_alive(over_limit.is_none())
         // A client that has closed its sending half may still read, so its request is answered.
         .half_close(true)
-        .serve_connection(TokioIo::new(Muted::new(stream)), service);
+        .serve_connection(TokioIo::new(HyperErrorFilter::new(stream)), service);
     // At shutdown, keep the connection open until it is at least `SHUTDOWN_GRACE_PERIOD` old. Its first request
     // may be in flight, and closing earlier would leave the client unsure whether that request
     // was carried out.
     let grace_period = sleep(SHUTDOWN_GRACE_PERIOD);
     let mut end = tokio::select! {
         biased;
-        ended = poll_fn(|cx| connection.poll_without_shutdown(cx)) => End::Http(ended),
-        () = activity.until_evicted() => End::Evicted,
-        () = async { tokio::join!(stopped(&mut stop), grace_period); } => End::Stops,
+        ended = poll_fn(|cx| connection.poll_without_shutdown(cx)) => CloseReason::Http(ended),
+        () = activity.until_evicted() => CloseReason::Evicted,
+        () = async { tokio::join!(stopped(&mut stop), grace_period); } => CloseReason::Shutdown,
     };
-    if let End::Stops = end {
+    if let CloseReason::Shutdown = end {
         Pin::new(&mut connection).graceful_shutdown();
         let ended = poll_fn(|cx| connection.poll_without_shutdown(cx));
         end = if is_watching.load(Relaxed) {
             // Use a timeout, since the client may not be reading. It can resume the watch without
             // the last line.
-            timeout(LAST_ERROR_TIMEOUT, ended).await.map_or(End::Stops, End::Http)
+            timeout(LAST_ERROR_TIMEOUT, ended).await.map_or(CloseReason::Shutdown, CloseReason::Http)
         } else {
-            End::Http(ended.await)
+            CloseReason::Http(ended.await)
         };
     }
     let is_answering = activity.is_answering();
     let Parts { io, read_buf, .. } = connection.into_parts();
-    let (mut stream, held_back) = io.into_inner().into_parts();
+    let (mut stream, suppressed_status) = io.into_inner().into_parts();
     let error = match end {
-        End::Http(Err(_)) if read_buf.starts_with(grpc::PREFACE) => {
+        CloseReason::Http(Err(_)) if read_buf.starts_with(grpc::PREFACE) => {
             let accepted = for_grpc(idle_timeout, None);
             return Box::pin(grpc::serve(etcd.clone(), PrefixedStream { read: read_buf, stream }, accepted)).await;
         }
-        End::Http(Ok(())) | End::Stops => None,
-        End::Http(Err(error)) => {
+        CloseReason::Http(Ok(())) | CloseReason::Shutdown => None,
+        CloseReason::Http(Err(error)) => {
             tracing::debug!(%error, "a client's connection broke off");
-            malformed::error_of(&error, held_back, &read_buf)
+            malformed::error_response_for(&error, suppressed_status, &read_buf)
         }
-        End::Evicted if is_watching.load(Relaxed) => None,
-        End::Evicted if is_answering => Some(evicted_error()),
-        End::Evicted => (!read_buf.is_empty()).then(malformed::late),
+        CloseReason::Evicted if is_watching.load(Relaxed) => None,
+        CloseReason::Evicted if is_answering => Some(evicted_error()),
+        CloseReason::Evicted => (!read_buf.is_empty()).then(malformed::timed_out),
     };
     match error {
         Some(error) => {
@@ -234,7 +235,7 @@ fn not_encrypted() -> HttpError {
 }
 
 /// Returns the 503 error for a connection beyond `connections_max`.
-fn too_many(connections_max: usize) -> HttpError {
+fn too_many_connections(connections_max: usize) -> HttpError {
     let message =
         format!("the node has reached its limit of {connections_max} connections; the request was not carried out");
     HttpError::new(ErrorCode::TooManyConnections, message)

@@ -224,7 +224,7 @@ pub(super) fn entity_tag(ver: u64) -> String {
     format!("\"{ver}\"")
 }
 
-fn code_of(error: &mvcc::Error) -> Code {
+fn store_error_code(error: &mvcc::Error) -> Code {
     use mvcc::Error::*;
 
     match error {
@@ -271,7 +271,7 @@ impl From<Error> for HttpError {
             },
             Error::Store(error) => {
                 let oldest = if let mvcc::Error::Compacted(oldest) = error { Some(oldest) } else { None };
-                return HttpError { oldest, ..HttpError::new(code_of(&error), message) };
+                return HttpError { oldest, ..HttpError::new(store_error_code(&error), message) };
             }
             Error::ConditionFailed(ver) => {
                 let header = ver.map(|ver| (ETAG, entity_tag(ver)));

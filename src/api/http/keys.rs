@@ -3,9 +3,9 @@
 use super::conditions;
 use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
-use super::records::{check_text, signed, write_field, write_keys};
+use super::records::{check_text, saturating_i64, write_field, write_keys};
 use super::request::HttpRequest;
-use super::response::{self, Handled, HttpResponse};
+use super::response::{self, HandlerResult, HttpResponse};
 use crate::api::body::Body;
 use crate::service::{Error, IdempotencyKey, Key, KeyState, Service, Write, WriteResult};
 use crate::typed::{SECONDS, duration, lease_id};
@@ -43,7 +43,7 @@ fn with_optional_revision(revision: Option<Revision>, response: HttpResponse) ->
 }
 
 /// `GET /kvstore/`: lists the keys in order.
-pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&["prefix", "start", "limit", "consistency", "encoding"])?;
     let prefix = request.bytes("prefix")?;
     let start = request.bytes("start")?;
@@ -58,7 +58,7 @@ pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> H
 
 /// `GET /kvstore/{key}`: returns the entry of a key. With `wait_ver_gt=N`, it waits until the key's
 /// version exceeds N or the deadline passes.
-pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) -> Handled {
+pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) -> HandlerResult {
     let key = request.key(rest)?;
     request.allow_parameters(&["consistency", "wait_ver_gt", "encoding"])?;
     let encoding = Encoding::from_request(request)?;
@@ -83,7 +83,7 @@ pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) ->
 }
 
 /// `PUT` or `POST /kvstore/{key}`: writes an entry.
-pub(super) async fn put(service: &Service, request: &HttpRequest, rest: &str) -> Handled {
+pub(super) async fn put(service: &Service, request: &HttpRequest, rest: &str) -> HandlerResult {
     let key = request.key(rest)?;
     request.allow_parameters(&["encoding", "ttl", "lease"])?;
     let (val, ver) = request.put_body(key.bytes())?;
@@ -98,7 +98,7 @@ fn lease(request: &HttpRequest) -> Result<WithLease, HttpError> {
     };
     match (request.parameter("ttl")?.map(seconds).transpose()?, request.parameter("lease")?.map(lease_id)) {
         (None, None) => Ok(WithLease::None),
-        (Some(ttl @ 1..), None) => Ok(WithLease::New(signed(ttl))),
+        (Some(ttl @ 1..), None) => Ok(WithLease::New(saturating_i64(ttl))),
         (None, Some(Ok(id))) if id != 0 => Ok(WithLease::Existing(id)),
         _ => Err(HttpError::new(
             ErrorCode::BadParameter,
@@ -108,7 +108,7 @@ fn lease(request: &HttpRequest) -> Result<WithLease, HttpError> {
 }
 
 /// `DELETE /kvstore/{key}`: writes the empty value, which stands for a deleted key.
-pub(super) async fn delete(service: &Service, request: &HttpRequest, rest: &str) -> Handled {
+pub(super) async fn delete(service: &Service, request: &HttpRequest, rest: &str) -> HandlerResult {
     let key = request.key(rest)?;
     request.allow_parameters(&["ver", "encoding"])?;
     if request.has_body()? {
@@ -129,7 +129,7 @@ async fn write(
     val: Bytes,
     lease: WithLease,
     ver: Option<u64>,
-) -> Handled {
+) -> HandlerResult {
     let idempotency_key = idempotency_key(request)?;
     let condition = conditions::from_request(request)?;
     let encoding = Encoding::from_request(request)?;
@@ -151,5 +151,5 @@ pub(super) fn idempotency_key(request: &HttpRequest) -> Result<Option<Idempotenc
     // Accept both names, because some clients automatically retry any request that has either
     // header.
     let text = request.header("idempotency-key")?.or(request.header("x-idempotency-key")?);
-    Ok(text.map(|text| IdempotencyKey { text, condition: conditions::as_sent(request) }))
+    Ok(text.map(|text| IdempotencyKey { text, condition: conditions::raw_header_values(request) }))
 }

@@ -3,9 +3,9 @@
 use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
 use super::keys::idempotency_key;
-use super::records::{answer, answer_with, signed, write_keys};
+use super::records::{answer, response_at_revision, saturating_i64, write_keys};
 use super::request::HttpRequest;
-use super::response::Handled;
+use super::response::HandlerResult;
 use crate::api::body::Body;
 use crate::service::{Error, InMemoryPages, Service};
 use crate::typed::{SECONDS, duration_in_json, lease_id};
@@ -23,7 +23,7 @@ fn not_found() -> Error {
 }
 
 /// `POST /leases`: grants a lease.
-pub(super) async fn grant(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn grant(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Body {
@@ -39,13 +39,13 @@ pub(super) async fn grant(service: &Service, request: &HttpRequest, _: &str) -> 
     request.allow_parameters(&[])?;
     let Object(Body { ttl, id }) = request.json(r#"{"ttl": seconds, "id": whole number, or none}"#)?;
     let context = request.context_in_session()?;
-    let granted = service.store.grant_lease(&context, id, signed(ttl), idempotency_key(request)?).await?;
+    let granted = service.store.grant_lease(&context, id, saturating_i64(ttl), idempotency_key(request)?).await?;
     let (id, ttl) = granted.value;
     Ok(answer(&granted, &json!({"lease": id, "ttl": ttl})))
 }
 
 /// Parses the lease ID in the path, and refuses a request with parameters or a body.
-fn only_id(request: &HttpRequest, rest: &str) -> Result<LeaseId, HttpError> {
+fn parse_bare_request(request: &HttpRequest, rest: &str) -> Result<LeaseId, HttpError> {
     request.allow_parameters(&[])?;
     if request.has_body()? {
         return Err(HttpError::new(
@@ -57,8 +57,8 @@ fn only_id(request: &HttpRequest, rest: &str) -> Result<LeaseId, HttpError> {
 }
 
 /// `PUT /leases/{id}`: renews a lease, which restarts its time to live.
-pub(super) async fn renew(service: &Service, request: &HttpRequest, rest: &str) -> Handled {
-    let id = only_id(request, rest)?;
+pub(super) async fn renew(service: &Service, request: &HttpRequest, rest: &str) -> HandlerResult {
+    let id = parse_bare_request(request, rest)?;
     if let Some(mut delay) = service.store.delay_renewal(id, request.context().deadline) {
         delay.wait().await;
     }
@@ -68,14 +68,14 @@ pub(super) async fn renew(service: &Service, request: &HttpRequest, rest: &str) 
 }
 
 /// `DELETE /leases/{id}`: ends a lease, and deletes its keys.
-pub(super) async fn revoke(service: &Service, request: &HttpRequest, rest: &str) -> Handled {
-    let id = only_id(request, rest)?;
+pub(super) async fn revoke(service: &Service, request: &HttpRequest, rest: &str) -> HandlerResult {
+    let id = parse_bare_request(request, rest)?;
     let done = service.store.revoke_lease(&request.context_in_session()?, id, idempotency_key(request)?).await?;
     Ok(answer(&done, &json!({"lease": id, "revision": done.revision})))
 }
 
 /// `GET /leases/{id}`: returns the remaining time of a lease, and with `keys=true` also its keys.
-pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) -> Handled {
+pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) -> HandlerResult {
     request.allow_parameters(&["keys", "consistency", "encoding"])?;
     let id = parse_id(rest)?;
     let wants_keys = request.flag("keys")?;
@@ -89,11 +89,11 @@ pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) ->
         write_keys(encoding, InMemoryPages::from(lease.keys), &mut body).await?;
     }
     body.push_str("}");
-    Ok(answer_with(&found, body))
+    Ok(response_at_revision(&found, body))
 }
 
 /// `GET /leases`: returns the IDs of all leases.
-pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&["consistency"])?;
     let found = service.store.leases(&request.context(), request.consistency()?).await?;
     Ok(answer(&found, &json!({"leases": found.value})))

@@ -1,7 +1,7 @@
 //! Responds to malformed HTTP requests with an error that explains the problem.
 //!
 //! Such a request never reaches the routes: hyper responds with a status and an empty body, and
-//! closes the connection. [`Muted`] suppresses that response, and `connection.rs` sends one with an
+//! closes the connection. [`HyperErrorFilter`] suppresses that response, and `connection.rs` sends one with an
 //! explanation instead.
 //!
 //! This module deliberately does not parse requests before hyper does. It would have to parse the
@@ -22,25 +22,25 @@ const TARGET_MAX: usize = 65_534;
 const HEADERS_MAX: usize = 100;
 
 /// A stream that suppresses hyper's built-in responses to malformed requests.
-pub(super) struct Muted<S> {
+pub(super) struct HyperErrorFilter<S> {
     stream: S,
-    held_back: Option<u16>,
+    suppressed_status: Option<u16>,
 }
 
-impl<S> Muted<S> {
+impl<S> HyperErrorFilter<S> {
     pub(super) fn new(stream: S) -> Self {
-        Muted { stream, held_back: None }
+        HyperErrorFilter { stream, suppressed_status: None }
     }
 
     /// Returns the inner stream, and the status of the suppressed response, if any.
     pub(super) fn into_parts(self) -> (S, Option<u16>) {
-        (self.stream, self.held_back)
+        (self.stream, self.suppressed_status)
     }
 
     /// Suppresses hyper's built-in response if `bytes` begin with one, and returns its length.
-    fn hold_back(&mut self, bytes: &[u8]) -> Option<usize> {
-        let (status, length) = own_answer(bytes)?;
-        self.held_back = Some(status);
+    fn suppress(&mut self, bytes: &[u8]) -> Option<usize> {
+        let (status, length) = parse_hyper_error(bytes)?;
+        self.suppressed_status = Some(status);
         Some(length)
     }
 }
@@ -52,7 +52,7 @@ impl<S> Muted<S> {
 /// headers at once, so it is enough to inspect one write. Our own responses cannot match, because
 /// they always have a body with these statuses. Nor can a part of a JSON body match, because it
 /// never contains a raw CRLF.
-fn own_answer(bytes: &[u8]) -> Option<(u16, usize)> {
+fn parse_hyper_error(bytes: &[u8]) -> Option<(u16, usize)> {
     let rest = bytes.strip_prefix(b"HTTP/1.1 ").or_else(|| bytes.strip_prefix(b"HTTP/1.0 "))?;
     let status = [400, 414, 431].into_iter().find(|status: &u16| rest.starts_with(status.to_string().as_bytes()))?;
     let length = bytes.windows(4).position(|end| end == b"\r\n\r\n")? + 4;
@@ -61,12 +61,16 @@ fn own_answer(bytes: &[u8]) -> Option<(u16, usize)> {
 }
 
 /// Chooses the error response for a connection that hyper ended with `error`. Returns `None` if
-/// there was no request to answer. `held_back` is the status of the response that hyper generated
+/// there was no request to answer. `suppressed_status` is the status of the response that hyper generated
 /// and that we suppressed. `unread` holds the bytes that hyper did not accept as a request.
-pub(super) fn error_of(error: &hyper::Error, held_back: Option<u16>, unread: &[u8]) -> Option<HttpError> {
+pub(super) fn error_response_for(
+    error: &hyper::Error,
+    suppressed_status: Option<u16>,
+    unread: &[u8],
+) -> Option<HttpError> {
     let answer = |code, message: String| Some(HttpError::new(code, message));
     let unreadable = || answer(ErrorCode::Malformed, format!("this cannot be read as a request of HTTP/1.1: {error}"));
-    match held_back {
+    match suppressed_status {
         Some(414) => {
             answer(ErrorCode::TargetTooLong, format!("the target of the request is longer than {TARGET_MAX} bytes"))
         }
@@ -84,7 +88,7 @@ pub(super) fn error_of(error: &hyper::Error, held_back: Option<u16>, unread: &[u
         ),
         Some(_) => unreadable(),
         None if error.is_parse() => unreadable(),
-        None if error.is_timeout() && !unread.is_empty() => Some(late()),
+        None if error.is_timeout() && !unread.is_empty() => Some(timed_out()),
         None if error.is_incomplete_message() && !unread.is_empty() => {
             answer(ErrorCode::Malformed, "the connection broke off in the middle of the request's headers".into())
         }
@@ -93,7 +97,7 @@ pub(super) fn error_of(error: &hyper::Error, held_back: Option<u16>, unread: &[u
 }
 
 /// Returns the 408 error for a request whose headers did not arrive completely in time.
-pub(super) fn late() -> HttpError {
+pub(super) fn timed_out() -> HttpError {
     let message = "the request's headers did not arrive in time; the request was not carried out";
     HttpError::new(ErrorCode::RequestTimeout, message)
 }
@@ -105,15 +109,15 @@ fn is_head(bytes: &[u8]) -> bool {
     bytes.len() >= HEAD_MAX || first.is_some_and(|line| line.windows(version.len()).any(|part| part == version))
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Muted<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for HyperErrorFilter<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_read(cx, buffer)
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Muted<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for HyperErrorFilter<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        match self.hold_back(bytes) {
+        match self.suppress(bytes) {
             Some(length) => Poll::Ready(Ok(length)),
             None => Pin::new(&mut self.stream).poll_write(cx, bytes),
         }
@@ -133,7 +137,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Muted<S> {
         bytes: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let first = bytes.iter().find(|part| !part.is_empty());
-        match first.and_then(|first| self.hold_back(first)) {
+        match first.and_then(|first| self.suppress(first)) {
             Some(length) => Poll::Ready(Ok(length)),
             None => Pin::new(&mut self.stream).poll_write_vectored(cx, bytes),
         }
@@ -162,18 +166,18 @@ mod tests {
             &OWN[1..],
             b"",
         ] {
-            let mut muted = Muted::new(Vec::new());
-            muted.write_all(other).await.unwrap();
-            assert_eq!(muted.into_parts(), (other.to_vec(), None));
+            let mut filter = HyperErrorFilter::new(Vec::new());
+            filter.write_all(other).await.unwrap();
+            assert_eq!(filter.into_parts(), (other.to_vec(), None));
         }
-        let mut muted = Muted::new(Vec::new());
-        muted.write_all(b"before").await.unwrap();
-        muted.write_all(OWN).await.unwrap();
-        assert_eq!(muted.into_parts(), (b"before".to_vec(), Some(431)));
-        let mut muted = Muted::new(Vec::new());
+        let mut filter = HyperErrorFilter::new(Vec::new());
+        filter.write_all(b"before").await.unwrap();
+        filter.write_all(OWN).await.unwrap();
+        assert_eq!(filter.into_parts(), (b"before".to_vec(), Some(431)));
+        let mut filter = HyperErrorFilter::new(Vec::new());
         let parts = [IoSlice::new(b""), IoSlice::new(OWN), IoSlice::new(b"after")];
-        assert_eq!(muted.write_vectored(&parts).await.unwrap(), OWN.len());
-        muted.write_all(b"after").await.unwrap();
-        assert_eq!(muted.into_parts(), (b"after".to_vec(), Some(431)));
+        assert_eq!(filter.write_vectored(&parts).await.unwrap(), OWN.len());
+        filter.write_all(b"after").await.unwrap();
+        assert_eq!(filter.into_parts(), (b"after".to_vec(), Some(431)));
     }
 }

@@ -2,7 +2,7 @@
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::HttpRequest;
-use super::response::{Handled, HttpResponse, json_of};
+use super::response::{HandlerResult, HttpResponse, json_response};
 use crate::service::{ChangeOptions, ListedMember, MemberChangeReport, MemberState, NewMember, Service};
 use paxos_model::replica::configuration::Role;
 use paxos_model::replica::registration::Promotion;
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 /// The body of `POST /members`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Addition {
+struct AddMemberBody {
     rpc: String,
     #[serde(default, deserialize_with = "present")]
     http: Option<String>,
@@ -26,7 +26,7 @@ struct Addition {
 /// The body of `PUT /members/N`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Changes {
+struct ChangeMemberBody {
     #[serde(default, deserialize_with = "present")]
     role: Option<RoleName>,
     #[serde(default, deserialize_with = "present")]
@@ -53,7 +53,7 @@ impl From<RoleName> for Role {
 
 /// `GET /members`: lists each member with its role, addresses and disk ID. With `settled=true`, it
 /// waits until no membership change is in progress, or until the request times out.
-pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&["settled"])?;
     let membership = service.cluster.members(&request.context(), request.flag("settled")?).await?;
     let member = |ListedMember { node, member_state, addresses, store, .. }| {
@@ -69,24 +69,27 @@ pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> H
         json!({"node": node, "role": role, "then": then, "rpc": addresses.rpc, "http": addresses.store, "store": store})
     };
     let members: Vec<Value> = membership.members.into_iter().map(member).collect();
-    Ok(json_of(200, &json!({"members": members, "complete": membership.is_complete, "settled": membership.is_settled})))
+    Ok(json_response(
+        200,
+        &json!({"members": members, "complete": membership.is_complete, "settled": membership.is_settled}),
+    ))
 }
 
 /// `POST /members`: adds a member with the given address.
-pub(super) async fn add(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn add(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     let how = how(request)?;
-    let Object(Addition { rpc, http, role, replaces }) =
+    let Object(AddMemberBody { rpc, http, role, replaces }) =
         request.json(r#"{"rpc": "HOST:PORT"}, optionally with "http", "role" and "replaces""#)?;
     let new = NewMember { rpc, http, role: role.map(Role::from), replaces };
     Ok(to_response(service.cluster.add_member(&request.context(), new, how).await?))
 }
 
 /// `PUT /members/N`: changes the role or the addresses of node N.
-pub(super) async fn change(service: &Service, request: &HttpRequest, node: &str) -> Handled {
+pub(super) async fn change(service: &Service, request: &HttpRequest, node: &str) -> HandlerResult {
     let how = how(request)?;
-    let node = node_of(node)?;
+    let node = parse_node(node)?;
     let context = request.context();
-    let Object(Changes { role, rpc, http }) =
+    let Object(ChangeMemberBody { role, rpc, http }) =
         request.json(r#"{"role": "voter" or "learner"}, or {"rpc": "HOST:PORT"}"#)?;
     let bad_body = |why: &str| HttpError::new(ErrorCode::BadBody, why);
     let changed = match (role, (rpc, http)) {
@@ -99,9 +102,9 @@ pub(super) async fn change(service: &Service, request: &HttpRequest, node: &str)
 }
 
 /// `DELETE /members/N`: removes node N from the cluster.
-pub(super) async fn remove(service: &Service, request: &HttpRequest, node: &str) -> Handled {
+pub(super) async fn remove(service: &Service, request: &HttpRequest, node: &str) -> HandlerResult {
     let how = how(request)?;
-    let node = node_of(node)?;
+    let node = parse_node(node)?;
     Ok(to_response(service.cluster.remove_member(&request.context(), node, how).await?))
 }
 
@@ -125,11 +128,11 @@ fn to_response(
             answer["initial_cluster_state"] = "existing".into();
         }
     }
-    json_of(200, &answer)
+    json_response(200, &answer)
 }
 
 /// Parses the node number in a path.
-fn node_of(text: &str) -> Result<u64, HttpError> {
+fn parse_node(text: &str) -> Result<u64, HttpError> {
     text.parse().map_err(|_| HttpError::new(ErrorCode::BadParameter, format!("{text:?} is not a node number")))
 }
 

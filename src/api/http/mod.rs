@@ -53,7 +53,7 @@ pub use errors::{ErrorCode, StoreCode};
 pub(super) use malformed::HEAD_MAX;
 pub use paxos_runtime::cluster::Member;
 pub(super) use response::{HttpResponse, add_length, endless, json_body, stream};
-pub(super) use routes::counted;
+pub(super) use routes::request_counter_labels;
 pub use routes::{ROUTES, Route};
 
 use super::listener;

@@ -1,20 +1,20 @@
 //! The monitoring routes: a node's version, status and metrics.
 
 use super::request::HttpRequest;
-use super::response::{self, Handled, json_of};
+use super::response::{self, HandlerResult, json_response};
 use crate::api::etcd;
 use crate::service::{NodeStatus, Service, checked_build};
 use paxos_runtime::cluster::Member;
 use serde_json::{Value, json};
 
 /// `GET /version`: returns the version of etcd whose API the node implements.
-pub(super) async fn version(_: &Service, _: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn version(_: &Service, _: &HttpRequest, _: &str) -> HandlerResult {
     let minor = etcd::MINOR_VERSION;
-    Ok(json_of(200, &json!({"etcdserver": etcd::VERSION, "etcdcluster": minor, "storage": minor})))
+    Ok(json_response(200, &json!({"etcdserver": etcd::VERSION, "etcdcluster": minor, "storage": minor})))
 }
 
 /// `GET /metrics`: returns the metrics of this process, for Prometheus.
-pub(super) async fn metrics(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn metrics(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&[])?;
     let (mut text, figures) = service.monitor.metrics(&request.context()).await?;
     etcd::metrics::append_to(&mut text, &figures);
@@ -22,17 +22,17 @@ pub(super) async fn metrics(service: &Service, request: &HttpRequest, _: &str) -
 }
 
 /// `GET /status`: returns the state of this node, as of the latest step of its event loop.
-pub(super) async fn status(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn status(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&["vitals"])?;
-    Ok(json_of(200, &status_body(service.monitor.status(&request.context(), request.flag("vitals")?).await?)))
+    Ok(json_response(200, &status_body(service.monitor.status(&request.context(), request.flag("vitals")?).await?)))
 }
 
 /// `GET /diagnosis`: returns the problems of the cluster that this node can detect.
-pub(super) async fn diagnosis(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn diagnosis(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&[])?;
     let mut body = json!(service.monitor.diagnose(&request.context(), status_body).await?);
     body["node"] = service.monitor.number().into();
-    Ok(json_of(200, &body))
+    Ok(json_response(200, &body))
 }
 
 fn status_body(status: NodeStatus) -> Value {

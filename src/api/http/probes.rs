@@ -2,7 +2,7 @@
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::HttpRequest;
-use super::response::{self, Handled, HttpResponse, json_of};
+use super::response::{self, HandlerResult, HttpResponse, json_response};
 use crate::service::{Consistency, Error, Service};
 use paxos_model::mvcc::AlarmKind;
 use serde_json::json;
@@ -10,12 +10,12 @@ use serde_json::json;
 /// The checks that `/readyz` runs, under etcd's names.
 const READINESS_CHECKS: &[&str] = &["data_corruption", "serializable_read", "linearizable_read", "non_learner"];
 /// The checks that `/livez` runs.
-const LIVE: &[&str] = &["serializable_read"];
+const LIVENESS_CHECKS: &[&str] = &["serializable_read"];
 
 /// `GET /healthz`: returns 200 as long as the process can respond.
-pub(super) async fn healthz(_: &Service, request: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn healthz(_: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&[])?;
-    Ok(json_of(200, &json!({"alive": true})))
+    Ok(json_response(200, &json!({"alive": true})))
 }
 
 /// `GET /readyz`: returns 200 if this node is in contact with a quorum, and is up to date.
@@ -23,32 +23,32 @@ pub(super) async fn healthz(_: &Service, request: &HttpRequest, _: &str) -> Hand
 /// The response has etcd's format if the request has the parameter `verbose` or `exclude`. It also
 /// does on a node started with etcd's flags, unless the request has `timeout_ms`. Otherwise it is
 /// JSON.
-pub(super) async fn readyz(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn readyz(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     let has = |name| request.all_values(name).next().is_some();
     if has("verbose") || has("exclude") || service.is_like_etcd() && !has("timeout_ms") {
         return run(service, request, READINESS_CHECKS).await;
     }
     request.allow_parameters(&[])?;
     service.monitor.ready(&request.context()).await?;
-    Ok(json_of(200, &json!({"ready": true})))
+    Ok(json_response(200, &json!({"ready": true})))
 }
 
 /// `GET /readyz/{check}`: runs one readiness check.
-pub(super) async fn ready_check(service: &Service, request: &HttpRequest, check: &str) -> Handled {
-    run(service, request, &[known(READINESS_CHECKS, check)?]).await
+pub(super) async fn ready_check(service: &Service, request: &HttpRequest, check: &str) -> HandlerResult {
+    run(service, request, &[find_check(READINESS_CHECKS, check)?]).await
 }
 
 /// `GET /livez`: etcd's name for `/healthz`.
-pub(super) async fn livez(service: &Service, request: &HttpRequest, _: &str) -> Handled {
-    run(service, request, LIVE).await
+pub(super) async fn livez(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
+    run(service, request, LIVENESS_CHECKS).await
 }
 
 /// `GET /livez/{check}`: runs one liveness check.
-pub(super) async fn live_check(service: &Service, request: &HttpRequest, check: &str) -> Handled {
-    run(service, request, &[known(LIVE, check)?]).await
+pub(super) async fn live_check(service: &Service, request: &HttpRequest, check: &str) -> HandlerResult {
+    run(service, request, &[find_check(LIVENESS_CHECKS, check)?]).await
 }
 
-fn known(checks: &[&'static str], check: &str) -> Result<&'static str, HttpError> {
+fn find_check(checks: &[&'static str], check: &str) -> Result<&'static str, HttpError> {
     let unknown =
         || HttpError::new(ErrorCode::NotFound, format!("unknown check; the checks are {}", checks.join(", ")));
     checks.iter().copied().find(|name| *name == check).ok_or_else(unknown)
@@ -59,7 +59,7 @@ fn text(status: u16, text: String) -> HttpResponse {
 }
 
 /// Runs the `checks` that the request does not exclude. As in etcd, unknown parameters are ignored.
-async fn run(service: &Service, request: &HttpRequest, checks: &[&str]) -> Handled {
+async fn run(service: &Service, request: &HttpRequest, checks: &[&str]) -> HandlerResult {
     let mut lines = String::new();
     let mut has_failed = false;
     for check in checks.iter().filter(|check| !request.all_values("exclude").any(|name| name == **check)) {
@@ -88,19 +88,19 @@ async fn run(service: &Service, request: &HttpRequest, checks: &[&str]) -> Handl
 
 /// `GET /health`: etcd's older form of `/readyz`. With `serializable=true` it passes without a
 /// quorum, and with `exclude=NOSPACE` it passes without free space.
-pub(super) async fn health(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn health(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     for (kind, name) in [(AlarmKind::NoSpace, "NOSPACE"), (AlarmKind::Corrupt, "CORRUPT")] {
         if service.monitor.has_alarm(kind) && !request.all_values("exclude").any(|excluded| excluded == name) {
             // As with `/readyz`, only authenticated users are shown the reason.
             let admitted = service.admit(&request.context(), Consistency::Local, |_| Ok::<_, Error>(())).await;
             let reason = admitted.map_or("not ready".into(), |()| format!("ALARM {name}"));
-            return Ok(json_of(503, &json!({"health": "false", "reason": reason})));
+            return Ok(json_response(503, &json!({"health": "false", "reason": reason})));
         }
     }
     let is_local = request.all_values("serializable").any(|value| value == "true");
     Ok(match if is_local { Ok(()) } else { service.monitor.ready(&request.context()).await } {
-        Ok(()) => json_of(200, &json!({"health": "true", "reason": ""})),
+        Ok(()) => json_response(200, &json!({"health": "true", "reason": ""})),
         Err(error @ Error::Rejected(..)) => return Err(error.into()),
-        Err(error) => json_of(503, &json!({"health": "false", "reason": error.to_string()})),
+        Err(error) => json_response(503, &json!({"health": "false", "reason": error.to_string()})),
     })
 }

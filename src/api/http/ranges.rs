@@ -3,9 +3,9 @@
 use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
 use super::keys::idempotency_key;
-use super::records::{answer, answer_with, check_records, key_range, signed, write_records};
+use super::records::{answer, check_records, key_range, response_at_revision, saturating_i64, write_records};
 use super::request::HttpRequest;
-use super::response::Handled;
+use super::response::HandlerResult;
 use crate::api::body::Body;
 use crate::service::{Records, Service};
 use paxos_model::mvcc::{Range, RangeResponse, SortOrder, SortTarget};
@@ -35,7 +35,7 @@ const PARAMETERS: &[&str] = &[
 /// A range request, as given in the parameters of `/range` or in a `get` of a transaction.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct Get {
+pub(super) struct RangeQuery {
     #[serde(deserialize_with = "present")]
     key: Option<String>,
     #[serde(deserialize_with = "present")]
@@ -56,11 +56,11 @@ pub(super) struct Get {
     max_create_revision: u64,
 }
 
-impl Get {
-    fn of_parameters(request: &HttpRequest) -> Result<Get, HttpError> {
+impl RangeQuery {
+    fn from_parameters(request: &HttpRequest) -> Result<RangeQuery, HttpError> {
         let text = |name| request.parameter(name).map(|text| text.map(str::to_owned));
         let number = |name| request.number(name).map(Option::unwrap_or_default);
-        Ok(Get {
+        Ok(RangeQuery {
             key: text("key")?,
             prefix: text("prefix")?,
             end: text("end")?,
@@ -80,8 +80,8 @@ impl Get {
     pub(super) fn parse(&self, encoding: Encoding) -> Result<Range, String> {
         Ok(Range {
             keys: key_range(encoding, self.key.as_deref(), self.prefix.as_deref(), self.end.as_deref())?,
-            limit: signed(self.limit),
-            revision: signed(self.revision),
+            limit: saturating_i64(self.limit),
+            revision: saturating_i64(self.revision),
             // Never use `SortOrder::None`, which sorts only the first keys rather than the whole
             // range.
             sort_order: match self.order.as_deref() {
@@ -101,16 +101,16 @@ impl Get {
             },
             keys_only: self.keys_only,
             count_only: self.count_only,
-            min_mod_revision: signed(self.min_mod_revision),
-            max_mod_revision: signed(self.max_mod_revision),
-            min_create_revision: signed(self.min_create_revision),
-            max_create_revision: signed(self.max_create_revision),
+            min_mod_revision: saturating_i64(self.min_mod_revision),
+            max_mod_revision: saturating_i64(self.max_mod_revision),
+            min_create_revision: saturating_i64(self.min_create_revision),
+            max_create_revision: saturating_i64(self.max_create_revision),
         })
     }
 }
 
 /// Writes the result of a range as a JSON object.
-pub(super) fn write_found(encoding: Encoding, range: &RangeResponse, records: Records, to: &mut Body) {
+pub(super) fn write_range_result(encoding: Encoding, range: &RangeResponse, records: Records, to: &mut Body) {
     let RangeResponse { revision, count, more, .. } = range;
     to.push_str(&format!(r#"{{"revision":{revision},"count":{count},"more":{more},"records":"#));
     write_records(encoding, records, to);
@@ -118,22 +118,22 @@ pub(super) fn write_found(encoding: Encoding, range: &RangeResponse, records: Re
 }
 
 /// `GET /range`: returns the records in a range of keys.
-pub(super) async fn range(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn range(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(PARAMETERS)?;
     let encoding = Encoding::from_request(request)?;
-    let range = Get::of_parameters(request)?.parse(encoding);
+    let range = RangeQuery::from_parameters(request)?.parse(encoding);
     let range = range.map_err(|why| HttpError::new(ErrorCode::BadParameter, why))?;
     let mut found = service.store.range(&request.context(), range, request.consistency()?).await?;
     let (range, stored) = &mut found.value;
     let mut body = Body::default();
     let records = stored.next_or(std::mem::take(&mut range.records));
     check_records(encoding, &records).await?;
-    write_found(encoding, range, records, &mut body);
-    Ok(answer_with(&found, body))
+    write_range_result(encoding, range, records, &mut body);
+    Ok(response_at_revision(&found, body))
 }
 
 /// `POST /compact`: discards the history below the given revision.
-pub(super) async fn compact(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn compact(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Body {
@@ -142,7 +142,9 @@ pub(super) async fn compact(service: &Service, request: &HttpRequest, _: &str) -
 
     request.allow_parameters(&[])?;
     let Object(Body { revision }) = request.json(r#"{"revision": whole number}"#)?;
-    let done =
-        service.store.compact(&request.context_in_session()?, signed(revision), idempotency_key(request)?).await?;
+    let done = service
+        .store
+        .compact(&request.context_in_session()?, saturating_i64(revision), idempotency_key(request)?)
+        .await?;
     Ok(answer(&done, &json!({"revision": done.revision})))
 }

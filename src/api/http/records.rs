@@ -27,7 +27,7 @@ pub(super) fn key_range(
 }
 
 /// Converts a client's number to the store's signed type. Larger numbers become `i64::MAX`.
-pub(super) fn signed(number: u64) -> i64 {
+pub(super) fn saturating_i64(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
@@ -112,11 +112,11 @@ pub(super) async fn write_keys(
 
 /// Builds a 200 response with `body` and the revision of `result`.
 pub(super) fn answer<T>(result: &AtRevision<T>, body: &Value) -> HttpResponse {
-    answer_with(result, body.to_string().into_bytes().into())
+    response_at_revision(result, body.to_string().into_bytes().into())
 }
 
 /// Like [`answer`], but for a lazily encoded body of any size.
-pub(super) fn answer_with<T>(result: &AtRevision<T>, body: Body) -> HttpResponse {
+pub(super) fn response_at_revision<T>(result: &AtRevision<T>, body: Body) -> HttpResponse {
     let mut response = response::with_revision(json_body(200, body), result.revision);
     if result.repeated {
         response.headers_mut().insert("idempotent-replayed", HeaderValue::from_static("true"));

@@ -72,7 +72,7 @@ pub(super) struct HttpRequest {
     deadline: Instant,
     waiter: Waiter,
     /// Whether the key is in the parameter `key` rather than in the path: `/kvstore/?key=…`.
-    pub(super) names_key: bool,
+    pub(super) has_key_parameter: bool,
     /// Whether the request has an idempotency key, or any header that [`super::conditions`] or
     /// [`super::browsers`] must check. Most requests have none.
     pub(super) has_special_headers: bool,
@@ -126,7 +126,7 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
             let received = Instant::now();
             let path = path.as_str().to_owned();
             let has_key = || query.split('&').any(|pair| pair.split('=').next() == Some(KEY));
-            let names_key = matches!(path.as_str(), "/kvstore" | "/kvstore/") && has_key();
+            let has_key_parameter = matches!(path.as_str(), "/kvstore" | "/kvstore/") && has_key();
             let raw_query = query.clone();
             let query = parse_query(&query);
             let timeout = query.as_ref().map_err(Clone::clone).and_then(parse_timeout);
@@ -138,12 +138,12 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
             // arrived.
             let deadline = received + client_timeout.unwrap_or_else(|| default_timeout(0));
             let length = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-            let body = if length.is_some_and(|length| length > body_max) && waits_to_send(&headers) {
+            let body = if length.is_some_and(|length| length > body_max) && expects_continue(&headers) {
                 Err(too_long(body_max))
             } else {
                 timeout_at(deadline, read_body(body, length, body_max, &share, deadline))
                     .await
-                    .unwrap_or_else(|_| Err(late()))
+                    .unwrap_or_else(|_| Err(timed_out()))
             };
             let bytes = body.as_ref().map_or(0, |body| body.bytes.len());
             let deadline = received + client_timeout.unwrap_or_else(|| default_timeout(bytes));
@@ -160,7 +160,7 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
                 received,
                 deadline,
                 waiter: service.waiter(client_timeout.is_some()),
-                names_key,
+                has_key_parameter,
                 has_special_headers,
                 caller: Caller::new(credentials).with_address(from),
                 connection,
@@ -218,7 +218,7 @@ fn parse_timeout(query: &BTreeMap<String, String>) -> Result<Option<Duration>, H
 
 /// Whether the client waits for `100 Continue` before it sends its body. If such a client announces
 /// an overlong body, the request can be refused at once, since the body will not be sent.
-fn waits_to_send(headers: &HeaderMap) -> bool {
+fn expects_continue(headers: &HeaderMap) -> bool {
     headers.get(EXPECT).is_some_and(|expected| expected.as_bytes().eq_ignore_ascii_case(b"100-continue"))
 }
 
@@ -229,7 +229,7 @@ fn too_long(max: usize) -> HttpError {
     )
 }
 
-fn late() -> HttpError {
+fn timed_out() -> HttpError {
     HttpError::new(ErrorCode::RequestTimeout, "the body did not arrive in time; the request was not carried out")
 }
 
@@ -252,7 +252,7 @@ async fn read_body<B: Buf, E: Display>(
         let chunk = tokio::select! {
             biased;
             chunk = arriving.next() => chunk,
-            Some(()) = OptionFuture::from(too_slow) => return Err(late()),
+            Some(()) = OptionFuture::from(too_slow) => return Err(timed_out()),
         };
         let Some(chunk) = chunk else { break };
         let mut chunk =
@@ -354,14 +354,14 @@ impl HttpRequest {
     /// Returns the requested key, from the parameter `key` or from `rest`, which is the path after
     /// `/kvstore/`.
     pub(super) fn key(&self, rest: &str) -> Result<Key, HttpError> {
-        if self.names_key { Ok(Key::new(self.bytes(KEY)?)?) } else { parse_key(rest) }
+        if self.has_key_parameter { Ok(Key::new(self.bytes(KEY)?)?) } else { parse_key(rest) }
     }
 
     /// Refuses a request with any parameter other than `names` and `timeout_ms`, so that a mistyped
     /// parameter is not silently ignored.
     pub(super) fn allow_parameters(&self, names: &[&str]) -> Result<(), HttpError> {
         let query = self.query.as_ref().map_err(Clone::clone)?;
-        let known = |name: &str| name == "timeout_ms" || names.contains(&name) || self.names_key && name == KEY;
+        let known = |name: &str| name == "timeout_ms" || names.contains(&name) || self.has_key_parameter && name == KEY;
         match query.keys().find(|name| !known(name)) {
             None => Ok(()),
             Some(other) => {
@@ -456,7 +456,7 @@ impl HttpRequest {
     }
 
     /// Refuses a request that timed out before its body arrived.
-    pub(super) fn refuse_if_late(&self) -> Result<(), HttpError> {
+    pub(super) fn refuse_if_timed_out(&self) -> Result<(), HttpError> {
         match &self.body {
             Err(error) if error.code == ErrorCode::RequestTimeout => Err(error.clone()),
             _ => Ok(()),

@@ -15,14 +15,14 @@ use warp::http::{HeaderName, HeaderValue, Response, StatusCode};
 
 /// Maximum number of chunks that are encoded before a response is sent. A body that ends within
 /// them is sent as one buffer.
-const WHOLE_CHUNKS: usize = 8;
+const EAGER_CHUNKS_MAX: usize = 8;
 /// Responses up to this size get a `content-length`. Larger ones are streamed without it, which
 /// breaks no client, because no release could send them.
 const MEASURED_BYTES_MAX: usize = 256 << 20;
 
 pub(in crate::api) type HttpResponse = warp::reply::Response;
 /// The result of a route's handler.
-pub(super) type Handled = Result<HttpResponse, HttpError>;
+pub(super) type HandlerResult = Result<HttpResponse, HttpError>;
 
 /// Returns the value of the header `cache-control`, which every response has.
 fn no_store() -> HeaderValue {
@@ -30,14 +30,14 @@ fn no_store() -> HeaderValue {
 }
 
 /// Builds a response with `value` as its JSON body.
-pub(super) fn json_of<T: Serialize>(status: u16, value: &T) -> HttpResponse {
+pub(super) fn json_response<T: Serialize>(status: u16, value: &T) -> HttpResponse {
     let body = serde_json::to_vec(value).expect("every answer can be written as JSON");
     response(status, "application/json", body)
 }
 
 /// Builds a response with `entry` as its JSON body, and with the entry's entity tag.
-pub(super) fn entry_of(status: u16, entry: &Entry) -> HttpResponse {
-    with_tag(json_of(status, entry), (!entry.val.is_empty()).then_some(entry.ver))
+pub(super) fn entry_response(status: u16, entry: &Entry) -> HttpResponse {
+    with_tag(json_response(status, entry), (!entry.val.is_empty()).then_some(entry.ver))
 }
 
 /// Builds a 304 response, without a body, for a client that already has version `ver`.
@@ -74,7 +74,7 @@ pub(super) fn with_tag(mut response: HttpResponse, ver: Option<u64>) -> HttpResp
 /// [`add_length`].
 pub(in crate::api) fn json_body(status: u16, mut body: Body) -> HttpResponse {
     let mut first = Vec::new();
-    for _ in 0..WHOLE_CHUNKS {
+    for _ in 0..EAGER_CHUNKS_MAX {
         if !body.is_empty() && first.len() < 2 * CHUNK_BYTES {
             first.extend_from_slice(&body.next_chunk(CHUNK_BYTES));
         }

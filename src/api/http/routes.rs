@@ -10,7 +10,7 @@ use super::browsers::refuse_foreign_page;
 use super::conditions::refuse_unsupported;
 use super::errors::{ErrorCode, HttpError};
 use super::request::{self, HttpRequest};
-use super::response::{Handled, HttpResponse};
+use super::response::{HandlerResult, HttpResponse};
 use super::{
     backup, cluster, console, keys, leases, members, operator, probes, ranges, sessions, transactions, usage, users,
     watches,
@@ -39,8 +39,8 @@ pub struct Route {
 }
 
 /// Answers a request. The last argument is the part of the path that matches the placeholder.
-type Handler = for<'a> fn(&'a Service, &'a HttpRequest, &'a str) -> Answer<'a>;
-type Answer<'a> = Pin<Box<dyn Future<Output = Handled> + Send + 'a>>;
+type Handler = for<'a> fn(&'a Service, &'a HttpRequest, &'a str) -> HandlerFuture<'a>;
+type HandlerFuture<'a> = Pin<Box<dyn Future<Output = HandlerResult> + Send + 'a>>;
 
 /// Converts an `async fn` to a [`Handler`].
 macro_rules! boxed {
@@ -174,12 +174,12 @@ struct RoutingError {
     kind: &'static str,
 }
 
-/// Finds the route for `method` and `path`. `names_key` means that the key is in a query parameter
+/// Finds the route for `method` and `path`. `has_key_parameter` means that the key is in a query parameter
 /// instead of the path.
-fn find<'a>(method: &Method, path: &'a str, names_key: bool) -> Result<MatchedRoute<'a>, RoutingError> {
+fn find<'a>(method: &Method, path: &'a str, has_key_parameter: bool) -> Result<MatchedRoute<'a>, RoutingError> {
     let by_path = |route: &'static Route| Some((route, route.matches(path)?));
     let by_key = |route: &'static Route| (route.path == KEY_PATH).then_some((route, ""));
-    let found = ROUTES.iter().find_map(|route| if names_key { by_key(route) } else { by_path(route) });
+    let found = ROUTES.iter().find_map(|route| if has_key_parameter { by_key(route) } else { by_path(route) });
     let Some((first, rest)) = found else {
         let error = HttpError::new(ErrorCode::NotFound, format!("there is nothing at {path}"));
         return Err(RoutingError { error, kind: OTHER });
@@ -206,7 +206,7 @@ fn check_headers(service: &Service, request: &HttpRequest, route: &Route) -> Res
     refuse_unsupported(request, route.path == KEY_PATH)
 }
 
-async fn answer(service: &Service, request: &HttpRequest, route: &Route, rest: &str) -> Handled {
+async fn answer(service: &Service, request: &HttpRequest, route: &Route, rest: &str) -> HandlerResult {
     admit(service, request, route.access, rest).await?;
     check_headers(service, request, route)?;
     (route.handler)(service, request, rest).await
@@ -214,7 +214,7 @@ async fn answer(service: &Service, request: &HttpRequest, route: &Route, rest: &
 
 /// If `answer` denies access, returns its error code for the audit log. The message is not used,
 /// because it may contain a key.
-fn denial(answer: &Handled) -> Option<&'static str> {
+fn denial(answer: &HandlerResult) -> Option<&'static str> {
     let error = answer.as_ref().err()?;
     let codes = [ErrorCode::Unauthorized, ErrorCode::Forbidden, ErrorCode::ForeignPage];
     codes.into_iter().find(|code| error.code == *code).map(ErrorCode::name)
@@ -240,7 +240,7 @@ pub(super) fn outcome(status: u16) -> &'static str {
 }
 
 /// Returns all pairs of the labels `kind` and `outcome`, to initialize the request counters to 0.
-pub(crate) fn counted() -> impl Iterator<Item = (&'static str, &'static str)> {
+pub(crate) fn request_counter_labels() -> impl Iterator<Item = (&'static str, &'static str)> {
     let kinds: BTreeSet<&str> = ROUTES.iter().map(|route| route.kind).chain([OTHER, etcd::KIND]).collect();
     kinds.into_iter().flat_map(|kind| [200, 400, 401, 409, 500, 503, 504].map(|status| (kind, outcome(status))))
 }
@@ -252,7 +252,7 @@ pub(super) fn routes(service: Service) -> impl Filter<Extract = (HttpResponse,),
     warp::any().and(read_request).then(move |request: HttpRequest| {
         let service = service.clone();
         async move {
-            let (kind, answer) = match find(&request.method, &request.path, request.names_key) {
+            let (kind, answer) = match find(&request.method, &request.path, request.has_key_parameter) {
                 Ok(MatchedRoute { route, rest }) => {
                     let answer = answer(&service, &request, route, rest).await;
                     if let Some(why) = denial(&answer) {
@@ -292,8 +292,8 @@ mod tests {
 
     #[test]
     fn every_outcome_has_a_counter_from_the_beginning() {
-        let counted: BTreeSet<&str> = counted().map(|(_, outcome)| outcome).collect();
-        assert!((200..600).all(|status| counted.contains(outcome(status))));
+        let request_counter_labels: BTreeSet<&str> = request_counter_labels().map(|(_, outcome)| outcome).collect();
+        assert!((200..600).all(|status| request_counter_labels.contains(outcome(status))));
     }
 
     #[test]

@@ -2,21 +2,21 @@
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::HttpRequest;
-use super::response::{Handled, json_of};
+use super::response::{HandlerResult, json_response};
 use crate::service::Service;
 use serde_json::json;
 
 /// `POST /session`: opens a session, and returns its ID.
-pub(super) async fn open(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn open(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&[])?;
     let session = service.store.open_session(&request.context()).await?;
-    Ok(json_of(200, &json!({"session": session.to_string()})))
+    Ok(json_response(200, &json!({"session": session.to_string()})))
 }
 
 /// `DELETE /session/{id}`: ends a session.
-pub(super) async fn end(service: &Service, request: &HttpRequest, id: &str) -> Handled {
+pub(super) async fn end(service: &Service, request: &HttpRequest, id: &str) -> HandlerResult {
     request.allow_parameters(&[])?;
     let session = id.parse().map_err(|why: String| HttpError::new(ErrorCode::BadParameter, why))?;
     service.store.end_session(&request.context(), &session).await?;
-    Ok(json_of(200, &json!({"session": id, "open": false})))
+    Ok(json_response(200, &json!({"session": id, "open": false})))
 }

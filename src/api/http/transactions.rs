@@ -3,10 +3,10 @@
 use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
 use super::keys::idempotency_key;
-use super::ranges::{Get, write_found};
-use super::records::{answer_with, check_records, key_range, write_record, write_records};
+use super::ranges::{RangeQuery, write_range_result};
+use super::records::{check_records, key_range, response_at_revision, write_record, write_records};
 use super::request::HttpRequest;
-use super::response::Handled;
+use super::response::HandlerResult;
 use crate::api::body::Body;
 use crate::service::{Consistency, DeferredRecords, Error, Records, Service};
 use paxos_model::mvcc::limits::DEPTH_MAX;
@@ -50,7 +50,7 @@ struct CompareBody {
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum OperationBody {
-    Get(Box<Object<Get>>),
+    Get(Box<Object<RangeQuery>>),
     Put(Object<PutBody>),
     Delete(Object<DeleteBody>),
     Txn(Object<TxnBody>),
@@ -185,7 +185,7 @@ fn write_txn(
                 let records = stored.next_or(std::mem::take(&mut range.records));
                 found.push(records.clone());
                 to.push_str(r#""get":"#);
-                write_found(encoding, &range, records, to);
+                write_range_result(encoding, &range, records, to);
             }
             OperationResponse::Put { previous: None, .. } => to.push_str(r#""put":{}"#),
             OperationResponse::Put { previous: Some(previous), .. } => {
@@ -215,7 +215,7 @@ fn write_txn(
 }
 
 /// `POST /txn`: performs a transaction.
-pub(super) async fn transact(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn transact(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&["consistency", "encoding"])?;
     let encoding = Encoding::from_request(request)?;
     let consistency = request.consistency()?;
@@ -236,5 +236,5 @@ pub(super) async fn transact(service: &Service, request: &HttpRequest, _: &str) 
     for records in found.iter().filter(|_| is_read) {
         check_records(encoding, records).await?;
     }
-    Ok(answer_with(&done, body))
+    Ok(response_at_revision(&done, body))
 }

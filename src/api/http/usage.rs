@@ -2,9 +2,9 @@
 //! client.
 
 use super::encoding::Encoding;
-use super::records::{answer_with, write_field};
+use super::records::{response_at_revision, write_field};
 use super::request::HttpRequest;
-use super::response::{Handled, json_of};
+use super::response::{HandlerResult, json_response};
 use crate::api::body::Body;
 use crate::api::listener::{ClientName, LoadTotals};
 use crate::service::{Required, Service};
@@ -22,7 +22,7 @@ const REQUEST_BYTES: u64 = 4096;
 
 /// `GET /usage`: returns the number of keys and bytes under a prefix, and its largest sub-prefixes
 /// and keys.
-pub(super) async fn space(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn space(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&["prefix", "encoding", "consistency"])?;
     let encoding = Encoding::from_request(request)?;
     let prefix = request.bytes("prefix")?;
@@ -37,12 +37,12 @@ pub(super) async fn space(service: &Service, request: &HttpRequest, _: &str) -> 
         body.push_str(&format!(r#","keys":{},"bytes":{}}}"#, part.keys, part.bytes));
     }
     body.push_str("]}");
-    Ok(answer_with(&found, body))
+    Ok(response_at_revision(&found, body))
 }
 
 /// `GET /clients`: measures the load of each client of this node for one second, and returns the
 /// busiest clients.
-pub(super) async fn clients(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn clients(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&[])?;
     let context = request.context();
     let sample = || request.connection.as_ref().map(|own| own.load_of_all_clients()).unwrap_or_default();
@@ -70,5 +70,5 @@ pub(super) async fn clients(service: &Service, request: &HttpRequest, _: &str) -
             })
         });
     let listed: Vec<Value> = listed.collect();
-    Ok(json_of(200, &json!({"node": service.monitor.number(), "count": clients.len(), "clients": listed})))
+    Ok(json_response(200, &json!({"node": service.monitor.number(), "count": clients.len(), "clients": listed})))
 }

@@ -2,7 +2,7 @@
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::{HttpRequest, decode};
-use super::response::{Handled, json_of};
+use super::response::{HandlerResult, json_response};
 use crate::service::{Required, Service, TokenAction, UpdatedUser, UserChangeOutcome};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum TokenName {
+enum RequestedToken {
     #[default]
     Keep,
     New,
@@ -25,11 +25,11 @@ enum TokenName {
 /// The body of a `PUT /users/{name}`.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Wanted {
+struct SetUserBody {
     #[serde(default, deserialize_with = "present")]
     rights: Option<Vec<Permission>>,
     #[serde(default)]
-    token: TokenName,
+    token: RequestedToken,
 }
 
 /// The body of a `PUT /users`.
@@ -44,7 +44,7 @@ fn to_json(Account { name, permissions, tokens }: &Account) -> Value {
 }
 
 /// `GET /users`: lists all users with their permissions. Tokens are never included.
-pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&[])?;
     let users = service.users.users(&request.context()).await?;
     let listed = |account: &Account| {
@@ -59,11 +59,11 @@ pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> H
         listed
     };
     let list: Vec<Value> = users.all().iter().map(|user| listed(user)).collect();
-    Ok(json_of(200, &json!({"needs_rights": users.are_enforced(), "users": list})))
+    Ok(json_response(200, &json!({"needs_rights": users.are_enforced(), "users": list})))
 }
 
 /// `GET /whoami`: returns the caller's name, permissions and roles.
-pub(super) async fn whoami(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn whoami(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&[])?;
     let context = request.context();
     let users = service.users.local_users(&context, &Required::User).await?;
@@ -82,61 +82,61 @@ pub(super) async fn whoami(service: &Service, request: &HttpRequest, _: &str) ->
         "user": name, "needs_rights": users.are_enforced(), "rights": permissions.unwrap_or_default(),
         "roles": roles, "grants": grants.map(shown).collect::<Vec<_>>(),
     });
-    Ok(json_of(200, &body))
+    Ok(json_response(200, &body))
 }
 
 /// `PUT /users`: turns the enforcement of permissions on or off.
-pub(super) async fn enforce(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn enforce(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&[])?;
     let Object(Enforcement { enforce }) = request.json(r#"{"enforce": true} or {"enforce": false}"#)?;
     service.users.enforce_permissions(&request.context(), enforce).await?;
-    Ok(json_of(200, &json!({"needs_rights": enforce})))
+    Ok(json_response(200, &json!({"needs_rights": enforce})))
 }
 
 /// `PUT /users/{name}`: adds or changes a user. A new token appears only in this response.
-pub(super) async fn set(service: &Service, request: &HttpRequest, name: &str) -> Handled {
+pub(super) async fn set(service: &Service, request: &HttpRequest, name: &str) -> HandlerResult {
     request.allow_parameters(&[])?;
     let name = decode(name, ErrorCode::BadParameter, "the name")?;
     let form = r#"{"rights": ["read:orders/"]}, optionally with "token": "new", "none", "add" or "drop_old""#;
-    let Object(Wanted { rights, token }) = request.json(form)?;
-    if rights.is_none() && !matches!(token, TokenName::New | TokenName::Add | TokenName::DropOld) {
+    let Object(SetUserBody { rights, token }) = request.json(form)?;
+    if rights.is_none() && !matches!(token, RequestedToken::New | RequestedToken::Add | RequestedToken::DropOld) {
         return Err(HttpError::new(ErrorCode::BadBody, format!("the body must be {form}: missing field `rights`")));
     }
     let token = match token {
-        TokenName::Keep => TokenAction::Keep,
-        TokenName::New => TokenAction::New,
-        TokenName::Add => TokenAction::Add,
-        TokenName::DropOld => TokenAction::DropOld,
-        TokenName::None => TokenAction::None,
+        RequestedToken::Keep => TokenAction::Keep,
+        RequestedToken::New => TokenAction::New,
+        RequestedToken::Add => TokenAction::Add,
+        RequestedToken::DropOld => TokenAction::DropOld,
+        RequestedToken::None => TokenAction::None,
     };
     let UpdatedUser { account, token, progress } =
         service.users.set_user(&request.context(), &name, rights, token).await?;
     let mut answer = account.as_ref().map_or_else(|| json!({"user": name}), to_json);
-    let Some(token) = token else { return Ok(json_of(200, &answer)) };
+    let Some(token) = token else { return Ok(json_response(200, &answer)) };
     match progress {
         UserChangeOutcome::Done => {}
         UserChangeOutcome::Pending => answer["pending"] = true.into(),
         UserChangeOutcome::Unknown(error) => {
             let code = ErrorCode::OutcomeUnknown;
             let why = format!("{error}. If the change is made, the token is {token}");
-            return Ok(json_of(code.status(), &json!({"error": why, "code": code.name(), "token": token})));
+            return Ok(json_response(code.status(), &json!({"error": why, "code": code.name(), "token": token})));
         }
     }
     answer["token"] = token.into();
-    Ok(json_of(200, &answer))
+    Ok(json_response(200, &answer))
 }
 
 /// `DELETE /users/{name}`: removes a user.
-pub(super) async fn remove(service: &Service, request: &HttpRequest, name: &str) -> Handled {
+pub(super) async fn remove(service: &Service, request: &HttpRequest, name: &str) -> HandlerResult {
     request.allow_parameters(&[])?;
     let name = decode(name, ErrorCode::BadParameter, "the name")?;
     service.users.remove_user(&request.context(), &name).await?;
-    Ok(json_of(200, &json!({"user": name, "removed": true})))
+    Ok(json_response(200, &json!({"user": name, "removed": true})))
 }
 
 /// `DELETE /users`: removes all users, which turns access control off.
-pub(super) async fn remove_all(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn remove_all(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&[])?;
     service.users.remove_all_users(&request.context()).await?;
-    Ok(json_of(200, &json!({"needs_rights": false})))
+    Ok(json_response(200, &json!({"needs_rights": false})))
 }

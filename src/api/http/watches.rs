@@ -5,9 +5,9 @@
 
 use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
-use super::records::{key_range, signed, write_field, write_numbers};
+use super::records::{key_range, saturating_i64, write_field, write_numbers};
 use super::request::HttpRequest;
-use super::response::{self, Handled};
+use super::response::{self, HandlerResult};
 use crate::api::body::{self, Body, EventEncodingCache};
 use crate::service::{Events, Service, Watcher};
 use futures_util::{StreamExt, stream};
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use warp::http::header::{CONNECTION, HeaderValue};
 
 /// The interval at which a watch without events reports its progress.
-const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Writes the fields of a record, without braces.
 fn write_fields(encoding: Encoding, record: &Record, to: &mut Body) {
@@ -63,14 +63,14 @@ fn line(encoding: Encoding, events: Events) -> Body {
 /// watch.
 async fn next_line(encoding: Encoding, watcher: Option<Watcher>) -> Option<(Body, Option<Watcher>)> {
     let mut watcher = watcher?;
-    Some(match watcher.next(Instant::now() + PROGRESS_EVERY).await {
+    Some(match watcher.next(Instant::now() + PROGRESS_INTERVAL).await {
         Ok(events) => (line(encoding, events), Some(watcher)),
         Err(error) => ([HttpError::from(error).body(), b"\n".into()].concat().into(), None),
     })
 }
 
 /// `GET /watch`: streams the changes of a range of keys, until an error ends the watch.
-pub(super) async fn watch(service: &Service, request: &HttpRequest, _: &str) -> Handled {
+pub(super) async fn watch(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&["key", "prefix", "end", "revision", "previous", "encoding"])?;
     let encoding = Encoding::from_request(request)?;
     let wants_previous = request.flag("previous")?;
@@ -79,7 +79,7 @@ pub(super) async fn watch(service: &Service, request: &HttpRequest, _: &str) -> 
     let end = request.parameter("end")?;
     let keys = key_range(encoding, key, prefix, end).map_err(|why| HttpError::new(ErrorCode::BadParameter, why))?;
     let mut begun =
-        service.watches.watch(&request.context(), keys, request.number("revision")?.map_or(0, signed)).await?;
+        service.watches.watch(&request.context(), keys, request.number("revision")?.map_or(0, saturating_i64)).await?;
     begun.value.set_wants_previous(wants_previous);
     let first = stream::iter([progress(begun.value.next_revision())]);
     let lines = first.chain(stream::unfold(Some(begun.value), move |watcher| next_line(encoding, watcher)));

@@ -3,7 +3,7 @@
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::HttpRequest;
-use super::response::{Handled, HttpResponse, response};
+use super::response::{HandlerResult, HttpResponse, response};
 use crate::service::Service;
 use warp::http::HeaderValue;
 
@@ -43,7 +43,7 @@ const FILES: &[StaticFile] = files! {
         "users.js" "values.js";
 };
 
-fn served(content_type: &'static str, text: &str) -> HttpResponse {
+fn file_response(content_type: &'static str, text: &str) -> HttpResponse {
     let mut response = response(200, content_type, text.into());
     for (name, value) in HEADERS {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
@@ -52,12 +52,12 @@ fn served(content_type: &'static str, text: &str) -> HttpResponse {
 }
 
 /// `GET /`: returns the console's page.
-pub(super) async fn page(_: &Service, _: &HttpRequest, _: &str) -> Handled {
-    Ok(served("text/html; charset=utf-8", include_str!("index.html")))
+pub(super) async fn page(_: &Service, _: &HttpRequest, _: &str) -> HandlerResult {
+    Ok(file_response("text/html; charset=utf-8", include_str!("index.html")))
 }
 
 /// `GET /console/{name}`: returns a script, style sheet or image of the console.
-pub(super) async fn file(_: &Service, _: &HttpRequest, name: &str) -> Handled {
-    let found = FILES.iter().find(|file| file.name == name).map(|file| served(file.content_type, file.text));
+pub(super) async fn file(_: &Service, _: &HttpRequest, name: &str) -> HandlerResult {
+    let found = FILES.iter().find(|file| file.name == name).map(|file| file_response(file.content_type, file.text));
     found.ok_or_else(|| HttpError::new(ErrorCode::NotFound, "the console has no such file"))
 }
