@@ -1,7 +1,9 @@
 //! `node dev`: runs a whole cluster in one process, to try it out.
 
 use super::output::{self, print_line};
-use super::serve::{Allowed, Seat, TraceFlags, limit_connections, open_store, open_trace, start, until_stopped};
+use super::serve::{
+    LocalNode, SafetyOverrides, TraceFlags, limit_connections, open_store, open_trace, run_until_stopped, start,
+};
 use super::signals::Signals;
 use super::started_with::absolute;
 use crate::checked_build;
@@ -87,7 +89,7 @@ impl DevCluster {
         self,
         with_flags: impl Fn(Options) -> Options,
         trace: &TraceFlags,
-        allowed: Allowed,
+        overrides: SafetyOverrides,
     ) -> Result<(), String> {
         let mut signals = Signals::listen()?;
         // Handle signals gracefully from the start, so that the temporary directory is always
@@ -124,12 +126,12 @@ impl DevCluster {
         let metrics = metrics::install()?;
         let mut servers = Vec::new();
         for (index, sockets) in sockets.into_iter().enumerate() {
-            let seat = Seat::InFile(index);
-            let trace = open_trace(trace, &config, seat)?;
-            let store = open_store(&config, seat, allowed.allow_network_disk)?;
+            let local_node = LocalNode::InFile(index);
+            let trace = open_trace(trace, &config, local_node)?;
+            let store = open_store(&config, local_node, overrides.allow_network_disk)?;
             let (_, pins) = &store;
             pins.init(false)?;
-            servers.push((seat.number(), start(&config, seat, store, sockets, metrics.clone(), trace)?));
+            servers.push((local_node.number(), start(&config, local_node, store, sockets, metrics.clone(), trace)?));
         }
         // The node deletes the token file once the token is active. If activation fails, the node
         // logs the reason.
@@ -148,7 +150,7 @@ impl DevCluster {
                 self.print_credentials(&token, &root, &addresses);
             }
         };
-        until_stopped(&mut servers, &mut signals, print_first_steps, pending::<()>())
+        run_until_stopped(&mut servers, &mut signals, print_first_steps, pending::<()>())
             .await
             .map(drop)
             .map_err(String::from)

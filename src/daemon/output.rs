@@ -70,7 +70,7 @@ pub fn print_line(line: Arguments<'_>) {
 }
 
 /// Logs why the process exits, as the last line of the log.
-pub fn say_last(why: &str) {
+pub fn log_exit_reason(why: &str) {
     // Flush the standard output first, since the reason may refer to lines printed there by another
     // thread.
     outputs().printed.finish(FLUSH_TIMEOUT / 2);

@@ -52,7 +52,7 @@ pub struct TraceFlags {
 
 /// Flags that allow risky setups, which the node refuses by default.
 #[derive(Args, Clone, Copy)]
-pub struct Allowed {
+pub struct SafetyOverrides {
     /// Allows serving other hosts without TLS. Then whoever reaches the node can read and write
     /// everything.
     ///
@@ -91,28 +91,28 @@ pub fn block_on(memory: Gauge, work: impl Future<Output = Result<(), String>>) -
 
 /// Identifies the node that this process runs.
 #[derive(Clone, Copy)]
-pub enum Seat {
+pub enum LocalNode {
     /// The node with this index in the configuration file.
     InFile(usize),
     /// A joining node, with its node number and the cluster's ID. The configuration lists only this
     /// node.
-    Joins { number: u64, cluster_id: u64 },
+    Joining { number: u64, cluster_id: u64 },
 }
 
-impl Seat {
+impl LocalNode {
     /// Returns the index of the node's options in the configuration.
     pub fn index(self) -> usize {
         match self {
-            Seat::InFile(index) => index,
-            Seat::Joins { .. } => 0,
+            LocalNode::InFile(index) => index,
+            LocalNode::Joining { .. } => 0,
         }
     }
 
     /// Returns the node's number in the cluster.
     pub(super) fn number(self) -> u64 {
         match self {
-            Seat::InFile(index) => index as u64,
-            Seat::Joins { number, .. } => number,
+            LocalNode::InFile(index) => index as u64,
+            LocalNode::Joining { number, .. } => number,
         }
     }
 }
@@ -128,52 +128,57 @@ pub struct StartPolicy {
 
 /// Runs one node, whose options come from `file` if there is one. If its store is damaged, the node
 /// runs fenced until its peers grant a repair, and then starts on a new store.
-pub async fn one_node(
+pub async fn run_node(
     config: Options,
     file: Option<&Path>,
-    seat: Seat,
+    local_node: LocalNode,
     policy: StartPolicy,
     trace: &TraceFlags,
-    allowed: Allowed,
+    overrides: SafetyOverrides,
 ) -> Result<(), String> {
-    one_node_until(Signals::listen()?, config, file, seat, policy, trace, allowed).await
+    run_node_with_signals(Signals::listen()?, config, file, local_node, policy, trace, overrides).await
 }
 
-/// Runs one node like [`one_node`], in a process that already listens for `signals`.
-pub async fn one_node_until(
+/// Runs one node like [`run_node`], in a process that already listens for `signals`.
+pub async fn run_node_with_signals(
     mut signals: Signals,
     mut config: Options,
     file: Option<&Path>,
-    seat: Seat,
+    local_node: LocalNode,
     StartPolicy { requires_init, may_repair }: StartPolicy,
     trace: &TraceFlags,
-    allowed: Allowed,
+    overrides: SafetyOverrides,
 ) -> Result<(), String> {
     limit_connections(&mut config, 1)?;
     config.limit_store(1)?;
-    let index = seat.index();
+    let index = local_node.index();
     origin::refuse_retired(&config.node(index).map_err(|error| error.to_string())?.data)?;
     // This may wait for a host name to resolve. Until the node serves, a signal ends the process at
     // once.
     let mut sockets = NodeSockets::of_node(&config, index).await?;
     if !sockets.are_on_loopback() {
-        refuse_insecure(&config, seat, allowed.insecure)?;
+        refuse_insecure(&config, local_node, overrides.insecure)?;
     }
-    let mut opened_trace = open_trace(trace, &config, seat)?;
+    let mut opened_trace = open_trace(trace, &config, local_node)?;
     let metrics = metrics::install()?;
-    directory::succeed(&config, index, seat.number(), check_start(&config, seat, allowed, false)).await?;
-    let setup = Setup::from_options((&config, index), seat.number(), file.filter(|_| matches!(seat, Seat::InFile(_))));
+    directory::retire_survivor(&config, index, local_node.number(), check_start(&config, local_node, overrides, false))
+        .await?;
+    let setup = Setup::from_options(
+        (&config, index),
+        local_node.number(),
+        file.filter(|_| matches!(local_node, LocalNode::InFile(_))),
+    );
     loop {
         let memory_limit = config.memory.system_limit();
         let serve = async {
             let sockets = sockets;
             let opened_trace = opened_trace;
-            let store = open_store(&config, seat, allowed.allow_network_disk)?;
+            let store = open_store(&config, local_node, overrides.allow_network_disk)?;
             let (_, pins) = &store;
             pins.refused.setup.get_or_init(|| setup.clone());
             // In all other cases, the default options are enough for `node recover` and `node
             // replace`.
-            let must_record_file = config.tls.is_some() || matches!(seat, Seat::Joins { .. });
+            let must_record_file = config.tls.is_some() || matches!(local_node, LocalNode::Joining { .. });
             let client_cert_auth = config.serving.tls.requires_client_certificate;
             StartedWith::new(file.filter(|_| must_record_file), config.details(index).listen, client_cert_auth)
                 .record(&config.nodes[index].data);
@@ -181,17 +186,17 @@ pub async fn one_node_until(
             if requires_init {
                 pins.require_init();
             }
-            let server = start(&config, seat, store, sockets, metrics.clone(), opened_trace)?;
+            let server = start(&config, local_node, store, sockets, metrics.clone(), opened_trace)?;
             if service_manager::is_present() {
-                tokio::spawn(report_leader(seat.number(), server.status()));
+                tokio::spawn(report_leader(local_node.number(), server.status()));
             }
-            Ok(vec![(seat.number(), server)])
+            Ok(vec![(local_node.number(), server)])
         };
         let (error, failed) = match serve.await {
             Err(error) => (error, Vec::new()),
             Ok(mut servers) => {
                 let removal = etcd_member::until_removed(&servers[0].1, config.nodes[index].data.clone());
-                match until_stopped(&mut servers, &mut signals, |_| {}, removal).await {
+                match run_until_stopped(&mut servers, &mut signals, |_| {}, removal).await {
                     Ok(_) => return Ok(()),
                     Err(error) => (error, servers),
                 }
@@ -203,49 +208,50 @@ pub async fn one_node_until(
         if let Failure::OutOfMemory(_) = error {
             let config = Options { stays_out: true, ..config.clone() };
             tracing::error!("this node stays out of its cluster: {INSUFFICIENT_MEMORY}");
-            let empty = (MemoryStore::of_machine(&config.cluster, seat.number()), Pins::open(None, 0, false)?);
+            let empty = (MemoryStore::of_machine(&config.cluster, local_node.number()), Pins::open(None, 0, false)?);
             let mut idle = vec![(
-                seat.number(),
-                start(&config, seat, empty, retry_until_released(bind).await?, metrics.clone(), None)?,
+                local_node.number(),
+                start(&config, local_node, empty, retry_until_released(bind).await?, metrics.clone(), None)?,
             )];
             // The memory limit may have been lowered while the store was loading.
             let raised = config.memory.allow_load_above(memory_limit.min(config.memory.system_limit()));
-            if until_stopped(&mut idle, &mut signals, |_| {}, raised).await?.is_none() {
+            if run_until_stopped(&mut idle, &mut signals, |_| {}, raised).await?.is_none() {
                 return Ok(());
             }
             tracing::info!("the memory limit was raised: this node loads its store again");
             sockets = retry_until_released(bind).await?;
-            opened_trace = retry_until_released(async || open_trace(trace, &config, seat)).await?;
+            opened_trace = retry_until_released(async || open_trace(trace, &config, local_node)).await?;
             continue;
         }
-        let (mut repair, store, pins) = Repair::begin((&config, index), seat.number(), may_repair, (error, &setup))?;
+        let (mut repair, store, pins) =
+            Repair::begin((&config, index), local_node.number(), may_repair, (error, &setup))?;
         pins.refused.setup.get_or_init(|| setup.clone());
         for (_, server) in failed {
             // Ignore the result: it is the error that `Repair::begin` has just handled.
             let _ = server.stop().await;
         }
         let mut fenced = vec![(
-            seat.number(),
-            start(&config, seat, (store, pins), retry_until_released(bind).await?, metrics.clone(), None)?,
+            local_node.number(),
+            start(&config, local_node, (store, pins), retry_until_released(bind).await?, metrics.clone(), None)?,
         )];
-        let Some(record) = until_stopped(&mut fenced, &mut signals, |_| {}, repair.granted()).await? else {
+        let Some(record) = run_until_stopped(&mut fenced, &mut signals, |_| {}, repair.granted()).await? else {
             return Ok(());
         };
         repair.accept(record)?;
         sockets = retry_until_released(bind).await?;
-        opened_trace = retry_until_released(async || open_trace(trace, &config, seat)).await?;
+        opened_trace = retry_until_released(async || open_trace(trace, &config, local_node)).await?;
     }
 }
 
 /// Returns a check that fails if the node could not start, regardless of the contents of its store.
 /// With `binds`, the check also binds the node's sockets.
-pub fn check_start(config: &Options, seat: Seat, allowed: Allowed, binds: bool) -> StartCheck<'_> {
+pub fn check_start(config: &Options, local_node: LocalNode, overrides: SafetyOverrides, binds: bool) -> StartCheck<'_> {
     Box::pin(async move {
-        let NodeConfig { data, rpc, .. } = &config.nodes[seat.index()];
+        let NodeConfig { data, rpc, .. } = &config.nodes[local_node.index()];
         limit_connections(&mut config.clone(), 1)?;
-        crate::tls::check_files(config, seat.number(), rpc)?;
-        crate::storage::refuse_network(data, allowed.allow_network_disk)?;
-        Ok(if binds { Some(NodeSockets::of_node(config, seat.index()).await?) } else { None })
+        crate::tls::check_files(config, local_node.number(), rpc)?;
+        crate::storage::refuse_network(data, overrides.allow_network_disk)?;
+        Ok(if binds { Some(NodeSockets::of_node(config, local_node.index()).await?) } else { None })
     })
 }
 
@@ -266,13 +272,13 @@ async fn retry_until_released<T>(take: impl AsyncFn() -> Result<T, String>) -> R
 /// was given (`allows_insecure`); the node is listed in a configuration file that uses only options of
 /// this program's first release; or TLS is configured but not required everywhere, as during a
 /// migration.
-fn refuse_insecure(config: &Options, seat: Seat, allows_insecure: bool) -> Result<(), String> {
+fn refuse_insecure(config: &Options, local_node: LocalNode, allows_insecure: bool) -> Result<(), String> {
     if config.requires_tls() {
         return Ok(());
     }
     let why = "other hosts reach this node, and TLS is not required on every connection: anyone on the network path reads and \
                changes everything";
-    let is_legacy_config = matches!(seat, Seat::InFile(_)) && config.is_of_first_release();
+    let is_legacy_config = matches!(local_node, LocalNode::InFile(_)) && config.is_of_first_release();
     if allows_insecure || config.tls.is_some() || is_legacy_config {
         tracing::warn!("INSECURE: {why}. `node certs` makes certificates");
         return Ok(());
@@ -308,31 +314,40 @@ pub(super) fn limit_connections(config: &mut Options, nodes: usize) -> Result<()
 }
 
 /// Opens the node's trace, if the command line asks for one.
-pub(super) fn open_trace(flags: &TraceFlags, config: &Options, seat: Seat) -> Result<Option<Trace<Mvcc>>, String> {
-    let create = |directory: &PathBuf| Trace::of_machine(directory, &config.cluster, seat.number(), flags.trace_mib);
+pub(super) fn open_trace(
+    flags: &TraceFlags,
+    config: &Options,
+    local_node: LocalNode,
+) -> Result<Option<Trace<Mvcc>>, String> {
+    let create =
+        |directory: &PathBuf| Trace::of_machine(directory, &config.cluster, local_node.number(), flags.trace_mib);
     flags.trace.as_ref().map(create).transpose()
 }
 
 /// Starts a node with its `store`.
 pub(super) fn start(
     config: &Options,
-    seat: Seat,
+    local_node: LocalNode,
     (store, pins): (impl Store<Mvcc>, Pins),
     sockets: impl Into<NodeSockets>,
     metrics: PrometheusHandle,
     trace: Option<Trace<Mvcc>>,
 ) -> Result<Server, Failure> {
-    let identity = match seat {
-        Seat::InFile(index) => server::identity_in_config(&config.nodes, index),
-        Seat::Joins { number, cluster_id } => server::identity_of_joining_node(number, cluster_id),
+    let identity = match local_node {
+        LocalNode::InFile(index) => server::identity_in_config(&config.nodes, index),
+        LocalNode::Joining { number, cluster_id } => server::identity_of_joining_node(number, cluster_id),
     };
-    Server::run(config, seat.index(), identity, (Box::new(store), pins), sockets.into(), metrics, trace)
+    Server::run(config, local_node.index(), identity, (Box::new(store), pins), sockets.into(), metrics, trace)
 }
 
 /// Opens a node's store, and the file beside it that records the disk IDs of the peers.
-pub fn open_store(config: &Options, seat: Seat, allow_network_disk: bool) -> Result<(DiskStore<Mvcc>, Pins), Failure> {
-    let joins = matches!(seat, Seat::Joins { .. });
-    paxos_runtime::running::open_directory(config, seat.index(), (seat.number(), joins), allow_network_disk)
+pub fn open_store(
+    config: &Options,
+    local_node: LocalNode,
+    allow_network_disk: bool,
+) -> Result<(DiskStore<Mvcc>, Pins), Failure> {
+    let joins = matches!(local_node, LocalNode::Joining { .. });
+    paxos_runtime::running::open_directory(config, local_node.index(), (local_node.number(), joins), allow_network_disk)
 }
 
 /// Keeps the service manager's status line up to date with the current leader, until the node
@@ -358,7 +373,7 @@ async fn report_leader(number: u64, status: watch::Receiver<Status>) {
 /// Prints the URL of each node, and tells the service manager that the process is ready. Runs until
 /// a signal asks it to stop or `event` ends, and then stops all nodes. If a node fails before that,
 /// returns its error at once.
-pub(super) async fn until_stopped<T>(
+pub(super) async fn run_until_stopped<T>(
     servers: &mut Vec<(u64, Server)>,
     signals: &mut Signals,
     after_announcement: impl FnOnce(&[(u64, Server)]),

@@ -70,7 +70,9 @@ impl Signals {
                     service_manager::notify(service_manager::STOPPING);
                     let _ = stop_sender.send(());
                 } else if first.elapsed() > SAME_SIGNAL_WINDOW {
-                    output::say_last(&format!("ended at once by a second {name}; every acknowledged write is on disk"));
+                    output::log_exit_reason(&format!(
+                        "ended at once by a second {name}; every acknowledged write is on disk"
+                    ));
                     flush_and_exit(1);
                 }
             }

@@ -9,7 +9,7 @@ use paxos::arguments;
 use paxos::checked_build;
 use paxos::daemon::commands::{certs, init, recover, recovered_members, replace, token};
 use paxos::daemon::dev::{DevCluster, ListenAddress};
-use paxos::daemon::serve::{self, Allowed, Seat, TraceFlags};
+use paxos::daemon::serve::{self, LocalNode, SafetyOverrides, TraceFlags};
 use paxos::daemon::{config_file, log, output};
 use paxos::join_command::certs_command;
 use paxos::model::mvcc::RevisionJump;
@@ -85,7 +85,7 @@ struct Cli {
     #[command(flatten)]
     limits: LimitFlags,
     #[command(flatten)]
-    allowed: Allowed,
+    overrides: SafetyOverrides,
 }
 
 #[derive(Args)]
@@ -287,7 +287,7 @@ pub(crate) fn main() -> ExitCode {
     if let Some(Task::Init { config, index: None, .. }) = &cli.command
         && !config.is_dir()
     {
-        exit_with_usage_error(ErrorKind::MissingRequiredArgument, &token::no_directory(config));
+        exit_with_usage_error(ErrorKind::MissingRequiredArgument, &token::missing_node_number_error(config));
     }
     if let Err(error) = output::start("node") {
         let _ = writeln!(io::stderr(), "node: cannot start a thread for the log: {error}");
@@ -295,7 +295,7 @@ pub(crate) fn main() -> ExitCode {
     }
     let ended = run(cli);
     if let Err(why) = &ended {
-        output::say_last(why);
+        output::log_exit_reason(why);
     }
     output::finish();
     if ended.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -334,7 +334,7 @@ fn run(cli: Cli) -> Result<(), String> {
     };
     let start_policy = |requires_init| serve::StartPolicy { requires_init, may_repair: !cli.no_repair };
     match cli.command {
-        Some(Task::Init { config, index: Some(index), force }) => init::init(&config, index, force, cli.allowed),
+        Some(Task::Init { config, index: Some(index), force }) => init::init(&config, index, force, cli.overrides),
         Some(Task::Init { config, index: None, .. }) => init::unfence(&config),
         Some(Task::Replace { from, index, peer, accept_lost_writes, config }) => {
             replace::replace(&from, config.as_deref(), index, peer, accept_lost_writes)
@@ -365,16 +365,23 @@ fn run(cli: Cli) -> Result<(), String> {
                 options.of_joining(cluster, own, listen)?.with_peers(peer)?.with_peer_hosts(peer_host)
             });
             let config = with_flags(config.map_err(|error| error.to_string())?);
-            let seat = Seat::Joins { number: node, cluster_id };
-            let serving =
-                serve::one_node(config.clone(), file.as_deref(), seat, start_policy(false), &cli.trace, cli.allowed);
-            serve::block_on(memory, serving).map_err(|why| certs::with_remedy(why, &config, seat, &certs))
+            let local_node = LocalNode::Joining { number: node, cluster_id };
+            let serving = serve::run_node(
+                config.clone(),
+                file.as_deref(),
+                local_node,
+                start_policy(false),
+                &cli.trace,
+                cli.overrides,
+            );
+            serve::block_on(memory, serving)
+                .map_err(|why| certs::with_certificate_hint(why, &config, local_node, &certs))
         }
         Some(Task::Dev { nodes, data, listen, tls, initial_feature_level }) => {
             let options =
                 |config: Options| with_flags(Options { initial_feature_level: Some(initial_feature_level), ..config });
             let cluster = DevCluster { nodes, data, listen, uses_tls: tls, logs_json: cli.log.log_json };
-            serve::block_on(memory, cluster.run(options, &cli.trace, cli.allowed))
+            serve::block_on(memory, cluster.run(options, &cli.trace, cli.overrides))
         }
         Some(Task::Certs(certs)) => certs.run(),
         Some(Task::Token { from, index, user, prepare }) => token::token(&from, index, &user, prepare),
@@ -382,11 +389,17 @@ fn run(cli: Cli) -> Result<(), String> {
             (Some(file), Some(index)) => {
                 let config = config_file::read(&file).and_then(|config| config.with_peer_hosts(cli.peer_host));
                 let config = with_flags(config.map_err(|error| error.to_string())?);
-                let seat = Seat::InFile(index);
+                let local_node = LocalNode::InFile(index);
                 let policy = start_policy(cli.require_init);
-                let serving = serve::one_node(config.clone(), Some(&*file), seat, policy, &cli.trace, cli.allowed);
+                let serving =
+                    serve::run_node(config.clone(), Some(&*file), local_node, policy, &cli.trace, cli.overrides);
                 serve::block_on(memory, serving).map_err(|why| {
-                    certs::with_remedy(why, &config, seat, &certs_command(Some(&file), index as u64, &[]))
+                    certs::with_certificate_hint(
+                        why,
+                        &config,
+                        local_node,
+                        &certs_command(Some(&file), index as u64, &[]),
+                    )
                 })
             }
             _ => unreachable!("the command line requires both"),

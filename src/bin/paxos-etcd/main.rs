@@ -29,7 +29,7 @@ mod yaml;
 
 use flags::{Flags, Parsed};
 use paxos::checked_build;
-use paxos::daemon::serve::{self, Allowed, StartPolicy, TraceFlags};
+use paxos::daemon::serve::{self, SafetyOverrides, StartPolicy, TraceFlags};
 use paxos::daemon::signals::Signals;
 use paxos::daemon::{log, output};
 use paxos::storage::process_limits;
@@ -64,7 +64,7 @@ fn main() -> ExitCode {
     }
     let ended = run(&flags);
     if let Err(why) = &ended {
-        output::say_last(why);
+        output::log_exit_reason(why);
     }
     output::finish();
     if ended.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -112,11 +112,11 @@ fn run(flags: &Flags) -> Result<(), String> {
         mib @ 64..=0x4000_0000 => Some(mib << 20),
         _ => return Err("--memory-max-mib must be at least 64, and at most 1073741824".into()),
     });
-    let allowed = Allowed { insecure: true, allow_network_disk: flags.is_set("allow-network-disk") };
+    let overrides = SafetyOverrides { insecure: true, allow_network_disk: flags.is_set("allow-network-disk") };
     serve::block_on(memory, async {
         let signals = Signals::listen()?;
-        let (config, seat) = start::prepare(flags, memory, allowed).await?;
+        let (config, local_node) = start::prepare(flags, memory, overrides).await?;
         let policy = StartPolicy { requires_init: false, may_repair: true };
-        serve::one_node_until(signals, config, None, seat, policy, &TraceFlags::default(), allowed).await
+        serve::run_node_with_signals(signals, config, None, local_node, policy, &TraceFlags::default(), overrides).await
     })
 }

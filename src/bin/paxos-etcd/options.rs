@@ -6,7 +6,7 @@ use super::flags::Flags;
 use super::urls::{self, Url};
 use super::{feature_gates, security};
 use paxos::daemon::directory::EtcdDirectory;
-use paxos::daemon::serve::Seat;
+use paxos::daemon::serve::LocalNode;
 use paxos::model::mvcc::{
     HistoryRetention, LABEL_BYTES_MAX, Label, LabelKind, LoginLifetime, PasswordHash, RequestLimits, RevisionJump,
 };
@@ -272,7 +272,7 @@ impl<'a> Translation<'a> {
         bootstrap: &Bootstrap,
         directory: &EtcdDirectory,
         has_store: bool,
-    ) -> Result<(Options, Seat), String> {
+    ) -> Result<(Options, LocalNode), String> {
         let Translation { flags, ref client_urls, ref peer_urls, .. } = *self;
         let config = self.config.clone();
         let mut serving = self.config.serving.clone();
@@ -313,20 +313,20 @@ impl<'a> Translation<'a> {
             return Err("--listen-peer-urls has only Unix sockets, but this member has peers, which need TCP".into());
         }
         let own = NodeConfig { data, rpc, store: urls::first_tcp(client_urls).address.clone(), transport: None };
-        let (config, seat) = if bootstrap.founders.is_empty() {
+        let (config, local_node) = if bootstrap.founders.is_empty() {
             let config = config.of_joining(bootstrap.cluster.clone(), own, Listen::default());
             let config = config.and_then(|config| config.with_peer_hosts(bootstrap.hosts.clone()));
             (
                 config.map_err(|error| error.to_string())?,
-                Seat::Joins { number: bootstrap.node, cluster_id: bootstrap.cluster_id },
+                LocalNode::Joining { number: bootstrap.node, cluster_id: bootstrap.cluster_id },
             )
         } else {
             let cluster = bootstrap.cluster.clone();
             let nodes = initial_member_configs(flags, bootstrap, &own)?;
-            (Options { cluster, nodes, ..config }, Seat::InFile(bootstrap.node as usize))
+            (Options { cluster, nodes, ..config }, LocalNode::InFile(bootstrap.node as usize))
         };
         let config = Options { serving, ..config };
         config.validate().map_err(|error| error.to_string())?;
-        Ok((config, seat))
+        Ok((config, local_node))
     }
 }

@@ -5,8 +5,10 @@ use super::directory::{self, remembered};
 use super::flags::Flags;
 use super::options::Translation;
 use super::{bootstrap_marker, founder, security, urls};
-use paxos::daemon::directory::{Inputs, NewCluster, Paths, Settings, apply, has_store, inspect, may_succeed, succeed};
-use paxos::daemon::serve::{Allowed, Seat, check_start};
+use paxos::daemon::directory::{
+    NewCluster, PlanInputs, Settings, StorePaths, apply, has_store, inspect, may_retire_survivor, retire_survivor,
+};
+use paxos::daemon::serve::{LocalNode, SafetyOverrides, check_start};
 use paxos::daemon::spare_bootstrap;
 use paxos::model::storage::planner::{Outcome, Request, Step};
 use paxos_runtime::memory::Gauge;
@@ -14,10 +16,14 @@ use paxos_runtime::options::Options;
 
 /// Prepares the data directory, and returns the node's configuration and which node it is. A member
 /// that joins first queries its cluster.
-pub(crate) async fn prepare(flags: &Flags, memory: Gauge, allowed: Allowed) -> Result<(Options, Seat), String> {
+pub(crate) async fn prepare(
+    flags: &Flags,
+    memory: Gauge,
+    overrides: SafetyOverrides,
+) -> Result<(Options, LocalNode), String> {
     let directory = directory::open(flags)?;
     let mut options = Translation::read(flags, memory)?;
-    let paths = Paths::from(directory.clone());
+    let paths = StorePaths::from(directory.clone());
     let force_new_cluster = flags.is_set("force-new-cluster");
     let missing_marker = bootstrap_marker::missing(flags)?;
     spare_bootstrap::restore(&paths.store);
@@ -40,7 +46,7 @@ pub(crate) async fn prepare(flags: &Flags, memory: Gauge, allowed: Allowed) -> R
     // If the operation may be refused, create self-signed certificates in a temporary directory
     // first, so that a refusal leaves none in the data directory.
     let uses_auto_tls = flags.is_set("auto-tls") || flags.is_set("peer-auto-tls");
-    let may_refuse = matches!(plan.steps[..], [Step::Check(_), ..]) || may_succeed(&found.paths.store);
+    let may_refuse = matches!(plan.steps[..], [Step::Check(_), ..]) || may_retire_survivor(&found.paths.store);
     let trial_directory = (uses_auto_tls && may_refuse).then(|| tempfile::tempdir().ok()).flatten();
     options.secure(trial_directory.as_ref().map_or(&directory.member, |it| it.path()))?;
 
@@ -79,27 +85,27 @@ pub(crate) async fn prepare(flags: &Flags, memory: Gauge, allowed: Allowed) -> R
         }
     };
 
-    let (config, seat) = options.of_member(&bootstrap, &directory, has_store)?;
-    let start = || check_start(&config, seat, allowed, true);
+    let (config, local_node) = options.of_member(&bootstrap, &directory, has_store)?;
+    let start = || check_start(&config, local_node, overrides, true);
     if plan.result == Outcome::Unchanged {
-        succeed(&config, seat.index(), bootstrap.node, start()).await?;
+        retire_survivor(&config, local_node.index(), bootstrap.node, start()).await?;
     }
     let bytes = serde_json::to_vec(&bootstrap).map_err(|error| error.to_string())?;
     let inputs =
-        Inputs { start: Some(start()), new, bootstrap: bytes, seed_bytes, founders: Some((&config, left_out)) };
+        PlanInputs { start: Some(start()), new, bootstrap: bytes, seed_bytes, founders: Some((&config, left_out)) };
     apply(&plan, found, inputs).await?;
     if trial_directory.is_some() {
         options.secure(&directory.member)?;
     }
     security::publish_self_signed(&directory);
-    let (config, seat) = options.of_member(&bootstrap, &directory, has_store)?;
+    let (config, local_node) = options.of_member(&bootstrap, &directory, has_store)?;
     if let Some(marker) = missing_marker {
         // Create the marker only after the check: a start that fails on a port or a certificate
         // must not use up the member's only bootstrap.
-        check_start(&config, seat, allowed, true).await?;
+        check_start(&config, local_node, overrides, true).await?;
         bootstrap_marker::create(&marker)?;
     }
-    Ok((config, seat))
+    Ok((config, local_node))
 }
 
 /// Returns the survivor's identity as the only member of the `new` cluster. `old` is its previous

@@ -2,7 +2,7 @@
 //! no CA of their own.
 
 use crate::daemon::output::print_line;
-use crate::daemon::serve::Seat;
+use crate::daemon::serve::LocalNode;
 use crate::text_file;
 use crate::tls::authority::{Authority, Wanted};
 use crate::typed::{DAYS, duration};
@@ -60,9 +60,9 @@ fn host(address: &str) -> String {
 
 /// Extends the error `why` with the `command` that creates the node's certificate, if the node
 /// cannot use its TLS files.
-pub fn with_remedy(why: String, config: &Options, seat: Seat, command: &str) -> String {
-    let own = config.nodes.get(seat.index());
-    if own.is_none_or(|own| crate::tls::check_files(config, seat.number(), &own.rpc).is_ok()) {
+pub fn with_certificate_hint(why: String, config: &Options, local_node: LocalNode, command: &str) -> String {
+    let own = config.nodes.get(local_node.index());
+    if own.is_none_or(|own| crate::tls::check_files(config, local_node.number(), &own.rpc).is_ok()) {
         return why;
     }
     format!(

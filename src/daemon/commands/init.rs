@@ -4,22 +4,22 @@
 //! the operator declares that it is a first start; see [`crate::model::identity`].
 
 use crate::daemon::output::print_line;
-use crate::daemon::serve::Allowed;
-use crate::daemon::serve::{Seat, open_store};
+use crate::daemon::serve::SafetyOverrides;
+use crate::daemon::serve::{LocalNode, open_store};
 use paxos_runtime::storage::{STORE_FILE, data_directory, identity_in};
 use paxos_runtime::transport::pins::unfence_in;
 use std::path::Path;
 
 /// Creates the store of node `index` of the configuration in `file`. `force` also unfences a node
 /// that has detected another cluster with the same name.
-pub fn init(file: &Path, index: usize, force: bool, allowed: Allowed) -> Result<(), String> {
+pub fn init(file: &Path, index: usize, force: bool, overrides: SafetyOverrides) -> Result<(), String> {
     if file.is_dir() {
-        return Err(super::token::no_file(file));
+        return Err(super::token::unexpected_directory_error(file));
     }
     let mut config = crate::daemon::config_file::read(file).map_err(|error| error.to_string())?;
     config.node(index).map_err(|error| error.to_string())?;
     config.limit_store(1)?;
-    let (_store, pins) = open_store(&config, Seat::InFile(index), allowed.allow_network_disk)?;
+    let (_store, pins) = open_store(&config, LocalNode::InFile(index), overrides.allow_network_disk)?;
     if pins.init(force)? {
         print_line(format_args!("node {index} of cluster {:?} is ready to start", config.cluster));
     } else {

@@ -7,12 +7,12 @@
 mod commands;
 
 use super::recovered_members::{self, Addresses};
-use crate::daemon::directory::{Found, Inputs, OldStore, Paths, Settings, apply, inspect};
+use crate::daemon::directory::{Inspection, OldStore, PlanInputs, Settings, StorePaths, apply, inspect};
 use crate::daemon::output::print_line;
 use crate::daemon::started_with::{StartedWith, absolute};
 use crate::join_command::{option, word};
 use crate::transport::pins::{fence_in, has_joined_in, last_address_in};
-use commands::Commands;
+use commands::StartCommands;
 use futures_util::FutureExt;
 use paxos_model::mvcc::RevisionJump;
 use paxos_model::storage::planner::{Outcome, Refusal, Request, plan};
@@ -38,10 +38,10 @@ pub struct Recovery {
 }
 
 /// The location of the new cluster's first node.
-struct Target {
+struct RecoveryTarget {
     /// Whether the survivor is a member of `paxos-etcd`. Its certificates are named only in its
     /// flags, so `node join` would start it without them.
-    is_of_etcd: bool,
+    is_etcd_member: bool,
     /// The directory to pass in the node's start command.
     into: PathBuf,
     /// The node's data directory. For `paxos-etcd`, this is a subdirectory of `into`.
@@ -77,16 +77,16 @@ impl Recovery {
     }
 
     /// Determines where the new store goes, for the survivor whose data directory is `data`.
-    fn target(&self, data: &Path) -> Result<Target, String> {
+    fn target(&self, data: &Path) -> Result<RecoveryTarget, String> {
         if !absolute(data).ends_with(ETCD_SUBDIRECTORY) && !data.join(BOOTSTRAP_FILE).exists() {
-            return Ok(Target { is_of_etcd: false, into: self.into.clone(), new_data: self.into.clone() });
+            return Ok(RecoveryTarget { is_etcd_member: false, into: self.into.clone(), new_data: self.into.clone() });
         }
         if !self.add.is_empty() {
             return Err("this is a member of paxos-etcd: leave out --add, and use `etcdctl member add` later".into());
         }
         let above = self.into.ancestors().nth(2).filter(|_| self.into.ends_with(ETCD_SUBDIRECTORY));
         let into = above.map_or_else(|| self.into.clone(), |above| Path::new(".").join(above));
-        Ok(Target { is_of_etcd: true, new_data: into.join(ETCD_SUBDIRECTORY), into })
+        Ok(RecoveryTarget { is_etcd_member: true, new_data: into.join(ETCD_SUBDIRECTORY), into })
     }
 
     /// Prints a summary of the survivor's data, and creates the new cluster from it if the operator
@@ -100,17 +100,17 @@ impl Recovery {
         let settings = Settings {
             config: config.clone(),
             founders: config.nodes.len(),
-            jump: RevisionJump { is_short: jump.is_short || target.is_of_etcd, ..jump },
+            jump: RevisionJump { is_short: jump.is_short || target.is_etcd_member, ..jump },
             ..Settings::default()
         };
         let request = Request::Recover { accepts_loss: self.accept_lost_writes };
-        let found = inspect(request, Paths { store: data, new: target.new_data.clone(), etcd: None }, &settings)?;
+        let found = inspect(request, StorePaths { store: data, new: target.new_data.clone(), etcd: None }, &settings)?;
         let Some(old) = &found.old else { return found.plan().map(drop) };
         print_survivor_summary(old, &found)?;
         let KnownAddresses { own, previous, lost } = addresses(old, &found.paths.store, &config);
         let added = recovered_members::addresses(&self.add, &own, &lost)?;
         if plan(request, &found.facts) == Err(Refusal::LossNotAccepted) {
-            self.print_next_command(if added.is_empty() && !target.is_of_etcd { &lost } else { &added }, jump);
+            self.print_next_command(if added.is_empty() && !target.is_etcd_member { &lost } else { &added }, jump);
         }
         let plan = found.plan()?;
 
@@ -133,13 +133,13 @@ impl Recovery {
                 "{into} has a recovered cluster without these nodes. Start it, and run `kv member add`"
             ));
         }
-        let commands = Commands { name, cluster_id, node, own, others, config, started, target };
+        let commands = StartCommands { name, cluster_id, node, own, others, config, started, target };
         if let Some(new) = &mut new {
             new.origin.addresses = previous;
-            new.origin.command = commands.of_survivor();
+            new.origin.command = commands.survivor_command();
             new.started = commands.started.clone();
         }
-        let applied = apply(&plan, found, Inputs { new, ..Inputs::default() }).now_or_never();
+        let applied = apply(&plan, found, PlanInputs { new, ..PlanInputs::default() }).now_or_never();
         applied.expect("only the checks of a start wait")?;
         commands.print(!added.is_empty())
     }
@@ -162,7 +162,7 @@ impl Recovery {
 }
 
 /// Prints how much of the log the survivor has, and which writes a recovery from it loses.
-fn print_survivor_summary(old: &OldStore, found: &Found) -> Result<(), String> {
+fn print_survivor_summary(old: &OldStore, found: &Inspection) -> Result<(), String> {
     let node = old.identity.node;
     let cluster = &old.identity.cluster;
     let stored = &old.stored;

@@ -6,7 +6,7 @@
 //! the peer connects with the new store; see [`crate::replacement`].
 
 use crate::daemon::output::print_line;
-use crate::daemon::serve::{Seat, open_store};
+use crate::daemon::serve::{LocalNode, open_store};
 use crate::daemon::started_with::StartedWith;
 use crate::join_command::word;
 use crate::replacement::StoppedNode;
@@ -48,18 +48,18 @@ pub fn replace(
     accept_lost_writes: bool,
 ) -> Result<(), String> {
     let has_joined = from.is_dir();
-    let (config, seat) = if has_joined {
-        (config_of_joined_node(from, index, options)?, Seat::Joins { number: index as u64, cluster_id: 0 })
+    let (config, local_node) = if has_joined {
+        (config_of_joined_node(from, index, options)?, LocalNode::Joining { number: index as u64, cluster_id: 0 })
     } else if options.is_some() {
         return Err(format!("--config requires a data directory, but {} is not one", from.display()));
     } else {
-        (crate::daemon::config_file::read(from).map_err(|error| error.to_string())?, Seat::InFile(index))
+        (crate::daemon::config_file::read(from).map_err(|error| error.to_string())?, LocalNode::InFile(index))
     };
-    let own = config.node(seat.index()).map_err(|error| {
+    let own = config.node(local_node.index()).map_err(|error| {
         format!("{error}. If node {index} has joined later, name its data directory in place of the file")
     })?;
     let data = &own.data;
-    let field = config.field(seat.index(), "data");
+    let field = config.field(local_node.index(), "data");
     let peer_in_file = match has_joined {
         true => Err(format!("node {index} knows no member {peer}")),
         false => config.node(peer).map(drop).map_err(|error| error.to_string()),
@@ -73,7 +73,7 @@ pub fn replace(
     }
     // A running node would not notice that it should expect a new store. Opening the node's own
     // store fails if the node is running, and keeps the node from starting during this command.
-    let (mut store, pins) = open_store(&config, seat, true)?;
+    let (mut store, pins) = open_store(&config, local_node, true)?;
     let stored = store.load().map_err(|error| format!("{field}: {error}"))?;
     let node = StoppedNode::new(&config, (index, has_joined), stored.as_ref());
     let may_lose_writes = node.may_accept_lost_writes();

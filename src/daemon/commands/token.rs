@@ -7,13 +7,13 @@ use paxos_runtime::storage::{STORE_FILE, data_directory, identity_in, is_in_use}
 use std::path::{Path, PathBuf};
 
 /// Returns the error message for a directory that was given together with a node number.
-pub fn no_file(path: &Path) -> String {
+pub fn unexpected_directory_error(path: &Path) -> String {
     format!("{} is a data directory: omit the node number", path.display())
 }
 
 /// Returns the error message for a path that is not a directory, but was given without a node
 /// number.
-pub fn no_directory(path: &Path) -> String {
+pub fn missing_node_number_error(path: &Path) -> String {
     format!("{} is not a data directory. With a configuration file, also give the node number", path.display())
 }
 
@@ -21,7 +21,7 @@ pub fn no_directory(path: &Path) -> String {
 /// `index` selects the node. Without one, `from` is the node's data directory.
 pub fn token(from: &Path, index: Option<usize>, user: &str, prepare: bool) -> Result<(), String> {
     let data: PathBuf = match index {
-        Some(_) if from.is_dir() => return Err(no_file(from)),
+        Some(_) if from.is_dir() => return Err(unexpected_directory_error(from)),
         Some(index) => {
             let config = crate::daemon::config_file::read(from).map_err(|error| error.to_string())?;
             let data = config.node(index).map_err(|error| error.to_string())?.data.clone();
@@ -29,7 +29,7 @@ pub fn token(from: &Path, index: Option<usize>, user: &str, prepare: bool) -> Re
             data
         }
         None if from.is_dir() => data_directory(from),
-        None => return Err(no_directory(from)),
+        None => return Err(missing_node_number_error(from)),
     };
     crate::daemon::directory::origin::refuse_retired(&data)?;
     let token = if prepare { first_token::prepare(&data, user) } else { first_token::make(&data, user) }?;

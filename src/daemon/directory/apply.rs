@@ -1,7 +1,7 @@
 //! Executes the steps of a plan from [`paxos_model::storage::planner`] on the file system.
 
 use super::etcd_files::{EtcdData, EtcdDirectory};
-use super::inspect::{BEFORE_RECOVERY, FORCED, Found, Paths};
+use super::inspect::{BEFORE_RECOVERY_PREFIX, FORCE_MARKER_FILE, Inspection, StorePaths};
 use super::origin::{ORIGIN_FILE, Origin};
 use super::survivor::NewCluster;
 use crate::addresses::NodeSockets;
@@ -33,7 +33,7 @@ pub type StartCheck<'a> = LocalBoxFuture<'a, Result<Option<NodeSockets>, String>
 
 /// The data that the steps check and write. Each kind of request uses only some of the fields.
 #[derive(Default)]
-pub struct Inputs<'a> {
+pub struct PlanInputs<'a> {
     pub start: Option<StartCheck<'a>>,
     pub new: Option<NewCluster>,
     /// The content of `bootstrap.json`.
@@ -47,8 +47,8 @@ pub struct Inputs<'a> {
 
 /// The state of a plan while it is being executed.
 struct PlanExecution<'a> {
-    found: Found,
-    inputs: Inputs<'a>,
+    found: Inspection,
+    inputs: PlanInputs<'a>,
     /// Kept bound until the operation ends, so that a second process with the same flags fails its
     /// start check.
     sockets: Option<NodeSockets>,
@@ -57,7 +57,7 @@ struct PlanExecution<'a> {
 }
 
 /// Executes `plan`. `found` is the result of the inspection on which the plan is based.
-pub async fn apply(plan: &Plan, found: Found, inputs: Inputs<'_>) -> Result<(), String> {
+pub async fn apply(plan: &Plan, found: Inspection, inputs: PlanInputs<'_>) -> Result<(), String> {
     let mut operation = PlanExecution { found, inputs, sockets: None, building: None };
     for step in plan.steps.iter().copied() {
         if let Step::Check(need) = step {
@@ -110,7 +110,7 @@ impl PlanExecution<'_> {
         match need {
             Precondition::Start => self.sockets = self.inputs.start.take().expect("only a start has this need").await?,
             Precondition::Permission => {
-                let Paths { new, etcd, .. } = &self.found.paths;
+                let StorePaths { new, etcd, .. } = &self.found.paths;
                 let of_etcd = etcd.iter().filter(|_| self.found.etcd.is_some());
                 let mut paths = Vec::from_iter(of_etcd.flat_map(|it| [it.member.join("snap"), it.wal.clone()]));
                 paths.extend([nearest_existing(self.folder()).into(), new.join(STORE_FILE)]);
@@ -161,14 +161,14 @@ impl PlanExecution<'_> {
     /// Returns the size of the unfinished store that `--force-new-cluster` deletes before it starts
     /// over.
     fn discarded_bytes(&self) -> u64 {
-        let Paths { new, etcd, .. } = &self.found.paths;
+        let StorePaths { new, etcd, .. } = &self.found.paths;
         let is_discarded = etcd.is_some() && !new.join(BOOTSTRAP_FILE).exists();
         new.join(STORE_FILE).metadata().ok().filter(|_| is_discarded).map_or(0, |file| file.len())
     }
 
     /// Executes one step that changes files.
     fn change(&mut self, step: Step) -> Result<(), Box<dyn Error>> {
-        let Paths { store, new, etcd } = &self.found.paths;
+        let StorePaths { store, new, etcd } = &self.found.paths;
         match step {
             Step::Check(_) => {}
             Step::DiscardNew => files::remove(new)?,
@@ -189,7 +189,7 @@ impl PlanExecution<'_> {
                 revision_jump::log(cluster.jump, cluster.state.snapshot.machine.revision());
             }
             Step::SetStoreAside => {
-                let aside = files::unused_name(self.folder(), BEFORE_RECOVERY);
+                let aside = files::unused_name(self.folder(), BEFORE_RECOVERY_PREFIX);
                 files::rename(store, &aside)?;
                 tracing::warn!(
                     old_files = %aside.display(),
@@ -220,8 +220,8 @@ impl PlanExecution<'_> {
                 placeholders::block_etcd(self.folder())?;
                 files::write(&store.join(BOOTSTRAP_FILE), &self.inputs.bootstrap)?;
             }
-            Step::RecordFlag(true) => files::write(&self.folder().join(FORCED), b"")?,
-            Step::RecordFlag(false) => files::remove(&self.folder().join(FORCED))?,
+            Step::RecordFlag(true) => files::write(&self.folder().join(FORCE_MARKER_FILE), b"")?,
+            Step::RecordFlag(false) => files::remove(&self.folder().join(FORCE_MARKER_FILE))?,
         }
         Ok(())
     }
@@ -258,7 +258,7 @@ impl PlanExecution<'_> {
     /// Deletes the store that this operation failed to build, since the old store may need the
     /// space.
     fn remove_unfinished_store(&mut self) {
-        let Paths { new, etcd, .. } = &self.found.paths;
+        let StorePaths { new, etcd, .. } = &self.found.paths;
         let removed = match self.building.take() {
             None => Ok(()),
             Some(_) if etcd.is_some() => files::remove(new),

@@ -23,13 +23,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The name of a marker file in `member`. It exists if the last start had `--force-new-cluster`.
-pub(super) const FORCED: &str = "forced";
+pub(super) const FORCE_MARKER_FILE: &str = "forced";
 /// The name prefix of the directories in `member` that hold stores replaced by
 /// `--force-new-cluster`.
-pub(super) const BEFORE_RECOVERY: &str = "before-recovery";
+pub(super) const BEFORE_RECOVERY_PREFIX: &str = "before-recovery";
 
 /// The directories on which an operation works.
-pub struct Paths {
+pub struct StorePaths {
     /// The data directory of the old store.
     pub store: PathBuf,
     /// The data directory of the new store.
@@ -38,16 +38,16 @@ pub struct Paths {
     pub etcd: Option<EtcdDirectory>,
 }
 
-impl From<EtcdDirectory> for Paths {
-    fn from(etcd: EtcdDirectory) -> Paths {
-        Paths { store: etcd.path.join(ETCD_SUBDIRECTORY), new: etcd.member.join("paxos.new"), etcd: Some(etcd) }
+impl From<EtcdDirectory> for StorePaths {
+    fn from(etcd: EtcdDirectory) -> StorePaths {
+        StorePaths { store: etcd.path.join(ETCD_SUBDIRECTORY), new: etcd.member.join("paxos.new"), etcd: Some(etcd) }
     }
 }
 
 /// The result of an inspection: the planner's facts, and the stores that were read or locked to
 /// find them.
-pub struct Found {
-    pub paths: Paths,
+pub struct Inspection {
+    pub paths: StorePaths,
     pub old: Option<OldStore>,
     pub etcd: Option<EtcdData>,
     pub(crate) built: Option<Built>,
@@ -72,7 +72,7 @@ pub fn has_store(data: &Path) -> bool {
 }
 
 /// Collects the facts for `request`. Fails if a file on which the plan depends cannot be read.
-pub fn inspect(request: Request, paths: Paths, settings: &Settings) -> Result<Found, String> {
+pub fn inspect(request: Request, paths: StorePaths, settings: &Settings) -> Result<Inspection, String> {
     let store = &paths.store;
     let mut facts = Facts {
         has_store: has_store(store),
@@ -87,7 +87,7 @@ pub fn inspect(request: Request, paths: Paths, settings: &Settings) -> Result<Fo
     if let Some(directory) = &paths.etcd {
         (facts.etcd, etcd) = directory.inspect(facts.has_store)?;
         facts.has_seed = directory.seed().file.exists();
-        facts.had_force_flag = directory.member.join(FORCED).exists();
+        facts.had_force_flag = directory.member.join(FORCE_MARKER_FILE).exists();
     }
     if !facts.has_store && paths.new.exists() {
         facts.set_aside = store.parent().map(stores_set_aside).unwrap_or_default();
@@ -111,11 +111,15 @@ pub fn inspect(request: Request, paths: Paths, settings: &Settings) -> Result<Fo
         Request::Start { .. } | Request::Recover { .. } => Some(read()?),
     };
     facts.survivor = old.as_ref().map(|old| old.facts.clone());
-    Ok(Found { paths, old, etcd, built, facts, request })
+    Ok(Inspection { paths, old, etcd, built, facts, request })
 }
 
 /// Determines the state of the new store's directory: absent, unfinished, built or in use.
-fn inspect_new_store(paths: &Paths, has_store: bool, settings: &Settings) -> Result<(NewStore, Option<Built>), String> {
+fn inspect_new_store(
+    paths: &StorePaths,
+    has_store: bool,
+    settings: &Settings,
+) -> Result<(NewStore, Option<Built>), String> {
     let new = &paths.new;
     let is_forced = paths.etcd.is_some();
     if !new.exists() || !is_forced && can_create_store(new) {
@@ -166,7 +170,7 @@ fn peek(data: &Path) -> Result<(Identity, Option<StoredOf<Mvcc>>), String> {
 /// cannot be read, since it proves nothing.
 fn stores_set_aside(member: &Path) -> Vec<Source> {
     let folders = fs::read_dir(member).into_iter().flatten().flatten();
-    let folders = folders.filter(|it| it.file_name().to_string_lossy().starts_with(BEFORE_RECOVERY));
+    let folders = folders.filter(|it| it.file_name().to_string_lossy().starts_with(BEFORE_RECOVERY_PREFIX));
     let stores = folders.filter_map(|folder| peek(&folder.path()).ok());
     stores.map(|(identity, stored)| Source::of(identity.store.0, &stored.unwrap_or_default(), None)).collect()
 }

@@ -13,9 +13,9 @@ pub(crate) mod origin;
 mod refusals;
 mod survivor;
 
-pub use apply::{Inputs, StartCheck, apply};
+pub use apply::{PlanInputs, StartCheck, apply};
 pub use etcd_files::{EtcdData, EtcdDirectory};
-pub use inspect::{Found, Paths, has_store, inspect};
+pub use inspect::{Inspection, StorePaths, has_store, inspect};
 pub use survivor::{NewCluster, OldStore, Settings};
 
 use origin::Origin;
@@ -26,21 +26,21 @@ use paxos_runtime::transport::pins::has_run_in;
 
 /// Returns whether the store in `data` was created by a recovery, and has not yet retired the
 /// survivor's old directory.
-pub fn may_succeed(data: &std::path::Path) -> bool {
+pub fn may_retire_survivor(data: &std::path::Path) -> bool {
     data.join(origin::ORIGIN_FILE).exists()
 }
 
 /// Retires the old directory from which node `number` was recovered, if the node starts at the
 /// survivor's address. `index` is the node's position in `config`. A recovery drill at another
 /// address retires nothing.
-pub async fn succeed(config: &Options, index: usize, number: u64, start: StartCheck<'_>) -> Result<(), String> {
+pub async fn retire_survivor(config: &Options, index: usize, number: u64, start: StartCheck<'_>) -> Result<(), String> {
     let node = &config.nodes[index];
     let Some(origin) = Origin::read(&node.data) else { return Ok(()) };
     let takes_address = retires_survivor(&node.rpc, &origin.addresses);
     if !takes_address && (origin.addresses.is_empty() || has_run_in(&node.data) != Ok(false)) {
         return Ok(());
     }
-    let paths = Paths { store: origin.data, new: node.data.clone(), etcd: None };
+    let paths = StorePaths { store: origin.data, new: node.data.clone(), etcd: None };
     let found = inspect(Request::StartRecovered, paths, &Settings::default())?;
     // Only warn: a recovery at a new address looks the same as a drill, and during a drill the real
     // cluster keeps serving.
@@ -61,5 +61,5 @@ pub async fn succeed(config: &Options, index: usize, number: u64, start: StartCh
     if found.built.as_ref().is_some_and(|it| (&it.identity.cluster, it.identity.node) != (&config.cluster, number)) {
         return Ok(());
     }
-    apply(&plan, found, Inputs { start: Some(start), ..Inputs::default() }).await
+    apply(&plan, found, PlanInputs { start: Some(start), ..PlanInputs::default() }).await
 }

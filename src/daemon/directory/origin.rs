@@ -55,10 +55,10 @@ impl Origin {
 
 /// Fails if a recovered node has taken the place of the one in `data`.
 pub(crate) fn refuse_retired(data: &Path) -> Result<(), String> {
-    retired_for(data).map_or(Ok(()), |_| Err(why_retired(data)))
+    retired_for(data).map_or(Ok(()), |_| Err(retirement_message(data)))
 }
 
-pub(super) fn why_retired(data: &Path) -> String {
+pub(super) fn retirement_message(data: &Path) -> String {
     let path = data.join(RETIRED_FILE);
     let command = fs::read(&path).unwrap_or_else(|_| "the command that `node recover` has printed".into());
     format!(

@@ -1,13 +1,13 @@
 //! Turns the planner's refusals into error messages, each with its remedy.
 
-use super::inspect::Found;
-use super::origin::why_retired;
+use super::inspect::Inspection;
+use super::origin::retirement_message;
 use crate::join_command::word;
 use crate::storage::OpenError;
 use paxos_model::storage::planner::{NewStore, Plan, Refusal, Request, plan};
 use paxos_runtime::storage::STORE_FILE;
 
-impl Found {
+impl Inspection {
     /// Runs the planner on the inspected facts. Returns a refusal as an error message.
     pub fn plan(&self) -> Result<Plan, String> {
         plan(self.request, &self.facts).map_err(|refusal| self.explain(refusal))
@@ -24,7 +24,7 @@ impl Found {
             Refusal::LossNotAccepted => {
                 "nothing was done; --accept-lost-writes accepts these losses and creates the new cluster".into()
             }
-            Refusal::Retired => why_retired(&self.paths.store),
+            Refusal::Retired => retirement_message(&self.paths.store),
             Refusal::NewIsUsed if self.paths.new.join(STORE_FILE).exists() => format!(
                 "nothing was changed: {new} holds a store that has run. Give --into an unused directory. If that store \
                  has the latest data, recover from it: `node recover {} --into DIRECTORY`",

@@ -1,6 +1,6 @@
 //! Builds and prints the commands that start the nodes of a recovered cluster.
 
-use super::Target;
+use super::RecoveryTarget;
 use crate::daemon::commands::recovered_members::{self, Addresses, host};
 use crate::daemon::output::print_line;
 use crate::daemon::started_with::{StartedWith, absolute};
@@ -9,7 +9,7 @@ use crate::tls::names;
 use paxos_runtime::options::{Listen, Options};
 
 /// The facts about a recovered cluster from which its start commands are built.
-pub(super) struct Commands {
+pub(super) struct StartCommands {
     pub(super) name: String,
     pub(super) cluster_id: u64,
     /// The number of the survivor.
@@ -18,13 +18,13 @@ pub(super) struct Commands {
     pub(super) others: Vec<(u64, Addresses)>,
     pub(super) config: Options,
     pub(super) started: StartedWith,
-    pub(super) target: Target,
+    pub(super) target: RecoveryTarget,
 }
 
-impl Commands {
+impl StartCommands {
     /// Returns the `node join` command for node `number`.
     fn start(&self, number: u64, addresses: &Addresses, data: &str, started: &StartedWith) -> String {
-        let Commands { name, cluster_id, node, own, others, config, .. } = self;
+        let StartCommands { name, cluster_id, node, own, others, config, .. } = self;
         let mut command = join_command((name, *cluster_id), number, &addresses[0], &addresses[1], data);
         // Certificates of the old cluster are accepted by host. Only the log has the members'
         // hosts, so a new node needs them on its command line.
@@ -36,9 +36,9 @@ impl Commands {
     }
 
     /// Returns the command that starts the survivor.
-    pub(super) fn of_survivor(&self) -> String {
+    pub(super) fn survivor_command(&self) -> String {
         let into = absolute(&self.target.into).display().to_string();
-        if self.target.is_of_etcd {
+        if self.target.is_etcd_member {
             format!("paxos-etcd ITS-OTHER-FLAGS{}", option("data-dir", &into))
         } else {
             self.start(self.node, &self.own, &into, &self.started)
@@ -48,10 +48,10 @@ impl Commands {
     /// Prints the survivor's start command, and those of the other nodes if `has_added` says that
     /// the operator has added any.
     pub(super) fn print(&self, has_added: bool) -> Result<(), String> {
-        let Commands { name, node, own, others, config, started, target, .. } = self;
-        let command = self.of_survivor();
+        let StartCommands { name, node, own, others, config, started, target, .. } = self;
+        let command = self.survivor_command();
         let into = absolute(&target.into).display().to_string();
-        if target.is_of_etcd {
+        if target.is_etcd_member {
             print_line(format_args!(
                 "The new cluster has this member alone. Start it, and add others with `etcdctl member add`:"
             ));
