@@ -39,11 +39,11 @@ pub(crate) struct Bootstrap {
 
 /// Returns this member's peer URLs according to the flags.
 pub(crate) fn own_urls(flags: &Flags) -> Result<Vec<Url>, String> {
-    Ok(InitialCluster::of_flags(flags)?.own_urls().to_vec())
+    Ok(InitialCluster::from_flags(flags)?.own_urls().to_vec())
 }
 
 /// Returns the name of the cluster that is bootstrapped with `token`.
-pub(crate) fn name_of_token(token: &str) -> String {
+pub(crate) fn cluster_name_for_token(token: &str) -> String {
     if lineage::is_unambiguous(token) { token.into() } else { format!("{:x}", digest(token)) }
 }
 
@@ -57,7 +57,7 @@ impl Bootstrap {
     /// Decides the identity of a new member from the flags, and asks the other members if
     /// necessary. `config` has the peer certificates. `lacks_marker` says that the file of
     /// `--bootstrap-once` does not exist.
-    pub(crate) async fn of_flags(flags: &Flags, config: &Options, lacks_marker: bool) -> Result<Bootstrap, String> {
+    pub(crate) async fn from_flags(flags: &Flags, config: &Options, lacks_marker: bool) -> Result<Bootstrap, String> {
         let may_bootstrap = may_bootstrap(flags, lacks_marker)?;
         let initial = discovery::initial_cluster(flags).await?;
         let members = &initial.members;
@@ -74,7 +74,7 @@ impl Bootstrap {
         let advertised = urls::parse_flag(flags, "initial-advertise-peer-urls")?;
         let is_from_dns = flags.given("discovery-srv").is_some();
         let initial_member = Bootstrap {
-            cluster: name_of_token(&initial.token),
+            cluster: cluster_name_for_token(&initial.token),
             node: members.keys().take_while(|other| **other != initial.own_name).count() as u64,
             peer_urls: urls::joined(initial.own_urls()),
             advertised_at_discovery: is_from_dns.then(|| advertised[0].address.clone()),
@@ -96,7 +96,8 @@ impl Bootstrap {
         // `member add` may have named the member by its SRV record, or by its advertised URL.
         own.extend(initial_member.advertised_at_discovery.clone().filter(|advertised| *advertised != own[0]));
         let join_info =
-            find_join_info(&others, &own, (initial_member.digest_of_founders(), initial_member.node), config).await?;
+            find_join_info(&others, &own, (initial_member.digest_of_initial_members(), initial_member.node), config)
+                .await?;
         let JoinInfo { cluster, cluster_id, node, hosts } = join_info;
         tracing::info!(cluster, node, "this node joins a cluster");
         Ok(Bootstrap { cluster, node, founders: Vec::new(), cluster_id, hosts, ..initial_member })
@@ -106,12 +107,12 @@ impl Bootstrap {
     /// member the same question, so it listens meanwhile.
     async fn is_new_to(&self, others: &[String], own: &str, config: &Options) -> Result<bool, String> {
         let listeners = NodeSockets::bind_without_warning(config, 0).await?.peers;
-        is_new_to_all(others, (own, &listeners), (self.digest_of_founders(), self.node), config).await
+        is_new_to_all(others, (own, &listeners), (self.digest_of_initial_members(), self.node), config).await
     }
 
     /// Returns a digest of the list of initial members and of their snapshot, or 0 if this member
     /// joined later.
-    pub(crate) fn digest_of_founders(&self) -> u64 {
+    pub(crate) fn digest_of_initial_members(&self) -> u64 {
         let entries =
             self.founders.iter().flat_map(|(name, urls)| urls.split(',').map(move |url| format!("{name}={url}")));
         let mut entries = Vec::from_iter(entries);

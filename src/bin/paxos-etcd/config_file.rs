@@ -37,7 +37,7 @@ fn flag_in(section: &str, key: &str) -> Option<Flag> {
         _ if section.starts_with("discovery-config") => format!("discovery-{key}"),
         _ => return None,
     };
-    table::find(&name).filter(|flag| flag.row.protects || !section.ends_with("-security"))
+    table::find(&name).filter(|flag| flag.row.affects_security || !section.ends_with("-security"))
 }
 
 fn is_duration(flag: &str) -> bool {

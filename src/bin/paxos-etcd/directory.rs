@@ -42,7 +42,7 @@ pub(crate) fn refuse_placeholders_alone(directory: &EtcdDirectory) -> Result<(),
 }
 
 /// Reads the identity that an earlier start recorded in `store`. Returns `None` at a first start.
-pub(crate) fn remembered(store: &Path, flags: &Flags) -> Result<Option<Bootstrap>, String> {
+pub(crate) fn read_bootstrap(store: &Path, flags: &Flags) -> Result<Option<Bootstrap>, String> {
     let path = store.join(FILE);
     let unusable = |why: String| format!("{}: {why}. Bring it back, or replace this member", path.display());
     if !has_store(store) {

@@ -1,7 +1,7 @@
 //! Handles etcd's `--feature-gates`. Only `SetMemberLocalAddr` has an effect. For each other gate,
 //! the log says why it has none.
 
-use super::flags::{Flags, truth};
+use super::flags::{Flags, parse_bool};
 use super::urls::Url;
 use std::net::IpAddr;
 
@@ -32,7 +32,7 @@ fn gates(list: &str) -> impl DoubleEndedIterator<Item = (&str, &str)> {
 pub(crate) fn notes(list: &str) -> impl Iterator<Item = String> {
     gates(list).filter_map(|(name, value)| {
         let why = match name {
-            LOCAL_ADDRESS | ALL_ALPHA if truth(value).is_none() => "its value must be true or false",
+            LOCAL_ADDRESS | ALL_ALPHA if parse_bool(value).is_none() => "its value must be true or false",
             LOCAL_ADDRESS => return None,
             ALL_ALPHA => {
                 return Some(format!("the feature gate {name:?} has no effect on any gate but {LOCAL_ADDRESS}"));
@@ -47,7 +47,7 @@ pub(crate) fn notes(list: &str) -> impl Iterator<Item = String> {
 /// address in `peer_urls` that other hosts can reach.
 pub(crate) fn peer_source(flags: &Flags, peer_urls: &[Url]) -> Option<IpAddr> {
     let last_value = |gate: &str| {
-        gates(flags.text("feature-gates")).rev().find_map(|(name, value)| truth(value).filter(|_| name == gate))
+        gates(flags.text("feature-gates")).rev().find_map(|(name, value)| parse_bool(value).filter(|_| name == gate))
     };
     if last_value(LOCAL_ADDRESS).or(last_value(ALL_ALPHA)) != Some(true) {
         return None;

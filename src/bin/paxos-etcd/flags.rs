@@ -1,6 +1,6 @@
 //! Reads the flags as etcd does: from the command line and the environment, or from a file alone.
 
-use super::table::{self, Fate, Flag};
+use super::table::{self, Flag, Handling};
 use super::{config_file, feature_gates};
 use paxos::typed::{Unit, duration};
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use std::ffi::OsString;
 
 pub(crate) type Values = BTreeMap<&'static str, String>;
 
-pub(crate) enum Parsed {
+pub(crate) enum ParsedArguments {
     Help,
     Version,
     Flags(Flags),
@@ -23,7 +23,7 @@ pub(crate) struct Flags {
 }
 
 /// Parses a boolean like Go's `strconv.ParseBool`.
-pub(crate) fn truth(text: &str) -> Option<bool> {
+pub(crate) fn parse_bool(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
@@ -32,7 +32,7 @@ pub(crate) fn truth(text: &str) -> Option<bool> {
 }
 
 fn is_same_value(flag: Flag, one: &str, other: &str) -> bool {
-    one == other || flag.is_switch() && truth(one) == truth(other)
+    one == other || flag.is_switch() && parse_bool(one) == parse_bool(other)
 }
 
 /// Parses the command line and the `ETCD_*` variables, and reads the configuration file if they
@@ -40,7 +40,7 @@ fn is_same_value(flag: Flag, one: &str, other: &str) -> bool {
 pub(crate) fn parse(
     words: impl Iterator<Item = OsString>,
     environment: impl Iterator<Item = (OsString, OsString)>,
-) -> Result<Parsed, String> {
+) -> Result<ParsedArguments, String> {
     let words: Result<Vec<String>, _> = words.map(OsString::into_string).collect();
     let mut words = words.map_err(|word| format!("the argument {word:?} is not UTF-8"))?.into_iter();
     let mut values = Values::new();
@@ -52,8 +52,8 @@ pub(crate) fn parse(
         let (name, value) = given.split_once('=').map_or((given, None), |(name, value)| (name, Some(value)));
         let flag = match name {
             "" => continue,
-            "h" | "help" => return Ok(Parsed::Help),
-            "version" => return Ok(Parsed::Version),
+            "h" | "help" => return Ok(ParsedArguments::Help),
+            "version" => return Ok(ParsedArguments::Version),
             _ => table::find(name).ok_or_else(|| format!("flag provided but not defined: -{name}. See --help"))?,
         };
         let value =
@@ -82,7 +82,7 @@ pub(crate) fn parse(
         for flag in table::all() {
             let in_force = file_values.get(flag.name).map_or(flag.default, String::as_str);
             match values.get(flag.name).filter(|value| !is_same_value(flag, value, in_force)) {
-                Some(_) if flag.row.protects => {
+                Some(_) if flag.row.affects_security => {
                     return Err(format!("--{} would be ignored, since only {file} is read: put it there", flag.name));
                 }
                 Some(_) => notes.push(format!("--{} is ignored, since only {file} is read", flag.name)),
@@ -96,17 +96,20 @@ pub(crate) fn parse(
     }
     // An access-control switch defaults to the permissive setting. Reject an empty value, so that
     // an unset shell variable does not select that default.
-    let controls_access = |flag: &Flag| flag.is_switch() && (flag.row.protects || flag.name == "enable-grpc-gateway");
+    let controls_access =
+        |flag: &Flag| flag.is_switch() && (flag.row.affects_security || flag.name == "enable-grpc-gateway");
     for flag in
         table::all().filter(|flag| values.get(flag.name).is_some_and(|it| !it.is_empty() || controls_access(flag)))
     {
-        if flag.is_switch() && flag.row.fate != Fate::Ignored && truth(&values[flag.name]).is_none() {
+        if flag.is_switch() && flag.row.handling != Handling::Ignored && parse_bool(&values[flag.name]).is_none() {
             return Err(format!("--{} is {:?}, and must be true or false", flag.name, values[flag.name]));
         }
-        notes.extend((flag.row.fate == Fate::Ignored).then(|| format!("--{} is ignored: {}", flag.name, flag.row.why)));
+        notes.extend(
+            (flag.row.handling == Handling::Ignored).then(|| format!("--{} is ignored: {}", flag.name, flag.row.why)),
+        );
     }
     notes.extend(values.get("feature-gates").into_iter().flat_map(|gates| feature_gates::notes(gates)));
-    Ok(Parsed::Flags(Flags { values, is_from_file: file.is_some(), notes }))
+    Ok(ParsedArguments::Flags(Flags { values, is_from_file: file.is_some(), notes }))
 }
 
 impl Flags {
@@ -118,7 +121,7 @@ impl Flags {
 
     /// Returns whether the flag was given with an empty value. For a few flags, etcd reads that as
     /// a restriction.
-    pub(crate) fn is_blank(&self, name: &str) -> bool {
+    pub(crate) fn is_given_empty(&self, name: &str) -> bool {
         self.given(name).is_none() && self.values.contains_key(name)
     }
 
@@ -133,29 +136,29 @@ impl Flags {
     }
 
     /// Returns the error message for an invalid value. `wanted` describes the valid values.
-    pub(crate) fn wrong(&self, name: &str, wanted: &str) -> String {
+    pub(crate) fn invalid_value(&self, name: &str, wanted: &str) -> String {
         format!("--{name} is {:?}, and must be {wanted}", self.text(name))
     }
 
     /// Returns whether a boolean flag is true.
     pub(crate) fn is_set(&self, name: &str) -> bool {
-        truth(self.text(name)) == Some(true)
+        parse_bool(self.text(name)) == Some(true)
     }
 
     pub(crate) fn number(&self, name: &str) -> Result<u64, String> {
-        self.text(name).parse().map_err(|_| self.wrong(name, "a whole number, 0 or more"))
+        self.text(name).parse().map_err(|_| self.invalid_value(name, "a whole number, 0 or more"))
     }
 
     /// Parses a duration: either a plain number of `unit`, as etcd takes it, or a number with a
     /// unit such as `2s`.
     pub(crate) fn time(&self, name: &str, unit: Unit) -> Result<u64, String> {
-        let wanted = |_| self.wrong(name, &format!("a whole number of {}, or have units as in 2s", unit.0));
+        let wanted = |_| self.invalid_value(name, &format!("a whole number of {}, or have units as in 2s", unit.0));
         duration(unit, 0..=u64::MAX)(self.text(name)).map_err(wanted)
     }
 
     pub(crate) fn one_of(&self, name: &str, allowed: &[&'static str]) -> Result<&'static str, String> {
         let found = allowed.iter().find(|it| it.eq_ignore_ascii_case(self.text(name)));
-        found.copied().ok_or_else(|| self.wrong(name, &format!("one of {allowed:?}")))
+        found.copied().ok_or_else(|| self.invalid_value(name, &format!("one of {allowed:?}")))
     }
 
     /// Splits the flag's value at commas.
@@ -164,7 +167,7 @@ impl Flags {
     }
 
     pub(crate) fn refuse_unsupported(&self) -> Result<(), String> {
-        for flag in table::all().filter(|flag| flag.row.fate == Fate::Refused && self.is_changed(flag.name)) {
+        for flag in table::all().filter(|flag| flag.row.handling == Handling::Refused && self.is_changed(flag.name)) {
             let verdict = if self.is_from_file { "has no effect" } else { "is refused" };
             self.refuse_unless_from_file(format!("--{} {verdict}: {}", flag.name, flag.row.why))?;
         }

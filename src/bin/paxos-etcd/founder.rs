@@ -1,7 +1,7 @@
 //! Sets up an initial member that restores an etcd `db`. etcd's files determine the initial
 //! members, regardless of the flags.
 
-use super::bootstrap::{Bootstrap, name_of_token};
+use super::bootstrap::{Bootstrap, cluster_name_for_token};
 use super::flags::Flags;
 use super::options::NodeLimits;
 use super::urls::{self, Url};
@@ -11,7 +11,7 @@ use paxos::model::identity::lineage;
 use std::fs::File;
 
 /// An initial member of a cluster that is restored from an etcd snapshot.
-pub(crate) struct Founder {
+pub(crate) struct InitialMember {
     pub(crate) bootstrap: Bootstrap,
     /// The peer addresses of the other members, if this member restores alone.
     pub(crate) left_out: Vec<String>,
@@ -26,7 +26,7 @@ pub(crate) fn from_etcd_data(
     is_alone: bool,
     flags: &Flags,
     limits: NodeLimits,
-) -> Result<Founder, String> {
+) -> Result<InitialMember, String> {
     let unusable = |why: String| format!("{} {why}. The directory is untouched", data.db.display());
     let file = File::open(&data.db).and_then(|file| Ok((file.metadata()?.len(), file)));
     let (length, file) = file.map_err(|error| unusable(format!("cannot be read: {error}")))?;
@@ -69,7 +69,10 @@ pub(crate) fn from_etcd_data(
     let bootstrap = Bootstrap {
         // Put the snapshot's digest into the cluster's name: members that join later learn only
         // that name.
-        cluster: lineage::restored(&name_of_token(flags.text("initial-cluster-token")), data.cluster.id ^ digest),
+        cluster: lineage::restored(
+            &cluster_name_for_token(flags.text("initial-cluster-token")),
+            data.cluster.id ^ digest,
+        ),
         node: node as u64,
         peer_urls: founders[node].1.clone(),
         others: members.iter().filter(|it| it.id != data.cluster.own).map(|it| it.name.clone()).collect(),
@@ -77,5 +80,5 @@ pub(crate) fn from_etcd_data(
         snapshot: Some(digest),
         ..Bootstrap::default()
     };
-    Ok(Founder { bootstrap, left_out, disk_bytes })
+    Ok(InitialMember { bootstrap, left_out, disk_bytes })
 }

@@ -16,7 +16,7 @@ pub(crate) struct InitialCluster {
 
 impl InitialCluster {
     /// Reads the members from `--initial-cluster`. Fails unless this member is among them.
-    pub(crate) fn of_flags(flags: &Flags) -> Result<InitialCluster, String> {
+    pub(crate) fn from_flags(flags: &Flags) -> Result<InitialCluster, String> {
         let name = flags.text("name");
         let advertised = urls::parse_flag(flags, "initial-advertise-peer-urls")?;
         let members = urls::initial_cluster(flags)?;

@@ -27,7 +27,7 @@ mod table;
 mod urls;
 mod yaml;
 
-use flags::{Flags, Parsed};
+use flags::{Flags, ParsedArguments};
 use paxos::checked_build;
 use paxos::daemon::serve::{self, SafetyOverrides, StartPolicy, TraceFlags};
 use paxos::daemon::signals::Signals;
@@ -46,9 +46,9 @@ fn main() -> ExitCode {
         ExitCode::SUCCESS
     };
     let mut flags = match flags::parse(std::env::args_os().skip(1), std::env::vars_os()) {
-        Ok(Parsed::Flags(flags)) => flags,
-        Ok(Parsed::Help) => return print(table::help()),
-        Ok(Parsed::Version) => {
+        Ok(ParsedArguments::Flags(flags)) => flags,
+        Ok(ParsedArguments::Help) => return print(table::help()),
+        Ok(ParsedArguments::Version) => {
             let api = paxos::ETCD_VERSION;
             let own = checked_build::VERSION;
             return print(format!("etcd Version: {api}\nThis is paxos-etcd, which serves that API.\npaxos {own}\n"));

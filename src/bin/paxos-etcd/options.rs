@@ -44,7 +44,8 @@ fn history_retention(flags: &Flags) -> Result<Option<HistoryRetention>, String> 
         let text = flags.text(FLAG);
         let time = go_duration(text).or_else(|| go_duration(&format!("{text}h")));
         HistoryRetention::Time(
-            time.ok_or_else(|| flags.wrong(FLAG, "a number of hours, or a time such as 30m"))?.as_millis() as u64,
+            time.ok_or_else(|| flags.invalid_value(FLAG, "a number of hours, or a time such as 30m"))?.as_millis()
+                as u64,
         )
     };
     Ok(Some(retention)
@@ -83,7 +84,7 @@ const ETCD_WATCH_PROGRESS: Duration = Duration::from_secs(600);
 fn watch_progress(flags: &Flags) -> Result<Option<Duration>, String> {
     let names = ["watch-progress-notify-interval", "experimental-watch-progress-notify-interval"];
     let Some(name) = names.into_iter().find(|name| flags.given(name).is_some()) else { return Ok(None) };
-    let time = go_duration(flags.text(name)).ok_or_else(|| flags.wrong(name, "a time such as 5s"))?;
+    let time = go_duration(flags.text(name)).ok_or_else(|| flags.invalid_value(name, "a time such as 5s"))?;
     Ok((!time.is_zero()).then(|| time.clamp(Duration::from_millis(100), Duration::from_secs(86_400))))
 }
 
@@ -94,15 +95,15 @@ fn login_lifetime(flags: &Flags) -> Result<LoginLifetime, String> {
         (Some("simple"), seconds) => Ok(LoginLifetime::Unused(seconds.saturating_mul(1000))),
         (Some("jwt"), _) => go_duration(options.find_map(|option| option.strip_prefix("ttl=")).unwrap_or("5m"))
             .map(|time| LoginLifetime::Fixed(time.as_millis() as u64))
-            .ok_or_else(|| flags.wrong("auth-token", "jwt with a time such as ttl=10m")),
-        _ => Err(flags.wrong("auth-token", "simple, or jwt with its options")),
+            .ok_or_else(|| flags.invalid_value("auth-token", "jwt with a time such as ttl=10m")),
+        _ => Err(flags.invalid_value("auth-token", "simple, or jwt with its options")),
     }
 }
 
 fn revision_jump(flags: &Flags) -> Result<RevisionJump, String> {
     let max = RevisionJump::known_revision_max();
     let floor = flags.number("revision-floor")?.try_into().ok().filter(|floor| *floor <= max);
-    let floor = floor.ok_or_else(|| flags.wrong("revision-floor", &format!("at most {max}")))?;
+    let floor = floor.ok_or_else(|| flags.invalid_value("revision-floor", &format!("at most {max}")))?;
     Ok(RevisionJump { is_short: true, floor })
 }
 
@@ -112,7 +113,7 @@ fn password_login(flags: &Flags) -> PasswordLogin {
     if has("pub-key=") || has("priv-key=") || has("sign-method=") {
         tracing::warn!("the keys and the sign-method of --auth-token have no effect: the cluster signs its own tokens");
     }
-    if flags.is_blank("auth-token") {
+    if flags.is_given_empty("auth-token") {
         tracing::warn!("--auth-token is empty, so this member accepts no login with a password");
         PasswordLogin::Off
     } else if flags.text("auth-token").starts_with("jwt") && has("pub-key=") && !has("priv-key=") {
@@ -126,8 +127,8 @@ fn password_login(flags: &Flags) -> PasswordLogin {
 fn root_password(flags: &Flags, cost: Option<u32>) -> Result<Option<PasswordHash>, String> {
     const FLAG: &str = "initial-root-password-file";
     // An unset variable in a script must not leave the cluster open.
-    if flags.is_blank(FLAG) {
-        return Err(flags.wrong(FLAG, "the path of a file"));
+    if flags.is_given_empty(FLAG) {
+        return Err(flags.invalid_value(FLAG, "the path of a file"));
     }
     let Some(file) = flags.given(FLAG).map(paxos::typed::path) else { return Ok(None) };
     let hash = paxos::hash_of_password_file(&file, cost);
@@ -186,20 +187,20 @@ pub(crate) struct NodeLimits {
 }
 
 /// The configuration that follows from the flags alone, before the member's identity is known.
-pub(crate) struct Translation<'a> {
+pub(crate) struct FlagOptions<'a> {
     flags: &'a Flags,
     config: Options,
     client_urls: Vec<Url>,
     peer_urls: Vec<Url>,
 }
 
-impl<'a> Translation<'a> {
+impl<'a> FlagOptions<'a> {
     /// Reads all flags except the TLS flags.
-    pub(crate) fn read(flags: &'a Flags, memory: Gauge) -> Result<Translation<'a>, String> {
+    pub(crate) fn read(flags: &'a Flags, memory: Gauge) -> Result<FlagOptions<'a>, String> {
         let name = flags.text("name");
         let mut config = Options { memory, ..Options::default() };
         if name.len() > LABEL_BYTES_MAX {
-            return Err(flags.wrong("name", &format!("at most {LABEL_BYTES_MAX} bytes long")));
+            return Err(flags.invalid_value("name", &format!("at most {LABEL_BYTES_MAX} bytes long")));
         }
         let advertises = flags.given("advertise-client-urls").is_some();
         let client_urls =
@@ -228,20 +229,20 @@ impl<'a> Translation<'a> {
         if flags.given("wal-dir").is_some() {
             tracing::warn!("--wal-dir has no effect on this store's own files, which are all in --data-dir");
         }
-        Ok(Translation { flags, config: Options { serving, ..config }, client_urls, peer_urls })
+        Ok(FlagOptions { flags, config: Options { serving, ..config }, client_urls, peer_urls })
     }
 
     /// Reads the TLS flags. Self-signed certificates are created below `folder`.
-    pub(crate) fn secure(&mut self, folder: &Path) -> Result<(), String> {
-        let Translation { flags, config, client_urls, peer_urls } = self;
+    pub(crate) fn read_tls(&mut self, folder: &Path) -> Result<(), String> {
+        let FlagOptions { flags, config, client_urls, peer_urls } = self;
         let serving = &mut config.serving;
         let self_signed = |subdirectory: &str, urls: &[Url]| security::SelfSigned {
             directory: folder.join(subdirectory),
             hosts: Vec::from_iter(urls.iter().map(|url| url.bare_host().to_owned())),
         };
-        serving.peer_tls = security::of_peers(flags, &serving.ports, self_signed("fixtures/peer", peer_urls))?;
+        serving.peer_tls = security::peer_settings(flags, &serving.ports, self_signed("fixtures/peer", peer_urls))?;
         let (options, tls) =
-            security::of_clients(flags, &serving.ports, self_signed("fixtures/client", client_urls))?.unzip();
+            security::client_settings(flags, &serving.ports, self_signed("fixtures/client", client_urls))?.unzip();
         config.tls = options;
         serving.tls = tls.unwrap_or_default();
         serving.tls.queries_peers_without_tls = !urls::first_tcp(client_urls).is_https;
@@ -267,13 +268,13 @@ impl<'a> Translation<'a> {
 
     /// Completes the configuration for the member that `bootstrap` describes. Also returns which
     /// node that is.
-    pub(crate) fn of_member(
+    pub(crate) fn for_member(
         &self,
         bootstrap: &Bootstrap,
         directory: &EtcdDirectory,
         has_store: bool,
     ) -> Result<(Options, LocalNode), String> {
-        let Translation { flags, ref client_urls, ref peer_urls, .. } = *self;
+        let FlagOptions { flags, ref client_urls, ref peer_urls, .. } = *self;
         let config = self.config.clone();
         let mut serving = self.config.serving.clone();
         let name = flags.text("name");
@@ -291,7 +292,7 @@ impl<'a> Translation<'a> {
             ));
         }
         serving.labels = labels(name, client_urls, bootstrap);
-        serving.founders = bootstrap.digest_of_founders();
+        serving.founders = bootstrap.digest_of_initial_members();
         // As in etcd, a member that has joined starts even if this flag is unusable.
         let named = urls::initial_cluster(flags).unwrap_or_default().into_iter();
         serving.named_peers = named.map(|(name, urls)| (name, urls[0].address.clone())).collect();

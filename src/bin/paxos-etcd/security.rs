@@ -103,7 +103,7 @@ pub(crate) fn publish_self_signed(directory: &EtcdDirectory) {
 /// empty name.
 fn allowed_names(flags: &Flags, flag: &str, has_ca: bool) -> Vec<String> {
     let mut names = flags.list(flag);
-    if names.is_empty() && (flags.is_blank(flag) || flags.is_changed(flag)) && has_ca {
+    if names.is_empty() && (flags.is_given_empty(flag) || flags.is_changed(flag)) && has_ca {
         tracing::warn!("--{flag} is empty, and allows no name: leave the flag out to allow all");
         names.push(String::new());
     }
@@ -199,13 +199,13 @@ fn read_tls_flags(
     Ok(Some((options, rules)))
 }
 
-pub(crate) fn of_clients(flags: &Flags, ports: &[Port], self_signed: SelfSigned) -> Result<TlsSettings, String> {
+pub(crate) fn client_settings(flags: &Flags, ports: &[Port], self_signed: SelfSigned) -> Result<TlsSettings, String> {
     let has_https = ports.iter().any(|port| port.audience != Audience::Peers && !port.is_plain);
     let min_version = flags.one_of("tls-min-version", &["TLS1.2", "TLS1.3"])?;
     let disables_tls13 = flags.one_of("tls-max-version", &["", "TLS1.2", "TLS1.3"])? == "TLS1.2";
     let suites = flags.list("cipher-suites");
     if suites.iter().any(|suite| !suite.starts_with("TLS_")) {
-        return Err(flags.wrong("cipher-suites", "a list of names that begin with TLS_"));
+        return Err(flags.invalid_value("cipher-suites", "a list of names that begin with TLS_"));
     }
     let tls12_suites =
         if min_version == "TLS1.3" { Some(Vec::new()) } else { Some(suites).filter(|it| !it.is_empty()) };
@@ -219,7 +219,7 @@ pub(crate) fn of_clients(flags: &Flags, ports: &[Port], self_signed: SelfSigned)
     }))
 }
 
-pub(crate) fn of_peers(flags: &Flags, ports: &[Port], self_signed: SelfSigned) -> Result<TlsSettings, String> {
+pub(crate) fn peer_settings(flags: &Flags, ports: &[Port], self_signed: SelfSigned) -> Result<TlsSettings, String> {
     let has_https = ports.iter().any(|port| port.audience == Audience::Peers && !port.is_plain);
     let Some((mut options, mut rules)) = read_tls_flags(flags, &PEER_FLAGS, has_https, self_signed)? else {
         return Ok(None);

@@ -1,9 +1,9 @@
 //! Prepares the data directory for a start, as [`paxos::model::storage::planner`] decides.
 
 use super::bootstrap::{Bootstrap, own_urls};
-use super::directory::{self, remembered};
+use super::directory::{self, read_bootstrap};
 use super::flags::Flags;
-use super::options::Translation;
+use super::options::FlagOptions;
 use super::{bootstrap_marker, founder, security, urls};
 use paxos::daemon::directory::{
     NewCluster, PlanInputs, Settings, StorePaths, apply, has_store, inspect, may_retire_survivor, retire_survivor,
@@ -22,13 +22,13 @@ pub(crate) async fn prepare(
     overrides: SafetyOverrides,
 ) -> Result<(Options, LocalNode), String> {
     let directory = directory::open(flags)?;
-    let mut options = Translation::read(flags, memory)?;
+    let mut options = FlagOptions::read(flags, memory)?;
     let paths = StorePaths::from(directory.clone());
     let force_new_cluster = flags.is_set("force-new-cluster");
     let missing_marker = bootstrap_marker::missing(flags)?;
     spare_bootstrap::restore(&paths.store);
     let has_store = has_store(&paths.store);
-    let known = remembered(&paths.store, flags)?;
+    let known = read_bootstrap(&paths.store, flags)?;
     if has_store && known.is_none() && directory.seed().file.exists() {
         return Err(format!(
             "{} has files but no store, and a restore is waiting to begin. Move that folder aside, and start again",
@@ -48,7 +48,7 @@ pub(crate) async fn prepare(
     let uses_auto_tls = flags.is_set("auto-tls") || flags.is_set("peer-auto-tls");
     let may_refuse = matches!(plan.steps[..], [Step::Check(_), ..]) || may_retire_survivor(&found.paths.store);
     let trial_directory = (uses_auto_tls && may_refuse).then(|| tempfile::tempdir().ok()).flatten();
-    options.secure(trial_directory.as_ref().map_or(&directory.member, |it| it.path()))?;
+    options.read_tls(trial_directory.as_ref().map_or(&directory.member, |it| it.path()))?;
 
     let mut new = None;
     let mut left_out = Vec::new();
@@ -65,7 +65,7 @@ pub(crate) async fn prepare(
             known
         }
         (Outcome::Unchanged, None) => {
-            let bootstrap = Bootstrap::of_flags(flags, &options.config(), missing_marker.is_some()).await?;
+            let bootstrap = Bootstrap::from_flags(flags, &options.config(), missing_marker.is_some()).await?;
             if !bootstrap.founders.is_empty() {
                 directory::refuse_placeholders_alone(&directory)?;
             }
@@ -75,7 +75,9 @@ pub(crate) async fn prepare(
             let survivor = found.old.as_ref().expect("a recovery has a survivor");
             bootstrap_of_survivor(flags, old, new.insert(settings.recovered(survivor, &[])))
         }
-        (Outcome::Resumed, _) => remembered(&found.paths.new, flags)?.ok_or("the recovered store has disappeared")?,
+        (Outcome::Resumed, _) => {
+            read_bootstrap(&found.paths.new, flags)?.ok_or("the recovered store has disappeared")?
+        }
         (Outcome::Seeded { is_alone }, _) => {
             let data = found.etcd.take().map_or_else(|| directory.read_seed(), Ok)?;
             let member = founder::from_etcd_data(found.etcd.insert(data), is_alone, flags, options.limits())?;
@@ -85,7 +87,7 @@ pub(crate) async fn prepare(
         }
     };
 
-    let (config, local_node) = options.of_member(&bootstrap, &directory, has_store)?;
+    let (config, local_node) = options.for_member(&bootstrap, &directory, has_store)?;
     let start = || check_start(&config, local_node, overrides, true);
     if plan.result == Outcome::Unchanged {
         retire_survivor(&config, local_node.index(), bootstrap.node, start()).await?;
@@ -95,10 +97,10 @@ pub(crate) async fn prepare(
         PlanInputs { start: Some(start()), new, bootstrap: bytes, seed_bytes, founders: Some((&config, left_out)) };
     apply(&plan, found, inputs).await?;
     if trial_directory.is_some() {
-        options.secure(&directory.member)?;
+        options.read_tls(&directory.member)?;
     }
     security::publish_self_signed(&directory);
-    let (config, local_node) = options.of_member(&bootstrap, &directory, has_store)?;
+    let (config, local_node) = options.for_member(&bootstrap, &directory, has_store)?;
     if let Some(marker) = missing_marker {
         // Create the marker only after the check: a start that fails on a port or a certificate
         // must not use up the member's only bootstrap.

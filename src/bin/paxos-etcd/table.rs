@@ -3,7 +3,7 @@
 
 /// How a flag is handled when it is given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum Handling {
     Honoured,
     /// The flag is ignored, with a warning in the log. No flag that restricts access is ignored.
     Ignored,
@@ -14,24 +14,24 @@ pub(crate) enum Fate {
 
 /// A group of flags that are handled in the same way, for the same reason.
 pub(crate) struct Row {
-    pub(crate) fate: Fate,
+    pub(crate) handling: Handling,
     /// The flags as `name=default`, separated by spaces. A flag whose default is `true` or `false`
     /// needs no value.
     pub(crate) flags: &'static str,
     pub(crate) why: &'static str,
     /// Whether the flags affect security.
-    pub(crate) protects: bool,
+    pub(crate) affects_security: bool,
 }
 
-const fn row(fate: Fate, flags: &'static str, why: &'static str) -> Row {
-    Row { fate, flags, why, protects: false }
+const fn row(handling: Handling, flags: &'static str, why: &'static str) -> Row {
+    Row { handling, flags, why, affects_security: false }
 }
 
-const fn security(fate: Fate, flags: &'static str, why: &'static str) -> Row {
-    Row { fate, flags, why, protects: true }
+const fn security(handling: Handling, flags: &'static str, why: &'static str) -> Row {
+    Row { handling, flags, why, affects_security: true }
 }
 
-use Fate::{Honoured, Ignored, Refused};
+use Handling::{Honoured, Ignored, Refused};
 
 pub(crate) const ROWS: &[Row] = &[
     row(Honoured, "config-file= name=default data-dir=", "as in etcd"),
@@ -235,7 +235,7 @@ pub(crate) fn help() -> String {
         refused one prevents startup, unless it has etcd's default value or is in that file.\n"
         .to_owned();
     for row in ROWS {
-        text += &format!("\n{}: {}\n", format!("{:?}", row.fate).to_lowercase(), row.why);
+        text += &format!("\n{}: {}\n", format!("{:?}", row.handling).to_lowercase(), row.why);
         text.extend(row.parse_flags().map(|flag| format!("  --{}\n", flag.name)));
     }
     text

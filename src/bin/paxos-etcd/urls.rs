@@ -24,24 +24,24 @@ pub(crate) struct Url {
 
 impl Url {
     pub(crate) fn parse(flag: &str, text: &str) -> Result<Url, String> {
-        let wrong = |why: &str| format!("--{flag}: {text:?} {why}");
+        let invalid_value = |why: &str| format!("--{flag}: {text:?} {why}");
         let (scheme, rest) = text.trim().split_once(':').unwrap_or_default();
         let scheme = scheme.to_ascii_lowercase();
         if scheme == "unix" || scheme == "unixs" {
             // etcd also takes `unix:/path`.
             let path = rest.strip_prefix("//").unwrap_or(rest).trim_end_matches('/');
             if path.is_empty() {
-                return Err(wrong("must end with the path of a socket"));
+                return Err(invalid_value("must end with the path of a socket"));
             }
             return Ok(Url { is_https: scheme == "unixs", address: NO_TCP_ADDRESS.into(), socket: Some(path.into()) });
         }
         let (is_https, address) = match (scheme.as_str(), rest.trim_end_matches('/').strip_prefix("//")) {
             ("http", Some(address)) => (false, address),
             ("https", Some(address)) => (true, address),
-            _ => return Err(wrong("must begin with http://, https://, unix:// or unixs://")),
+            _ => return Err(invalid_value("must begin with http://, https://, unix:// or unixs://")),
         };
         let address = if address.starts_with(':') { format!("0.0.0.0{address}") } else { address.into() };
-        check_address(&address).map_err(|_| wrong("must end with host:port"))?;
+        check_address(&address).map_err(|_| invalid_value("must end with host:port"))?;
         Ok(Url { is_https, address, socket: None })
     }
 
@@ -79,7 +79,7 @@ pub(crate) fn joined(urls: &[Url]) -> String {
 pub(crate) fn parse_flag(flags: &Flags, name: &str) -> Result<Vec<Url>, String> {
     let urls = flags.list(name).iter().map(|text| Url::parse(name, text)).collect::<Result<Vec<_>, _>>()?;
     if urls.is_empty() && flags.given(name).is_some() || joined(&urls).len() > LABEL_BYTES_MAX {
-        return Err(flags.wrong(name, &format!("a list of URLs, of at most {LABEL_BYTES_MAX} bytes")));
+        return Err(flags.invalid_value(name, &format!("a list of URLs, of at most {LABEL_BYTES_MAX} bytes")));
     }
     Ok(urls)
 }
@@ -89,7 +89,7 @@ pub(crate) fn ports(flags: &Flags) -> Result<Vec<Port>, String> {
     let mut ports = Vec::new();
     let is_shared = flags.given("listen-client-http-urls").is_none();
     let gateway = flags.is_set("enable-grpc-gateway");
-    let allows_no_host = flags.is_blank("host-whitelist");
+    let allows_no_host = flags.is_given_empty("host-whitelist");
     if allows_no_host {
         tracing::warn!("--host-whitelist is empty, so URLs with http:// serve keys only by gRPC");
     }

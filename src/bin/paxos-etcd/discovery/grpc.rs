@@ -57,14 +57,14 @@ pub(super) struct Endpoint {
 impl Settings {
     pub(super) fn read(flags: &Flags) -> Result<Settings, String> {
         let time = |name| {
-            let time = go_duration(flags.text(name)).ok_or_else(|| flags.wrong(name, "a time such as 5s"))?;
+            let time = go_duration(flags.text(name)).ok_or_else(|| flags.invalid_value(name, "a time such as 5s"))?;
             // etcd reads 0 as no limit.
             Ok::<_, String>(if time.is_zero() { Duration::MAX } else { time })
         };
         let endpoints = flags.list("discovery-endpoints").into_iter().map(|text| Endpoint::parse(&text, flags));
         let endpoints = endpoints.collect::<Result<Vec<_>, _>>()?;
         if endpoints.is_empty() {
-            return Err(flags.wrong("discovery-endpoints", "a list of URLs"));
+            return Err(flags.invalid_value("discovery-endpoints", "a list of URLs"));
         }
         Ok(Settings {
             endpoints,
@@ -84,14 +84,15 @@ fn login(flags: &Flags) -> Result<Option<AuthenticateRequest>, String> {
 
 impl Endpoint {
     fn parse(text: &str, flags: &Flags) -> Result<Endpoint, String> {
-        let wrong = || flags.wrong("discovery-endpoints", "a list of host:port, or of URLs with http:// or https://");
+        let invalid_value =
+            || flags.invalid_value("discovery-endpoints", "a list of host:port, or of URLs with http:// or https://");
         let (uses_tls, address) = match text.trim_end_matches('/').split_once("://") {
             Some(("http", address)) => (false, address),
             Some(("https", address)) => (true, address),
-            Some(_) => return Err(wrong()),
+            Some(_) => return Err(invalid_value()),
             None => (Connector::is_configured(flags), text),
         };
-        check_address(address).map_err(|_| wrong())?;
+        check_address(address).map_err(|_| invalid_value())?;
         if !uses_tls && Connector::is_configured(flags) {
             tracing::warn!("the TLS flags of discovery have no effect on {text}, since it has http://");
         }

@@ -55,7 +55,7 @@ pub(crate) async fn initial_cluster(flags: &Flags) -> Result<InitialCluster, Str
     } else if let Some(token) = token(flags) {
         registry::discover(flags, token).await.map_err(|why| format!("--discovery-token: {why}"))?
     } else {
-        return InitialCluster::of_flags(flags);
+        return InitialCluster::from_flags(flags);
     };
     let members = Vec::from_iter(found.members.values().map(|urls| urls::joined(urls))).join(",");
     tracing::info!(members, "discovery has found the initial members");
