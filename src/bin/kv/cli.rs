@@ -403,7 +403,7 @@ pub(crate) enum MemberTask {
         #[arg(long)]
         learner: bool,
         #[command(flatten)]
-        how: How,
+        options: ChangeOptions,
     },
     /// Adds a node that replaces another one, which may be permanently down.
     ///
@@ -418,7 +418,7 @@ pub(crate) enum MemberTask {
         #[arg(long, value_name = "HOST:PORT")]
         http: Option<String>,
         #[command(flatten)]
-        how: How,
+        options: ChangeOptions,
     },
     /// Promotes a learner to a voter, once it has caught up.
     Promote {
@@ -426,7 +426,7 @@ pub(crate) enum MemberTask {
         #[arg(value_parser = parse_node_number)]
         node: u64,
         #[command(flatten)]
-        how: How,
+        options: ChangeOptions,
     },
     /// Demotes a voter to a learner.
     Demote {
@@ -434,7 +434,7 @@ pub(crate) enum MemberTask {
         #[arg(value_parser = parse_node_number)]
         node: u64,
         #[command(flatten)]
-        how: How,
+        options: ChangeOptions,
     },
     /// Removes a node. It may be switched off once this command has succeeded.
     Remove {
@@ -442,7 +442,7 @@ pub(crate) enum MemberTask {
         #[arg(value_parser = parse_node_number)]
         node: u64,
         #[command(flatten)]
-        how: How,
+        options: ChangeOptions,
     },
     /// Changes the address of a node.
     ///
@@ -458,7 +458,7 @@ pub(crate) enum MemberTask {
         #[arg(long, value_name = "HOST:PORT")]
         http: Option<String>,
         #[command(flatten)]
-        how: How,
+        options: ChangeOptions,
     },
 }
 
@@ -509,7 +509,7 @@ pub(crate) enum UserTask {
 
 /// The options that all membership changes share.
 #[derive(Args)]
-pub(crate) struct How {
+pub(crate) struct ChangeOptions {
     /// Changes nothing. Prints the number of voters and of tolerated failures, before and after.
     #[arg(long)]
     pub(crate) dry_run: bool,

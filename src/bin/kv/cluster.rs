@@ -1,7 +1,7 @@
 //! `kv config`, `kv upgrade` and `kv leader`: the commands that affect the whole cluster.
 
 use super::output;
-use super::status::{every_node, every_one_answered, members_in};
+use super::status::{members_in, query_every_node, require_all_answered};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
 use serde_json::{Map, Value};
@@ -41,7 +41,7 @@ pub(crate) fn set(client: &Client, settings: Vec<(String, u64)>) -> Result<(), F
 
 /// Prints each node's version, its current feature level, and the highest level that it supports.
 pub(crate) fn versions(client: &Client) -> Result<(), Failure> {
-    let nodes = every_node(client);
+    let nodes = query_every_node(client);
     let mut rows = vec![["node", "address", "version", "level", "supports"].map(str::to_owned).to_vec()];
     for node in &nodes {
         let cells = match &node.status {
@@ -57,7 +57,7 @@ pub(crate) fn versions(client: &Client) -> Result<(), Failure> {
         rows.push(node.name().into_iter().chain(cells).collect());
     }
     output::print_lines(output::table(&rows).iter().map(String::as_str))?;
-    every_one_answered(&nodes)
+    require_all_answered(&nodes)
 }
 
 /// Raises the feature level, which cannot be undone.

@@ -83,7 +83,7 @@ type Endpoints = Vec<String>;
 
 /// How much of the cluster a command needs to be available. A login with a password needs a quorum.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reach {
+pub(crate) enum RequiredAvailability {
     Nothing,
     AnyNode,
     Quorum,
@@ -91,10 +91,10 @@ pub(crate) enum Reach {
 
 impl Connection {
     /// Creates a client for the endpoints, and logs in if the environment names a user.
-    pub(crate) fn client(&self, reach: Reach) -> Result<Client, Failure> {
+    pub(crate) fn client(&self, availability: RequiredAvailability) -> Result<Client, Failure> {
         let endpoints = self.endpoints().map_err(Failure::Usage)?;
-        let uses_environment = self.token_file.is_none() && reach != Reach::Nothing;
-        let login = if uses_environment { Login::of_environment().map_err(Failure::Usage)? } else { None };
+        let uses_environment = self.token_file.is_none() && availability != RequiredAvailability::Nothing;
+        let login = if uses_environment { Login::from_environment().map_err(Failure::Usage)? } else { None };
         let token = if login.is_none() { self.token().map_err(Failure::Usage)? } else { None };
         let credentials = Credentials { token, tls: self.tls(&endpoints).map_err(Failure::Usage)? };
         let new_client = || match self.timeout_ms {
@@ -107,7 +107,7 @@ impl Connection {
             Ok(token) => Ok(new_client().with_login(token, move || login.token(&anonymous))),
             // Continue without a login: these commands must work during an outage, and the cluster
             // may not require authentication.
-            Err(Failure::Refused(why)) if reach == Reach::AnyNode => {
+            Err(Failure::Refused(why)) if availability == RequiredAvailability::AnyNode => {
                 output::note(&format!("{why}. Continuing without a login"));
                 Ok(anonymous)
             }

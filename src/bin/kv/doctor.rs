@@ -2,7 +2,7 @@
 
 use super::accept;
 use super::output::{self, Exit};
-use super::status::{ask, ask_all, members_in};
+use super::status::{ask, in_parallel, members_in};
 use paxos::diagnosis::{self, Answer, Diagnosis, Finding, Severity};
 use paxos::join_command::with_installed_names;
 use paxos_client::answer;
@@ -20,7 +20,7 @@ fn query_all_nodes(client: &Client) -> Vec<Answer> {
     // A lagging endpoint may not know all members, so several rounds may be needed. Each round
     // queries all nodes again, so that the answers are equally fresh.
     for _ in 0..3 {
-        answers = ask_all(&Vec::from_iter(nodes_by_address.clone()), |(address, node)| {
+        answers = in_parallel(&Vec::from_iter(nodes_by_address.clone()), |(address, node)| {
             let endpoint = client.endpoint(address);
             let status = diagnosis::ask(|path| ask(client, &endpoint, path, answer::is_status, allowance));
             Answer { node: *node, address: address.clone(), status }
@@ -56,7 +56,7 @@ pub(crate) fn run(client: &Client, json: bool, accepted: &[&str]) -> Result<(), 
         for text in [format!("  {detail}"), format!("  Remedy: {remedy} (In the runbook: {code})")] {
             // Put each alternative on its own line. Escape the text first, so that a line break
             // from a node cannot start a line.
-            lines.extend(output::visible(&text).replace(". If ", ".\n    If ").lines().map(String::from));
+            lines.extend(output::escape_for_terminal(&text).replace(". If ", ".\n    If ").lines().map(String::from));
         }
         if !is_accepted && *severity != Severity::Note {
             lines.extend(accept::hint(code));
@@ -66,7 +66,7 @@ pub(crate) fn run(client: &Client, json: bool, accepted: &[&str]) -> Result<(), 
         output::print(&serde_json::to_string(&diagnosis).expect("a diagnosis has a form in JSON"))?;
     } else {
         let lines: Vec<String> =
-            lines.iter().map(|line| output::visible(&with_installed_names(line)).into_owned()).collect();
+            lines.iter().map(|line| output::escape_for_terminal(&with_installed_names(line)).into_owned()).collect();
         output::print_lines(lines.iter().map(String::as_str))?;
     }
     if diagnosis.healthy { Ok(()) } else { Err(Exit { status: 1, why: None }) }

@@ -43,7 +43,7 @@ enum RequestError {
 }
 
 /// A client for one etcd member.
-pub(super) struct Etcd {
+pub(super) struct EtcdClient {
     client: Client,
     /// The name and the password of the user.
     login: Option<(String, String)>,
@@ -52,13 +52,13 @@ pub(super) struct Etcd {
     page_keys: usize,
 }
 
-impl Etcd {
+impl EtcdClient {
     /// Checks that etcd answers at the given address, and logs in.
-    pub(super) fn connect(task: &ImportTask, timeout_ms: u32) -> Result<Etcd, Exit> {
+    pub(super) fn connect(task: &ImportTask, timeout_ms: u32) -> Result<EtcdClient, Exit> {
         let (address, tls) = task.address().map_err(Failure::Usage)?;
         let login = task.login().map_err(Failure::Usage)?;
         let client = Client::new(std::slice::from_ref(&address), timeout_ms, Credentials { token: None, tls });
-        let mut etcd = Etcd { client, login, token: None, page_keys: 16 };
+        let mut etcd = EtcdClient { client, login, token: None, page_keys: 16 };
         let hint = if address.starts_with("https:") {
             "The options for etcd's TLS are --etcd-cacert, --etcd-cert and --etcd-key"
         } else {

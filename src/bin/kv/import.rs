@@ -6,13 +6,13 @@
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
-use super::etcd::Etcd;
+use super::backup_input::BackupInput;
+use super::etcd::EtcdClient;
 use super::etcd_cursor::Cursor;
 use super::import_options::ImportTask;
 use super::output::{self, Exit};
 use super::restore;
-use super::resume::Origin;
-use super::saved::Saved;
+use super::resume::InputKind;
 use paxos::backup::format2::{Preamble, Writer};
 use paxos::etcd_snapshot::check_users;
 use paxos::model::mvcc::limits::{KEY_BYTES_MAX, LEASES_MAX, TTL_MAX};
@@ -31,7 +31,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the import, and prints a summary.
 pub(crate) fn run(client: &Client, task: &ImportTask) -> Result<(), Exit> {
-    let mut etcd = Etcd::connect(task, client.timeout_ms).map_err(with_nothing_written)?;
+    let mut etcd = EtcdClient::connect(task, client.timeout_ms).map_err(with_nothing_written)?;
     // Check this early: the restore would refuse, too, but only after all of etcd was read.
     if restore::is_below_level_2(client) {
         let why = "an import needs feature level 2. Upgrade all nodes, and run `kv upgrade finish`";
@@ -47,8 +47,9 @@ pub(crate) fn run(client: &Client, task: &ImportTask) -> Result<(), Exit> {
     let mut progress = Progress::new("wrote", summary.keys, "keys");
     let bad_copy = |why| Failure::Refused(format!("nothing was written, since the copy of etcd {why}"));
     let next = format!("the same `kv import` and `--resume --revision {}`", summary.revision);
-    let resume = task.resume.then_some(Origin::Etcd);
-    let restored = restore::load(client, Saved::from(file), bad_copy, resume, &next, &mut |done| progress.show(done))?;
+    let resume = task.resume.then_some(InputKind::Etcd);
+    let restored =
+        restore::load(client, BackupInput::from(file), bad_copy, resume, &next, &mut |done| progress.show(done))?;
     warn_of_writes(&mut etcd, summary.revision);
     match &copied {
         Ok(0) => {}
@@ -74,7 +75,7 @@ pub(crate) fn run(client: &Client, task: &ImportTask) -> Result<(), Exit> {
 
 /// Returns etcd's users and roles, or the reason why they cannot be copied. The keys are copied in
 /// either case.
-fn importable_roles(client: &Client, etcd: &mut Etcd) -> Result<Roles, String> {
+fn importable_roles(client: &Client, etcd: &mut EtcdClient) -> Result<Roles, String> {
     let roles = etcd.roles().map_err(|exit| exit.why.unwrap_or_default())?;
     if roles == Roles::default() {
         return Ok(roles);
@@ -84,7 +85,8 @@ fn importable_roles(client: &Client, etcd: &mut Etcd) -> Result<Roles, String> {
     }
     // In a cluster that has users, the copied users would take effect at once, and any certificate
     // with the name `root` would log in as that user.
-    let is_unused = restore::users_of(client).is_ok_and(|users| users["users"].as_array().is_some_and(Vec::is_empty));
+    let is_unused =
+        restore::fetch_users(client).is_ok_and(|users| users["users"].as_array().is_some_and(Vec::is_empty));
     if is_unused { Ok(roles) } else { Err("the cluster has users of its own".into()) }
 }
 
@@ -106,7 +108,11 @@ struct ImportSummary {
 
 /// Writes etcd's leases and keys to a temporary backup. The keys are read at `revision`, or else at
 /// the current revision.
-fn read_into_backup(etcd: &mut Etcd, revision: Option<Revision>, roles: Roles) -> Result<(File, ImportSummary), Exit> {
+fn read_into_backup(
+    etcd: &mut EtcdClient,
+    revision: Option<Revision>,
+    roles: Roles,
+) -> Result<(File, ImportSummary), Exit> {
     let (present, count) = etcd.count(revision.unwrap_or(0))?;
     let revision = revision.unwrap_or(present);
     let keys = if count == 1 { "key" } else { "keys" };
@@ -131,7 +137,7 @@ fn temporary_file_error(error: io::Error) -> Exit {
 
 /// Copies etcd's keys and leases into a temporary backup.
 struct Copier<'a> {
-    etcd: &'a mut Etcd,
+    etcd: &'a mut EtcdClient,
     writer: Writer<BufWriter<&'a File>>,
     summary: ImportSummary,
 }
@@ -208,7 +214,7 @@ impl Copier<'_> {
 }
 
 /// Warns if etcd has changed since the revision that was `copied`.
-fn warn_of_writes(etcd: &mut Etcd, copied: Revision) {
+fn warn_of_writes(etcd: &mut EtcdClient, copied: Revision) {
     match etcd.count(0) {
         Ok((present, _)) if present == copied => {}
         Ok((present, _)) => output::note(&format!(

@@ -19,7 +19,7 @@ pub(crate) fn run(store: &Store, task: LeaseTask) -> Result<(), Exit> {
         LeaseTask::Renew { id, .. } | LeaseTask::Revoke { id: (id, _) } | LeaseTask::Show { id } => Some(id),
         LeaseTask::Grant { .. } | LeaseTask::List => None,
     };
-    perform(store, task).map_err(|exit| with_other_reading(store.client(), id, exit))
+    perform(store, task).map_err(|exit| with_hexadecimal_hint(store.client(), id, exit))
 }
 
 fn exists(client: &Client, id: i64) -> Result<bool, Failure> {
@@ -48,7 +48,7 @@ fn refuse_ambiguous(client: &Client, decimal: i64, hexadecimal: i64) -> Result<(
 /// Adds a hint to a usage error if the digits of `id` name a live lease only when read as
 /// hexadecimal. A lock's key ends in such digits, without the leading zeros that would mark them as
 /// hexadecimal.
-pub(crate) fn with_other_reading(client: &Client, id: Option<i64>, mut exit: Exit) -> Exit {
+pub(crate) fn with_hexadecimal_hint(client: &Client, id: Option<i64>, mut exit: Exit) -> Exit {
     if let (2, Some(id), Some(why)) = (exit.status, id, &mut exit.why)
         && let Ok(other @ 10..) = i64::from_str_radix(&id.to_string(), 16)
         && exists(client, other) == Ok(true)

@@ -6,7 +6,7 @@
 
 use super::json_lines::{self, KeyLine};
 use super::output::{self, Exit};
-use super::process::LastWords;
+use super::process::InterruptMessage;
 use super::refusals::Refusal;
 use clap::Args;
 use paxos::model::mvcc::limits::OPERATIONS_MAX;
@@ -59,7 +59,7 @@ pub(crate) fn run(client: &Client, task: &LoadTask) -> Result<(), Exit> {
     lines.retain(|line| task.ignore_leases || !line.has_lease);
 
     let _interrupt_message =
-        LastWords::install(output::noted("the load was interrupted. Run it again to load the rest"));
+        InterruptMessage::install(output::format_note("the load was interrupted. Run it again to load the rest"));
     let mut loader = Loader {
         client,
         session: client.open_session()?,

@@ -95,7 +95,7 @@ fn supervise(process: &mut Process, lock: &Lock, signals: &Receiver<c_int>) -> i
     let grace = lock.ttl() / GRACE_DIVISOR;
     let pause = |process: &mut Process| {
         if let Some(signal) = signals.recv_timeout(TICK).ok().filter(|signal| *signal != SIGCHLD) {
-            process.pass_on(signal);
+            process.forward(signal);
         }
     };
     let mut exited_at = None;

@@ -32,7 +32,7 @@ fn variable(name: &str) -> Result<Option<String>, String> {
 }
 
 impl Login {
-    pub(crate) fn of_environment() -> Result<Option<Login>, String> {
+    pub(crate) fn from_environment() -> Result<Option<Login>, String> {
         let user = variable(USER)?.filter(|user| !user.is_empty());
         match (user, variable(PASSWORD)?) {
             // Strip the final line break of a secret that was created from a file. Members strip

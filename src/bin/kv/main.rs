@@ -5,6 +5,7 @@
 
 mod accept;
 mod backup;
+mod backup_input;
 mod cli;
 mod cluster;
 mod connection;
@@ -21,18 +22,17 @@ mod load;
 mod lock;
 mod login;
 mod member;
-mod needs;
 mod output;
 mod pages;
 mod process;
 mod ranges;
 mod records;
 mod refusals;
+mod requirements;
 mod restore;
 mod resume;
 mod rotation;
 mod save;
-mod saved;
 mod selection;
 mod status;
 mod user;
@@ -40,7 +40,7 @@ mod value;
 mod watch;
 
 use cli::{Cli, ConfigTask, LeaderTask, PutOptions, Task, UpgradeTask};
-use connection::Reach;
+use connection::RequiredAvailability;
 use output::Exit;
 use paxos_client::answer::{self, Failure};
 use paxos_client::nodes::{Client, Request, encode, from_base64, to_base64};
@@ -54,12 +54,12 @@ use std::process::ExitCode;
 pub(crate) fn main() -> ExitCode {
     process::end_on_signals();
     let Cli { connection, command } = paxos::arguments::parse();
-    let reach = match command {
-        Task::Backup { data: Some(_), .. } => Reach::Nothing,
-        Task::Backup { local: true, .. } | Task::Status { .. } | Task::Doctor { .. } => Reach::AnyNode,
-        _ => Reach::Quorum,
+    let availability = match command {
+        Task::Backup { data: Some(_), .. } => RequiredAvailability::Nothing,
+        Task::Backup { local: true, .. } | Task::Status { .. } | Task::Doctor { .. } => RequiredAvailability::AnyNode,
+        _ => RequiredAvailability::Quorum,
     };
-    let done = match connection.client(reach) {
+    let done = match connection.client(availability) {
         Ok(client) => run(&client.into(), command),
         // Use a distinct status for `kv lock`, since the command that it runs may itself exit with
         // 1.
@@ -82,7 +82,7 @@ fn run(store: &Store, command: Task) -> Result<(), Exit> {
         },
         Task::Put { key, val, file, ver, options } => {
             let done = put(client, &key, val, file.as_deref(), ver, &options);
-            return done.map_err(|failure| lease::with_other_reading(client, options.lease, failure.into()));
+            return done.map_err(|failure| lease::with_hexadecimal_hint(client, options.lease, failure.into()));
         }
         Task::Delete { keys, ver } => match keys.checked()? {
             Selected::Key(key) => delete(client, &key, ver),

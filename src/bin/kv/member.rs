@@ -2,9 +2,9 @@
 //!
 //! Each command specifies a target state, so it is safe to repeat after an interruption.
 
-use super::cli::{How, MemberTask};
+use super::cli::{ChangeOptions, MemberTask};
 use super::output;
-use super::status::{Node, every_node};
+use super::status::{NodeStatus, query_every_node};
 use paxos::join_command::certs_command;
 use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
@@ -21,37 +21,45 @@ fn is_change(body: &Value) -> bool {
 pub(crate) fn run(client: &Client, task: MemberTask) -> Result<(), Failure> {
     match task {
         MemberTask::List => list(client),
-        MemberTask::Add { address, http, learner, how } => {
+        MemberTask::Add { address, http, learner, options } => {
             let role = if learner { "learner" } else { "voter" };
             let body = [("rpc", Some(json!(address))), ("http", http.map(Value::from)), ("role", Some(json!(role)))];
-            change(client, "POST", "/members", body.into(), &how)
+            change(client, "POST", "/members", body.into(), &options)
         }
-        MemberTask::Replace { node, address, http, how } => {
+        MemberTask::Replace { node, address, http, options } => {
             let body =
                 [("rpc", Some(json!(address))), ("http", http.map(Value::from)), ("replaces", Some(json!(node)))];
-            change(client, "POST", "/members", body.into(), &how)
+            change(client, "POST", "/members", body.into(), &options)
         }
-        MemberTask::Promote { node, how } => set(client, node, [("role", Some(json!("voter")))].into(), &how),
-        MemberTask::Demote { node, how } => set(client, node, [("role", Some(json!("learner")))].into(), &how),
-        MemberTask::SetAddress { node, address, http, how } => {
-            set(client, node, [("rpc", Some(json!(address))), ("http", http.map(Value::from))].into(), &how)
+        MemberTask::Promote { node, options } => set(client, node, [("role", Some(json!("voter")))].into(), &options),
+        MemberTask::Demote { node, options } => set(client, node, [("role", Some(json!("learner")))].into(), &options),
+        MemberTask::SetAddress { node, address, http, options } => {
+            set(client, node, [("rpc", Some(json!(address))), ("http", http.map(Value::from))].into(), &options)
         }
-        MemberTask::Remove { node, how } => change(client, "DELETE", &format!("/members/{node}"), Vec::new(), &how),
+        MemberTask::Remove { node, options } => {
+            change(client, "DELETE", &format!("/members/{node}"), Vec::new(), &options)
+        }
     }
 }
 
 /// The fields of a request body. Fields without a value are omitted.
 type Fields = Vec<(&'static str, Option<Value>)>;
 
-fn set(client: &Client, node: u64, fields: Fields, how: &How) -> Result<(), Failure> {
-    change(client, "PUT", &format!("/members/{node}"), fields, how)
+fn set(client: &Client, node: u64, fields: Fields, options: &ChangeOptions) -> Result<(), Failure> {
+    change(client, "PUT", &format!("/members/{node}"), fields, options)
 }
 
 /// Requests a membership change, prints the next steps, and with `--wait` waits until the change is
 /// complete.
-fn change(client: &Client, method: &'static str, path: &str, fields: Fields, how: &How) -> Result<(), Failure> {
+fn change(
+    client: &Client,
+    method: &'static str,
+    path: &str,
+    fields: Fields,
+    options: &ChangeOptions,
+) -> Result<(), Failure> {
     let mut request = client.request(method, path, is_change);
-    for (name, is_set) in [("dry_run", how.dry_run), ("force", how.force)] {
+    for (name, is_set) in [("dry_run", options.dry_run), ("force", options.force)] {
         if is_set {
             request.add_parameter(&format!("{name}=true"));
         }
@@ -61,7 +69,7 @@ fn change(client: &Client, method: &'static str, path: &str, fields: Fields, how
     if !fields.is_empty() {
         request.body = json!(fields).to_string();
     }
-    let changed = client.repeat(request).map_err(|why| if how.dry_run { why.without_effect() } else { why })?;
+    let changed = client.repeat(request).map_err(|why| if options.dry_run { why.without_effect() } else { why })?;
     output::print(&changed.to_string())?;
     if let Some(state) = changed["initial_cluster_state"].as_str() {
         output::note(&format!(
@@ -87,7 +95,7 @@ fn change(client: &Client, method: &'static str, path: &str, fields: Fields, how
             );
         }
     }
-    if how.wait && !how.dry_run {
+    if options.wait && !options.dry_run {
         wait(client, &changed["node"])?;
     }
     Ok(())
@@ -114,8 +122,8 @@ fn wait(client: &Client, node: &Value) -> Result<(), Failure> {
 /// reports.
 fn list(client: &Client) -> Result<(), Failure> {
     let answer = client.read(client.request("GET", "/members", is_members))?;
-    let nodes = every_node(client);
-    let decided = |node: &Node| node.status.as_ref().ok().and_then(|status| status["decided"].as_u64());
+    let nodes = query_every_node(client);
+    let decided = |node: &NodeStatus| node.status.as_ref().ok().and_then(|status| status["decided"].as_u64());
     let max_decided = nodes.iter().filter_map(decided).max().unwrap_or(0);
     let columns = ["node", "role", "then", "rpc", "http", "store", "behind", "version"];
     let mut rows = vec![columns.map(str::to_owned).to_vec()];

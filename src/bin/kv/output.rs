@@ -15,7 +15,7 @@ use std::process::ExitCode;
 
 /// Escapes control characters, and characters that change the direction of text, in JSON's `\uXXXX`
 /// notation.
-pub(crate) fn visible(text: &str) -> Cow<'_, str> {
+pub(crate) fn escape_for_terminal(text: &str) -> Cow<'_, str> {
     let needs_escape = |char: char| {
         char.is_control()
             || matches!(char, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
@@ -38,7 +38,7 @@ fn write_lines<'a>(lines: impl IntoIterator<Item = &'a str>) -> io::Result<()> {
     let is_terminal = io::stdout().is_terminal();
     let mut text = String::new();
     for line in lines {
-        text += &if is_terminal { visible(line) } else { line.into() };
+        text += &if is_terminal { escape_for_terminal(line) } else { line.into() };
         text.push('\n');
     }
     write(text.as_bytes())
@@ -110,16 +110,16 @@ impl From<HistoryError> for Exit {
     }
 }
 
-/// The outcome of printing a result. `NobodyReads` means that the reader has closed the pipe, as
+/// The outcome of printing a result. `PipeClosed` means that the reader has closed the pipe, as
 /// `head` does. The command still succeeds in that case.
 pub(crate) enum Printed {
     Yes,
-    NobodyReads,
+    PipeClosed,
 }
 
 /// Returns whether the reader of the standard output has closed the pipe. This works without
 /// printing anything.
-pub(crate) fn nobody_reads() -> bool {
+pub(crate) fn is_stdout_closed() -> bool {
     let output = io::stdout();
     // macOS reports nothing unless an event is asked for.
     let mut polled = [PollFd::new(&output, PollFlags::OUT)];
@@ -130,7 +130,7 @@ pub(crate) fn nobody_reads() -> bool {
 fn printed(result: io::Result<()>) -> Result<Printed, Failure> {
     match result {
         Ok(()) => Ok(Printed::Yes),
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(Printed::NobodyReads),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(Printed::PipeClosed),
         Err(error) => Err(Failure::Refused(format!("cannot print: {error}"))),
     }
 }
@@ -160,17 +160,18 @@ pub(crate) fn print_written(result: &Value) {
 
 /// Prints a message to the standard error.
 pub(crate) fn note(text: &str) {
-    let _ = io::stderr().write_all(noted(text).as_bytes());
+    let _ = io::stderr().write_all(format_note(text).as_bytes());
 }
 
 /// Formats the line that [`note`] prints.
-pub(crate) fn noted(text: &str) -> String {
-    format!("kv: {}\n", visible(&with_installed_names(text)))
+pub(crate) fn format_note(text: &str) -> String {
+    format!("kv: {}\n", escape_for_terminal(&with_installed_names(text)))
 }
 
 /// Formats rows as a table with aligned columns. The first row is the header.
 pub(crate) fn table(rows: &[Vec<String>]) -> Vec<String> {
-    let rows: Vec<Vec<Cow<str>>> = rows.iter().map(|row| row.iter().map(|cell| visible(cell)).collect()).collect();
+    let rows: Vec<Vec<Cow<str>>> =
+        rows.iter().map(|row| row.iter().map(|cell| escape_for_terminal(cell)).collect()).collect();
     let columns = rows.first().map_or(0, Vec::len);
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
     let widths: Vec<usize> = (0..columns).map(width).collect();
@@ -188,8 +189,11 @@ mod tests {
 
     #[test]
     fn control_characters_are_escaped() {
-        assert_eq!(visible("tür 🚪 \"\\"), "tür 🚪 \"\\");
-        assert_eq!(visible("\u{1b}[2Jx\r\n\u{7f}\u{9b}\u{202e}"), "\\u001b[2Jx\\u000d\\u000a\\u007f\\u009b\\u202e");
+        assert_eq!(escape_for_terminal("tür 🚪 \"\\"), "tür 🚪 \"\\");
+        assert_eq!(
+            escape_for_terminal("\u{1b}[2Jx\r\n\u{7f}\u{9b}\u{202e}"),
+            "\\u001b[2Jx\\u000d\\u000a\\u007f\\u009b\\u202e"
+        );
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //! read from the terminal. In that case, each descendant gets the signal once its parent has
 //! exited.
 //!
-//! The other commands of `kv` only print their [`LastWords`] when a signal ends them.
+//! The other commands of `kv` only print their [`InterruptMessage`] when a signal ends them.
 
 #![allow(unsafe_code, reason = "the standard library sends no signal other than SIGKILL")]
 
@@ -90,7 +90,7 @@ impl Process {
 
     /// Forwards a signal that `kv` received. A terminal sends SIGINT and SIGQUIT to the command
     /// directly, so those are not sent twice.
-    pub(crate) fn pass_on(&mut self, signal: c_int) {
+    pub(crate) fn forward(&mut self, signal: c_int) {
         if self.has_own_group || !matches!(signal, SIGINT | SIGQUIT) {
             self.signal(signal);
         } else {
@@ -168,12 +168,12 @@ pub(crate) fn end_on_signals() {
 }
 
 /// A guard that makes a termination signal print a message before it ends the process.
-pub(crate) struct LastWords;
+pub(crate) struct InterruptMessage;
 
-impl LastWords {
+impl InterruptMessage {
     /// Installs the signal handlers that print `line`. If this is called again, the first `line`
     /// stays.
-    pub(crate) fn install(line: String) -> LastWords {
+    pub(crate) fn install(line: String) -> InterruptMessage {
         extern "C" fn print_and_exit(signal: c_int) {
             let line = INTERRUPT_MESSAGE.get().map_or("", String::as_str);
             // SAFETY: a signal handler may make this call, and the line is never freed.
@@ -182,11 +182,11 @@ impl LastWords {
         }
         INTERRUPT_MESSAGE.get_or_init(|| line);
         set_termination_handler(print_and_exit as extern "C" fn(c_int) as libc::sighandler_t);
-        LastWords
+        InterruptMessage
     }
 }
 
-impl Drop for LastWords {
+impl Drop for InterruptMessage {
     fn drop(&mut self) {
         end_on_signals();
     }

@@ -20,7 +20,7 @@ pub(crate) fn get_prefix(client: &Client, prefix: &str, revision: Option<i64>, l
     while let Some(page) = pages.next_page()? {
         let lines: Vec<String> = page.iter().map(line).collect();
         output::print_lines(lines.iter().map(String::as_str))?;
-        if output::nobody_reads() {
+        if output::is_stdout_closed() {
             break;
         }
     }

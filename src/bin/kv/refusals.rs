@@ -14,7 +14,7 @@ pub(crate) enum Refusal {
     LevelTooLow,
     UnknownParameter,
     UnknownRoute,
-    RightsMissing,
+    PermissionsMissing,
 }
 
 impl Refusal {
@@ -29,7 +29,7 @@ impl Refusal {
             Refusal::UnknownParameter => "there is no parameter",
             // The client library adds these words to the answer.
             Refusal::UnknownRoute => "this node runs another version",
-            Refusal::RightsMissing => "missing field `rights`",
+            Refusal::PermissionsMissing => "missing field `rights`",
         })
     }
 }

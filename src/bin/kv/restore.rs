@@ -1,9 +1,9 @@
 //! `kv restore`: writes a backup to an empty cluster.
 
-use super::needs::Needs;
+use super::backup_input::BackupInput;
 use super::refusals::Refusal;
-use super::resume::{self, Earlier, Origin};
-use super::saved::Saved;
+use super::requirements::Requirements;
+use super::resume::{self, EarlierRun, InputKind};
 use super::{backup, output, process};
 use paxos::RESTORE_MAX;
 use paxos::backup::Head;
@@ -81,9 +81,9 @@ pub(crate) fn restore(client: &Client, path: &Path, resume: bool) -> Result<Valu
     let resume_command = format!("`kv {}`", words.join(" "));
     load(
         client,
-        Saved::open(path).map_err(bad_file)?,
+        BackupInput::open(path).map_err(bad_file)?,
         bad_file,
-        resume.then_some(Origin::File),
+        resume.then_some(InputKind::File),
         &resume_command,
         &mut |_| (),
     )
@@ -96,17 +96,17 @@ pub(crate) fn restore(client: &Client, path: &Path, resume: bool) -> Result<Valu
 /// of keys done so far.
 pub(super) fn load(
     client: &Client,
-    mut input: Saved,
+    mut input: BackupInput,
     bad_file: impl Fn(String) -> Failure,
-    resume: Option<Origin>,
+    resume: Option<InputKind>,
     resume_command: &str,
     progress: &mut dyn FnMut(u64),
 ) -> Result<Value, Failure> {
     let mut users = Vec::new();
     let mut stages = BTreeSet::new();
-    let mut needs = Needs::default();
+    let mut requirements = Requirements::default();
     let (head, state) = read_all(&mut input, &bad_file, |line| {
-        needs.add(&line);
+        requirements.add(&line);
         match stage_of(&line) {
             Some((stage, _)) => drop(stages.insert(stage)),
             None => users.push(line),
@@ -115,16 +115,18 @@ pub(super) fn load(
     })?;
     let contents = BackupContents { head, state, users, stages };
     let earlier = match resume {
-        Some(origin) => input.text().map_err(&bad_file).and_then(|text| resume::check(client, text, &bad_file, origin)),
-        None => refuse_unless_empty(client).map(|()| Earlier::Resumable),
+        Some(input_kind) => {
+            input.text().map_err(&bad_file).and_then(|text| resume::check(client, text, &bad_file, input_kind))
+        }
+        None => refuse_unless_empty(client).map(|()| EarlierRun::Resumable),
     };
     let summary = earlier.and_then(|earlier| match earlier {
-        Earlier::Resumable => {
+        EarlierRun::Resumable => {
             let is_enforced = contents.state.as_ref().is_some_and(|state| state.users == Users::Enforced);
-            needs.check(client, is_enforced, resume.is_some())?;
+            requirements.check(client, is_enforced, resume.is_some())?;
             write(client, &mut input, &contents, resume_command, progress)
         }
-        Earlier::Complete { keys, floor } => {
+        EarlierRun::Complete { keys, floor } => {
             if contents.state.as_ref().is_some_and(|state| state.users == Users::Enforced) {
                 warn_if_open(client, "this run has restored no users");
             }
@@ -142,16 +144,16 @@ pub(super) fn load(
 
 fn write(
     client: &Client,
-    input: &mut Saved,
+    input: &mut BackupInput,
     contents: &BackupContents,
     resume_command: &str,
     progress: &mut dyn FnMut(u64),
 ) -> Result<Value, Failure> {
     let session = client.open_session_after_read()?;
-    let interrupted = output::noted(&format!(
+    let interrupted = output::format_note(&format!(
         "interrupted: the cluster may have only a part of the data. Resume with {resume_command}"
     ));
-    let _interrupt_message = process::LastWords::install(interrupted);
+    let _interrupt_message = process::InterruptMessage::install(interrupted);
     let mut restore = Restore { client, session, sequence: 0, has_written: false, restored: 0, present: 0, progress };
     let floor = restore.run(input, contents);
     client.end_session(&restore.session);
@@ -195,7 +197,7 @@ pub(super) fn is_below_level(client: &Client, level: u32) -> bool {
 
 /// Returns the answer to `GET /users`. [`Failure::Usage`] means that the caller is not an
 /// administrator.
-pub(super) fn users_of(client: &Client) -> Result<Value, Failure> {
+pub(super) fn fetch_users(client: &Client) -> Result<Value, Failure> {
     client.read(client.request("GET", "/users", |body| body["needs_rights"].is_boolean()))
 }
 
@@ -203,7 +205,7 @@ pub(super) fn users_of(client: &Client) -> Result<Value, Failure> {
 /// not restored yet.
 fn users_hint(client: &Client, contents: &BackupContents) -> String {
     let is_protected = contents.state.as_ref().is_some_and(|state| matches!(state.users, Users::Enforced));
-    match (!contents.users.is_empty()).then(|| users_of(client)) {
+    match (!contents.users.is_empty()).then(|| fetch_users(client)) {
         Some(Err(Failure::Usage(_))) => {
             ". The cluster has users, and you are not an administrator. If this backup has brought them, its \
              restore is complete, since they come last: use the tokens of the old cluster"
@@ -229,7 +231,7 @@ fn warn_of_users(client: &Client, users: Option<Users>) {
 /// Warns if the cluster requires no authentication. `cause` says why no users were restored.
 pub(super) fn warn_if_open(client: &Client, cause: &str) {
     let remedy = "`node token` makes the first user";
-    match users_of(client) {
+    match fetch_users(client) {
         Ok(users) if users["needs_rights"] == true => {}
         Err(Failure::Usage(_)) => {}
         Ok(_) => output::note(&format!("warning: {cause}, and the cluster is open to everybody. {remedy}")),
@@ -241,7 +243,7 @@ pub(super) fn warn_if_open(client: &Client, cause: &str) {
 
 /// Reads the whole file from its beginning and calls `each` for every line.
 fn read_all(
-    input: &mut Saved,
+    input: &mut BackupInput,
     bad_file: impl Fn(String) -> Failure,
     mut each: impl FnMut(Line) -> Result<(), Failure>,
 ) -> Result<(Head, Option<State>), Failure> {
@@ -252,7 +254,7 @@ fn read_all(
 
 /// Reads the whole file again, and calls `each` for every batch of the lines of `stage`.
 fn read_stage(
-    input: &mut Saved,
+    input: &mut BackupInput,
     stage: Stage,
     count_max: usize,
     mut each: impl FnMut(&[Line]) -> Result<(), Failure>,
@@ -315,7 +317,7 @@ impl Restore<'_> {
     /// so that the credentials with which the restore began stay valid until its end.
     fn run(
         &mut self,
-        input: &mut Saved,
+        input: &mut BackupInput,
         BackupContents { head, state, users, stages }: &BackupContents,
     ) -> Result<u64, Failure> {
         let begin = json!({"begin": {"revision": state.as_ref().map_or(0, |state| state.revision)}});
@@ -347,7 +349,13 @@ impl Restore<'_> {
 
     /// Sends the lines of one stage in batches of up to `count_max`, each in the JSON field `name`.
     /// A thread reads the next batch while the cluster writes the current one.
-    fn write_stage(&mut self, input: &mut Saved, stage: Stage, name: &str, count_max: usize) -> Result<(), Failure> {
+    fn write_stage(
+        &mut self,
+        input: &mut BackupInput,
+        stage: Stage,
+        name: &str,
+        count_max: usize,
+    ) -> Result<(), Failure> {
         thread::scope(|scope| {
             let (sender, bodies) = mpsc::sync_channel(0);
             let read = move || {

@@ -20,14 +20,14 @@ const RAISED_REVISION: Revision = 1 << 30;
 
 /// Where the input comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(super) enum InputKind {
     File,
     /// A running etcd, whose leases may have ended since the interrupted import read it.
     Etcd,
 }
 
 /// The state in which an earlier run has left the cluster.
-pub(super) enum Earlier {
+pub(super) enum EarlierRun {
     /// The run was interrupted, or resuming would only repeat its writes.
     Resumable,
     /// The run has finished. Resuming would undo later changes to users, settings and leases, and
@@ -84,8 +84,8 @@ pub(super) fn check(
     client: &Client,
     input: impl BufRead,
     bad_input: impl Fn(String) -> Failure,
-    origin: Origin,
-) -> Result<Earlier, Failure> {
+    input_kind: InputKind,
+) -> Result<EarlierRun, Failure> {
     let mut input = BackupKeys::new(input, bad_input)?;
     let bad_backup = |why| Failure::Refused(format!("nothing was written: the backup of the cluster {why}"));
     // Earlier releases do not know this parameter, and back up an unfinished restore without it.
@@ -99,10 +99,10 @@ pub(super) fn check(
     })?;
     let mut cluster = BackupKeys::new(BufReader::new(stream), bad_backup)?;
     let revision = input.revision();
-    let refusal = |record: &Record| refusal(origin, revision, record);
+    let refusal = |record: &Record| refusal(input_kind, revision, record);
     let has_revisions = revision.and(cluster.revision()).is_some();
     let is_raised = cluster.revision() >= Some(RAISED_REVISION);
-    let may_have_ended_leases = origin == Origin::Etcd && is_raised;
+    let may_have_ended_leases = input_kind == InputKind::Etcd && is_raised;
     // `first_missing` is the first key without a lease that the cluster lacks. `leased_extras` are the
     // cluster's leased keys that the input lacks.
     let mut first_missing = None;
@@ -127,7 +127,9 @@ pub(super) fn check(
         keys += 1;
         match next_present.take_if(|present| present.key == wanted.key) {
             Some(present) if is_restored(&wanted, &present, has_revisions) => next_present = cluster.next()?,
-            Some(present) if origin == Origin::File && present.ver >= wanted.ver => return Err(conflict(&present)),
+            Some(present) if input_kind == InputKind::File && present.ver >= wanted.ver => {
+                return Err(conflict(&present));
+            }
             Some(present) => return Err(refusal(&present)),
             None if wanted.exists() && wanted.lease == 0 => first_missing = first_missing.or(Some(wanted)),
             // The cluster may have collected a tombstone.
@@ -143,7 +145,7 @@ pub(super) fn check(
     // restored shortly before, the revision rises only a little.
     let follows_clock = is_raised
         && revision >= Some(RAISED_REVISION)
-        && is_unfinished(client)?.is_some_and(|is_unfinished| is_unfinished || origin == Origin::File);
+        && is_unfinished(client)?.is_some_and(|is_unfinished| is_unfinished || input_kind == InputKind::File);
     let jump_min = if follows_clock { 1 } else { RAISED_REVISION };
     // Equal keys do not prove that a restore began: the cluster from which the backup was taken has
     // them, too.
@@ -159,7 +161,8 @@ pub(super) fn check(
     }
     // An import brings no users and no settings, so it may continue with keys that etcd has gained
     // since.
-    let is_idle = origin == Origin::File && cluster.revision().is_some() && is_unfinished(client)? == Some(false);
+    let is_idle =
+        input_kind == InputKind::File && cluster.revision().is_some() && is_unfinished(client)? == Some(false);
     let has_ended = has_users || is_idle && has_revisions && !never_begun;
     match first_missing {
         // A restore writes these values before anything that raises the floor, and before it ends.
@@ -172,11 +175,11 @@ pub(super) fn check(
                      this backup: they were removed since, or that restore was of another backup",
                 );
             }
-            Ok(Earlier::Complete { keys, floor })
+            Ok(EarlierRun::Complete { keys, floor })
         }
         // A restore of format 1 may have begun below feature level 2, where nothing records it.
-        None if is_idle && has_all && (is_raised || !is_empty) => Ok(Earlier::Complete { keys, floor }),
-        _ => Ok(Earlier::Resumable),
+        None if is_idle && has_all && (is_raised || !is_empty) => Ok(EarlierRun::Complete { keys, floor }),
+        _ => Ok(EarlierRun::Resumable),
     }
 }
 
@@ -198,12 +201,14 @@ fn is_restored(wanted: &Record, present: &Record, has_revisions: bool) -> bool {
     }
 }
 
-fn refusal(origin: Origin, revision: Option<Revision>, record: &Record) -> Failure {
-    let why = match origin {
-        Origin::File => "the backup, so the cluster is in use or has a part of another backup. Restore into an empty \
+fn refusal(input_kind: InputKind, revision: Option<Revision>, record: &Record) -> Failure {
+    let why = match input_kind {
+        InputKind::File => {
+            "the backup, so the cluster is in use or has a part of another backup. Restore into an empty \
                          cluster"
-            .into(),
-        Origin::Etcd => format!(
+                .into()
+        }
+        InputKind::Etcd => format!(
             "etcd at revision {}. Add --revision with the one that the interrupted import has printed, or use an empty \
              cluster",
             revision.unwrap_or_default()

@@ -51,7 +51,7 @@ fn write(client: &Client, task: &SaveTask, file: &mut dyn Write) -> Result<Value
         let mut text = String::new();
         for entry in &page {
             let line = json_lines::line(entry);
-            text += &if is_terminal { output::visible(&line) } else { line.as_str().into() };
+            text += &if is_terminal { output::escape_for_terminal(&line) } else { line.as_str().into() };
             text.push('\n');
         }
         let written = file.write_all(text.as_bytes()).and_then(|()| file.flush());

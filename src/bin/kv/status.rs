@@ -36,7 +36,7 @@ pub(crate) fn ask(
 }
 
 /// Calls `query` for each element of `targets`, in parallel.
-pub(crate) fn ask_all<A: Sync, T: Send>(targets: &[A], query: impl Fn(&A) -> T + Sync) -> Vec<T> {
+pub(crate) fn in_parallel<A: Sync, T: Send>(targets: &[A], query: impl Fn(&A) -> T + Sync) -> Vec<T> {
     let query = &query;
     thread::scope(|scope| {
         let answers: Vec<_> = targets.iter().map(|one| scope.spawn(move || query(one))).collect();
@@ -56,7 +56,7 @@ fn require_no_silent_nodes(silent: usize, nodes: usize) -> Result<(), Failure> {
 /// Prints a line for each endpoint: its address, and its status as JSON.
 pub(crate) fn lines(client: &Client) -> Result<(), Failure> {
     let statuses =
-        ask_all(&client.endpoints, |endpoint| ask(client, endpoint, "/status", answer::is_status, Duration::ZERO));
+        in_parallel(&client.endpoints, |endpoint| ask(client, endpoint, "/status", answer::is_status, Duration::ZERO));
     let line = |(endpoint, status): (&Endpoint, &Result<Value, String>)| {
         format!("{} {}", endpoint.address, status.as_ref().map_or_else(String::clone, Value::to_string))
     };
@@ -66,16 +66,16 @@ pub(crate) fn lines(client: &Client) -> Result<(), Failure> {
 }
 
 /// The status of one node: a row of the table.
-pub(crate) struct Node {
+pub(crate) struct NodeStatus {
     /// The node's number, if it is known.
     pub(crate) number: Option<u64>,
     endpoint: Endpoint,
     pub(crate) status: Result<Value, String>,
 }
 
-impl Node {
+impl NodeStatus {
     /// Asks the node at `endpoint`, which should have the number `expected`.
-    fn ask(client: &Client, endpoint: &Endpoint, expected: Option<u64>) -> Node {
+    fn ask(client: &Client, endpoint: &Endpoint, expected: Option<u64>) -> NodeStatus {
         let mut status = ask(client, endpoint, "/status", answer::is_status, Duration::ZERO);
         let found = status.as_ref().ok().and_then(|status| status["node"].as_u64());
         if let (Some(found), Some(expected)) = (found, expected)
@@ -83,7 +83,7 @@ impl Node {
         {
             status = Err(format!("node {found} answers at this address"));
         }
-        Node { number: expected.or(found), endpoint: endpoint.clone(), status }
+        NodeStatus { number: expected.or(found), endpoint: endpoint.clone(), status }
     }
 
     /// Checks whether the node is ready. The error says why it is not.
@@ -131,7 +131,7 @@ impl Node {
 }
 
 /// Returns the number and the address of each member, according to the first node that answered.
-fn members(client: &Client, nodes: &[Node]) -> Vec<(u64, String)> {
+fn members(client: &Client, nodes: &[NodeStatus]) -> Vec<(u64, String)> {
     members_in(client, nodes.iter().filter_map(|node| node.status.as_ref().ok()))
 }
 
@@ -143,8 +143,8 @@ pub(crate) fn members_in<'a>(client: &Client, mut statuses: impl Iterator<Item =
 }
 
 /// Queries every member of the cluster, and every endpoint that is not a member.
-pub(crate) fn every_node(client: &Client) -> Vec<Node> {
-    let mut nodes = ask_all(&client.endpoints, |endpoint| Node::ask(client, endpoint, None));
+pub(crate) fn query_every_node(client: &Client) -> Vec<NodeStatus> {
+    let mut nodes = in_parallel(&client.endpoints, |endpoint| NodeStatus::ask(client, endpoint, None));
     let mut others = Vec::new();
     for (number, address) in members(client, &nodes) {
         if let Some(silent) = nodes.iter_mut().find(|node| node.number.is_none() && node.endpoint.address == address) {
@@ -153,7 +153,7 @@ pub(crate) fn every_node(client: &Client) -> Vec<Node> {
             others.push((number, client.endpoint(&address)));
         }
     }
-    nodes.extend(ask_all(&others, |(number, endpoint)| Node::ask(client, endpoint, Some(*number))));
+    nodes.extend(in_parallel(&others, |(number, endpoint)| NodeStatus::ask(client, endpoint, Some(*number))));
     // Two endpoints may be addresses of the same node, which gets only one row.
     nodes.sort_by_key(|node| (node.number.is_none(), node.number));
     nodes.dedup_by(|later, first| later.number.is_some() && later.number == first.number);
@@ -162,18 +162,18 @@ pub(crate) fn every_node(client: &Client) -> Vec<Node> {
 
 /// Prints a table with a row for each node.
 pub(crate) fn table(client: &Client, wide: bool) -> Result<(), Failure> {
-    let nodes = every_node(client);
+    let nodes = query_every_node(client);
     let more: &[&str] = if wide { &WIDE_COLUMNS } else { &[] };
     let mut rows = vec![[&COLUMNS[..7], more, &COLUMNS[7..]].concat().into_iter().map(str::to_owned).collect()];
-    let ready = ask_all(&nodes, |node| node.ready(client));
+    let ready = in_parallel(&nodes, |node| node.ready(client));
     // Query the status again, so that the row of a ready node is not older than its readiness.
-    let nodes = ask_all(&nodes, |node| Node::ask(client, &node.endpoint, node.number));
+    let nodes = in_parallel(&nodes, |node| NodeStatus::ask(client, &node.endpoint, node.number));
     rows.extend(nodes.iter().zip(&ready).map(|(node, ready)| node.cells(ready, wide)));
     output::print_lines(output::table(&rows).iter().map(String::as_str))?;
-    every_one_answered(&nodes)
+    require_all_answered(&nodes)
 }
 
 /// Fails if any node did not answer.
-pub(crate) fn every_one_answered(nodes: &[Node]) -> Result<(), Failure> {
+pub(crate) fn require_all_answered(nodes: &[NodeStatus]) -> Result<(), Failure> {
     require_no_silent_nodes(nodes.iter().filter(|node| node.status.is_err()).count(), nodes.len())
 }

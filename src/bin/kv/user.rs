@@ -70,7 +70,7 @@ fn replace_token(client: &Client, name: &str) -> Result<Value, Failure> {
     let user = users["users"].as_array().into_iter().flatten().find(|user| user["user"] == name);
     let user = user.ok_or_else(|| Failure::Usage(format!("there is no user {name:?}")))?;
     match set(client, name, &json!({"token": "new"})) {
-        Err(Failure::Usage(why)) if Refusal::RightsMissing.is(&why) => {
+        Err(Failure::Usage(why)) if Refusal::PermissionsMissing.is(&why) => {
             set(client, name, &json!({"rights": user["rights"], "token": "new"}))
         }
         done => done,

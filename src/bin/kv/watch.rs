@@ -25,7 +25,7 @@ pub(crate) fn watch(client: &Client, key: &str) -> Result<(), Failure> {
     loop {
         match polled {
             Ok(Polled::Changed(entry)) => {
-                if let Printed::NobodyReads = output::print(&entry.to_string())? {
+                if let Printed::PipeClosed = output::print(&entry.to_string())? {
                     return Ok(());
                 }
                 pause = PAUSE;
@@ -46,7 +46,7 @@ pub(crate) fn watch(client: &Client, key: &str) -> Result<(), Failure> {
             Err(other @ (Failure::Declined(_) | Failure::Usage(_) | Failure::Conflict(_))) => return Err(other),
         }
         // Check for a closed pipe now, since the next change may not come for a long time.
-        if output::nobody_reads() {
+        if output::is_stdout_closed() {
             return Ok(());
         }
         thread::park_timeout(pause);
@@ -59,7 +59,7 @@ pub(crate) fn watch(client: &Client, key: &str) -> Result<(), Failure> {
 pub(crate) fn events(store: &Store, keys: &Keys, revision: i64, previous: bool) -> Result<(), Exit> {
     let mut changes = store.watch_keys(keys, revision, previous)?;
     let mut is_waiting = false;
-    while !output::nobody_reads() {
+    while !output::is_stdout_closed() {
         match changes.poll() {
             Ok(change) => {
                 is_waiting = false;

@@ -34,24 +34,24 @@ const ARCHIVE_FORMATS: [(usize, &[u8], &str); 7] = [
 ];
 
 /// A backup that can be read repeatedly.
-pub(crate) struct Saved {
+pub(crate) struct BackupInput {
     file: File,
     /// The maximum number of bytes to read as text. This excludes the hash at the end of a
     /// snapshot.
     text_bytes: u64,
 }
 
-impl From<File> for Saved {
+impl From<File> for BackupInput {
     /// Wraps a file that contains only a backup.
-    fn from(file: File) -> Saved {
-        Saved { file, text_bytes: u64::MAX }
+    fn from(file: File) -> BackupInput {
+        BackupInput { file, text_bytes: u64::MAX }
     }
 }
 
-impl Saved {
+impl BackupInput {
     /// Opens a backup, and verifies the hash if it is a snapshot. An error is worded to follow the
     /// file's name in a sentence.
-    pub(crate) fn open(path: &Path) -> Result<Saved, String> {
+    pub(crate) fn open(path: &Path) -> Result<BackupInput, String> {
         let mut file = open_rereadable(path).map_err(unreadable)?;
         if beginning_of(&file)?.starts_with(GZIP_MAGIC) {
             file = copy_to_temporary_file(MultiGzDecoder::new(file))
@@ -60,7 +60,7 @@ impl Saved {
         let beginning = beginning_of(&file)?;
         let length = file.metadata().map_err(unreadable)?.len();
         if beginning.get(16..20) == Some(&etcd_snapshot::MAGIC) {
-            return Saved::from_etcd_snapshot(file, length);
+            return BackupInput::from_etcd_snapshot(file, length);
         }
         let has = |at: usize, bytes| beginning.get(at..).is_some_and(|rest| rest.starts_with(bytes));
         if let Some((.., command)) = ARCHIVE_FORMATS.iter().find(|(at, bytes, _)| has(*at, bytes)) {
@@ -73,7 +73,7 @@ impl Saved {
         let mut end = [0; HASH_BYTES];
         file.read_exact_at(&mut end, text_bytes).map_err(unreadable)?;
         if hash(&file, text_bytes).map_err(unreadable)? == end {
-            Ok(Saved { file, text_bytes })
+            Ok(BackupInput { file, text_bytes })
         } else if str::from_utf8(&end).is_ok() {
             // A plain backup may have this length by chance. Its own checksum is verified when it
             // is read.
@@ -84,7 +84,7 @@ impl Saved {
     }
 
     /// Converts a snapshot in etcd's format into a backup in a temporary file.
-    fn from_etcd_snapshot(file: File, length: u64) -> Result<Saved, String> {
+    fn from_etcd_snapshot(file: File, length: u64) -> Result<BackupInput, String> {
         if length % BLOCK_BYTES != HASH_BYTES as u64 {
             return Err(
                 "is truncated, or the `db` of a data directory of etcd: it lacks the SHA-256 with which a snapshot \

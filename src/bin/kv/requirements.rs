@@ -2,8 +2,8 @@
 //! users that the backup needs.
 
 use super::output;
-use super::restore::{is_below_level, users_of};
-use super::status::every_node;
+use super::restore::{fetch_users, is_below_level};
+use super::status::query_every_node;
 use paxos::backup::format2::Line;
 use paxos::model::mvcc::{Account, LEVEL_3, Required, Roles};
 use paxos_client::answer::Failure;
@@ -18,14 +18,14 @@ const EMPTY_STORE_BYTES: u64 = 12 << 20;
 
 /// The requirements that a backup places on a cluster.
 #[derive(Default)]
-pub(super) struct Needs {
+pub(super) struct Requirements {
     /// The minimum space that the backup's keys take in a store.
     bytes: u64,
     accounts: Vec<Account>,
     roles: Roles,
 }
 
-impl Needs {
+impl Requirements {
     pub(super) fn add(&mut self, line: &Line) {
         let bytes = match line {
             Line::Entry(entry) => entry.key.len() + entry.val.len(),
@@ -41,7 +41,7 @@ impl Needs {
     /// permissions. A run that `resumes` restores the keys even if it is not allowed to add the
     /// users.
     pub(super) fn check(&self, client: &Client, is_enforced: bool, resumes: bool) -> Result<(), Failure> {
-        let statuses: Vec<Value> = every_node(client).into_iter().filter_map(|node| node.status.ok()).collect();
+        let statuses: Vec<Value> = query_every_node(client).into_iter().filter_map(|node| node.status.ok()).collect();
         let mut problems: Vec<String> = statuses.iter().filter_map(|status| self.node_space_problem(status)).collect();
         problems.extend(self.shared_space_problem(&statuses).filter(|_| problems.is_empty()));
         if self.roles != Roles::default() && is_below_level(client, LEVEL_3) {
@@ -99,7 +99,7 @@ impl Needs {
     /// Checks that the backup's users can be added, and that an administrator can still log in
     /// afterwards. `needs_tokens` says whether a user without a token will be locked out.
     fn user_problem(&self, client: &Client, needs_tokens: bool, resumes: bool) -> Option<String> {
-        let has_users = match users_of(client) {
+        let has_users = match fetch_users(client) {
             Ok(users) => users["users"].as_array().is_some_and(|users| !users.is_empty()),
             Err(Failure::Usage(_)) if !resumes => {
                 let why = "the backup has users, and only an administrator of this cluster may add them";
