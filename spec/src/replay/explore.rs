@@ -6,7 +6,7 @@ use super::SHOWN;
 use super::shown::{Steps, with_steps};
 use super::timeline::Absence;
 use super::verdicts::Replayed;
-use super::windows::Windows;
+use super::windows::TracePager;
 use crate::explorer::server::{Answer, serve_beside};
 use crate::report::StoryStep;
 use crate::report::svg::sequence_diagram;
@@ -21,9 +21,9 @@ use std::sync::Arc;
 
 /// The steps that the Explorer shows.
 #[derive(Clone)]
-pub struct Playback(Arc<Kept>);
+pub struct Playback(Arc<PlaybackData>);
 
-struct Kept {
+struct PlaybackData {
     shown: Steps,
     steps: Vec<StoryStep>,
     /// Before the first step and after each, the nodes that do not run, with the reason.
@@ -35,7 +35,7 @@ struct Kept {
 /// The state after this many of the steps.
 #[derive(Clone)]
 pub struct At {
-    kept: Arc<Kept>,
+    playback: Arc<PlaybackData>,
     steps: usize,
 }
 
@@ -54,7 +54,7 @@ impl Hash for At {
 /// Prints each node as far as its state is known at this point.
 impl fmt::Debug for At {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let nodes: BTreeMap<Id, _> = with_steps!(&self.kept.shown, shown => {
+        let nodes: BTreeMap<Id, _> = with_steps!(&self.playback.shown, shown => {
             // Before its first step in the list, a node has the state in which it takes that step.
             let before = shown.range(self.steps..).rev().map(|shown| (shown.node, shown.before.as_ref()));
             let after = shown.range(..self.steps).map(|shown| (shown.node, Some(&shown.after)));
@@ -62,13 +62,13 @@ impl fmt::Debug for At {
             latest.extend(before.chain(after));
             latest.into_iter().map(|(node, moment)| (node, moment.map(|moment| moment.fields()))).collect()
         });
-        if self.steps == self.kept.steps.len() {
-            for (rule, why) in &self.kept.broken {
+        if self.steps == self.playback.steps.len() {
+            for (rule, why) in &self.playback.broken {
                 writeln!(f, "BROKEN: {rule}: {why}\n")?;
             }
         }
         for (node, fields) in nodes {
-            if let Some(absence) = self.kept.absent[self.steps].get(&node) {
+            if let Some(absence) = self.playback.absent[self.steps].get(&node) {
                 writeln!(f, "node {}: {}", usize::from(node), absence.role())?;
                 continue;
             }
@@ -88,7 +88,12 @@ impl Playback {
         let timeline = &replayed.timeline;
         let absent = |step| timeline.nodes().filter_map(|node| Some((node, timeline.absence(node, step)?))).collect();
         let absent = (timeline.now.step - shown.len() as u64..=timeline.now.step).map(absent).collect();
-        Playback(Arc::new(Kept { steps: replayed.story(SHOWN), shown, absent, broken: replayed.broken.clone() }))
+        Playback(Arc::new(PlaybackData {
+            steps: replayed.story(SHOWN),
+            shown,
+            absent,
+            broken: replayed.broken.clone(),
+        }))
     }
 
     /// Serves stateright's page without our Explorer, until the process ends. [`Playback::page`]
@@ -99,7 +104,7 @@ impl Playback {
 
     /// Serves the Explorer and stateright's page, until the process ends. The error is one line.
     pub fn serve_on(self, replayed: &Replayed, listener: TcpListener) -> Result<(), String> {
-        let windows = Windows::new(replayed);
+        let windows = TracePager::new(replayed);
         serve_beside(listener, Arc::new(move |address| self.clone().serve(address)), |path, query| match path {
             "walk" => Some(Answer::Page(crate::explorer::PAGE.into())),
             _ => (path == "walk/data").then(|| Answer::Data(windows.answer(query))),
@@ -110,7 +115,7 @@ impl Playback {
     pub fn data(replayed: &Replayed) -> Value {
         let total = replayed.shown.len();
         let from = total.saturating_sub(SHOWN);
-        Windows::new(replayed).steps(from, total, total - from)
+        TracePager::new(replayed).steps(from, total, total - from)
     }
 
     /// Returns the URL fragment at which stateright's page shows the state after all steps.
@@ -124,7 +129,7 @@ impl Model for Playback {
     type Action = usize;
 
     fn init_states(&self) -> Vec<At> {
-        vec![At { kept: Arc::clone(&self.0), steps: 0 }]
+        vec![At { playback: Arc::clone(&self.0), steps: 0 }]
     }
 
     fn actions(&self, state: &At, actions: &mut Vec<usize>) {
@@ -132,7 +137,7 @@ impl Model for Playback {
     }
 
     fn next_state(&self, state: &At, action: usize) -> Option<At> {
-        Some(At { kept: Arc::clone(&state.kept), steps: action + 1 })
+        Some(At { playback: Arc::clone(&state.playback), steps: action + 1 })
     }
 
     fn properties(&self) -> Vec<Property<Self>> {

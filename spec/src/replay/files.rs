@@ -18,11 +18,11 @@ use std::path::{Path, PathBuf};
 
 /// A trace file, with the facts from its first line.
 #[derive(Debug)]
-pub(super) struct Part {
+pub(super) struct TraceFile {
     pub(super) path: PathBuf,
-    number: Number,
+    number: FileNumber,
     /// The file before this one, if the node names one.
-    after: Option<Number>,
+    after: Option<FileNumber>,
     /// Whether the node had nothing stored when the file began.
     from_nothing: bool,
     /// Before the file began, the node had not voted in this slot or a later one.
@@ -36,17 +36,17 @@ pub(super) struct Part {
 
 /// Identifies a trace file of a node: the number of the incarnation, and of the file within that
 /// incarnation. A node begins a new incarnation at each start.
-type Number = (u64, u64);
+type FileNumber = (u64, u64);
 
 /// The traces to be replayed.
 #[derive(Debug)]
 pub(super) struct Traces<M: Traced> {
     /// The files of each node, in order.
-    pub(super) parts: BTreeMap<Id, Vec<Part>>,
+    pub(super) parts: BTreeMap<Id, Vec<TraceFile>>,
     /// What the first lines of all files have in common: cluster, options and sources.
     pub(super) begin: Begin<M>,
     /// The members whose traces are complete.
-    pub(super) whole: BTreeSet<Id>,
+    pub(super) fully_traced: BTreeSet<Id>,
     /// Votes in slots below this one may be missing from the traces.
     pub(super) unseen_below: Slot,
 }
@@ -64,12 +64,12 @@ pub(super) struct Lines {
 
 /// The part of a file's first line that is the same for every state machine.
 #[derive(Deserialize)]
-struct Dated {
-    begin: Date,
+struct FirstLine {
+    begin: FileHeader,
 }
 
 #[derive(Deserialize)]
-struct Date {
+struct FileHeader {
     format: u32,
     began: Option<u64>,
 }
@@ -108,7 +108,7 @@ impl Lines {
             return Ok(None);
         }
         if self.number == 1
-            && let Ok(Dated { begin }) = serde_json::from_slice(&self.text)
+            && let Ok(FirstLine { begin }) = serde_json::from_slice(&self.text)
         {
             (self.began, self.format) = (begin.began, begin.format);
             if level_of::<M>(self.format).is_none() {
@@ -125,7 +125,7 @@ impl Lines {
     }
 
     /// Parses the mode or the measurements of the step from the line that was read last.
-    pub(super) fn beside_step<T: serde::de::DeserializeOwned + Default>(&self) -> T {
+    pub(super) fn parse_step_input<T: serde::de::DeserializeOwned + Default>(&self) -> T {
         serde_json::from_slice::<StepLine<T>>(&self.text).map(|line| line.step).unwrap_or_default()
     }
 }
@@ -146,7 +146,7 @@ pub(super) fn are_of_mvcc(paths: &[PathBuf]) -> Result<bool, String> {
         let mut lines = Lines::open(&path)?;
         if lines.read()? {
             return Ok(serde_json::from_slice(&lines.text)
-                .is_ok_and(|Dated { begin }| level_of::<Mvcc>(begin.format).is_some()));
+                .is_ok_and(|FirstLine { begin }| level_of::<Mvcc>(begin.format).is_some()));
         }
     }
     Ok(false)
@@ -154,9 +154,9 @@ pub(super) fn are_of_mvcc(paths: &[PathBuf]) -> Result<bool, String> {
 
 /// Finds the traces in `paths`, which are files or directories, and puts them in order.
 pub(super) fn find<M: Traced>(paths: &[PathBuf]) -> Result<Traces<M>, String> {
-    let mut parts: BTreeMap<Id, Vec<Part>> = BTreeMap::new();
+    let mut parts: BTreeMap<Id, Vec<TraceFile>> = BTreeMap::new();
     // Files that lack even a first line. The node took no step while they were open.
-    let mut empty: BTreeSet<(Id, Number)> = BTreeSet::new();
+    let mut empty: BTreeSet<(Id, FileNumber)> = BTreeSet::new();
     let mut common: Option<Begin<M>> = None;
     for path in expanded(paths)? {
         let Some(line) = Lines::open(&path)?.next()? else {
@@ -185,7 +185,7 @@ pub(super) fn find<M: Traced>(paths: &[PathBuf]) -> Result<Traces<M>, String> {
                 ));
             }
         }
-        let part = Part {
+        let part = TraceFile {
             cut: name_of(&path).is_some_and(|name| name.cut),
             path,
             number: (begin.life, begin.file),
@@ -200,17 +200,17 @@ pub(super) fn find<M: Traced>(paths: &[PathBuf]) -> Result<Traces<M>, String> {
         }
     }
     let begin = common.ok_or("there is no trace in the given paths")?;
-    let mut whole = BTreeSet::new();
+    let mut fully_traced = BTreeSet::new();
     let mut unseen_below = 0;
     for (node, parts) in &mut parts {
         let unseen = put_in_order(*node, parts, &empty)?;
-        whole.extend(unseen.is_none().then_some(*node));
+        fully_traced.extend(unseen.is_none().then_some(*node));
         unseen_below = unseen_below.max(unseen.unwrap_or(0));
     }
     if begin.configuration.members.keys().any(|node| !parts.contains_key(node)) {
         unseen_below = Slot::MAX;
     }
-    Ok(Traces { parts, begin, whole, unseen_below })
+    Ok(Traces { parts, begin, fully_traced, unseen_below })
 }
 
 /// Returns whether the replicated settings define the members at the beginning of a file.
@@ -248,7 +248,7 @@ fn votes_end<M: Traced>(begin: &Begin<M>) -> Slot {
 /// Sorts the trace files of a node, and notes for each whether it continues where the previous one
 /// ends. If part of the trace is missing, returns a slot number: the node's votes in lower slots
 /// may be missing from the files. Returns `None` if the trace is complete.
-fn put_in_order(node: Id, parts: &mut [Part], empty: &BTreeSet<(Id, Number)>) -> Result<Option<Slot>, String> {
+fn put_in_order(node: Id, parts: &mut [TraceFile], empty: &BTreeSet<(Id, FileNumber)>) -> Result<Option<Slot>, String> {
     parts.sort_by_key(|part| part.number);
     if let Some(pair) = parts.windows(2).find(|pair| pair[0].number == pair[1].number) {
         let a = pair[0].path.display();
@@ -256,9 +256,9 @@ fn put_in_order(node: Id, parts: &mut [Part], empty: &BTreeSet<(Id, Number)>) ->
         return Err(format!("{a} and {b} have the same node, incarnation and number"));
     }
     let mut unseen_below = None;
-    let mut before: Option<(Number, bool)> = None;
+    let mut before: Option<(FileNumber, bool)> = None;
     for part in parts.iter_mut() {
-        let is_empty = |number: Number| empty.contains(&(node, number));
+        let is_empty = |number: FileNumber| empty.contains(&(node, number));
         part.follows = match before {
             None => part.from_nothing && part.after.is_none_or(is_empty),
             Some((number, cut)) => !cut && part.after.is_some_and(|after| follows(after, number, &is_empty)),
@@ -281,14 +281,14 @@ fn put_in_order(node: Id, parts: &mut [Part], empty: &BTreeSet<(Id, Number)>) ->
 /// its position in that incarnation. An empty file has no header that names its predecessor, so the
 /// predecessor is inferred: the previous file of the same incarnation or, for the first file, any
 /// file of the previous incarnation.
-fn follows(number: Number, before: Number, is_empty: &impl Fn(Number) -> bool) -> bool {
-    let (life, file) = number;
+fn follows(number: FileNumber, before: FileNumber, is_empty: &impl Fn(FileNumber) -> bool) -> bool {
+    let (incarnation, file) = number;
     number == before
         || is_empty(number)
-            && match (life, file) {
+            && match (incarnation, file) {
                 (0, 0) => false,
-                (_, 0) => before.0 + 1 == life || follows((life - 1, 0), before, is_empty),
-                _ => follows((life, file - 1), before, is_empty),
+                (_, 0) => before.0 + 1 == incarnation || follows((incarnation - 1, 0), before, is_empty),
+                _ => follows((incarnation, file - 1), before, is_empty),
             }
 }
 

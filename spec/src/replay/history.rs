@@ -2,7 +2,7 @@
 //! these votes, and the messages that left a node.
 
 use super::machine::Traced;
-use super::verdicts::Broken;
+use super::verdicts::Violations;
 use crate::display;
 use crate::properties::founding::{founds, is_vote};
 use crate::properties::judge::Rule;
@@ -22,7 +22,7 @@ use std::marker::PhantomData;
 #[derive(Default)]
 pub(super) struct History<M: Traced> {
     /// Each membership, by the first slot to which it applies.
-    ruling: BTreeMap<Slot, Configuration>,
+    configurations: BTreeMap<Slot, Configuration>,
     /// Every node that is known to have been a member, or that has a trace.
     pub(super) members: BTreeSet<Id>,
     /// The messages that have left their nodes: sender, receiver, digest.
@@ -40,11 +40,11 @@ pub(super) struct History<M: Traced> {
     /// Votes in slots below this one may be missing from the traces.
     pub(super) unseen_below: Slot,
     /// The members whose traces are complete from the beginning.
-    pub(super) whole: BTreeSet<Id>,
+    pub(super) fully_traced: BTreeSet<Id>,
     /// The initial members: those whose data directory was created to bootstrap a new cluster.
-    founders: BTreeSet<Id>,
+    initial_members: BTreeSet<Id>,
     /// The names of the rules that some step exercised.
-    pub(super) rules_asked: BTreeSet<&'static str>,
+    pub(super) exercised_rules: BTreeSet<&'static str>,
     /// The number of steps that all nodes have completed.
     pub(super) steps: u64,
     machine: PhantomData<M>,
@@ -63,9 +63,9 @@ struct Chosen {
 impl<M: Traced> History<M> {
     pub(super) fn new(configuration: Configuration) -> Self {
         History {
-            whole: configuration.members.keys().copied().collect(),
+            fully_traced: configuration.members.keys().copied().collect(),
             members: configuration.members.keys().copied().collect(),
-            ruling: BTreeMap::from([(0, configuration)]),
+            configurations: BTreeMap::from([(0, configuration)]),
             ..History::default()
         }
     }
@@ -75,15 +75,16 @@ impl<M: Traced> History<M> {
     /// membership before it has to count votes under it.
     pub(super) fn learn_members(&mut self, settings: Option<&Settings>) {
         let Some((from, latest)) = settings.map(|settings| settings.configurations.latest()) else { return };
-        if !self.ruling.contains_key(&from) || self.members.is_empty() {
+        if !self.configurations.contains_key(&from) || self.members.is_empty() {
             self.members.extend(latest.members.keys().copied());
-            self.ruling.insert(from, latest.clone());
+            self.configurations.insert(from, latest.clone());
         }
     }
 
     /// The members of a slot.
     fn at(&self, slot: Slot) -> &Configuration {
-        let (_, configuration) = self.ruling.range(..=slot).next_back().expect("slot 0 always has a configuration");
+        let (_, configuration) =
+            self.configurations.range(..=slot).next_back().expect("slot 0 always has a configuration");
         configuration
     }
 
@@ -112,7 +113,7 @@ impl<M: Traced> History<M> {
 
     /// Whether the traces of all members are complete.
     pub(super) fn is_complete(&self) -> bool {
-        self.members.iter().all(|node| self.whole.contains(node))
+        self.members.iter().all(|node| self.fully_traced.contains(node))
     }
 
     /// Whether `node` is a voter or a learner, or was one. Clients are neither.
@@ -128,7 +129,7 @@ impl<M: Traced> History<M> {
     }
 
     /// Records that what a node had saved is durable: its votes and its snapshot.
-    pub(super) fn stored(&mut self, node: Id, before: &Durable<M>, after: &Durable<M>, broken: &mut Broken) {
+    pub(super) fn stored(&mut self, node: Id, before: &Durable<M>, after: &Durable<M>, broken: &mut Violations) {
         // `diff` visits only what changed.
         for item in before.accepted.diff(&after.accepted) {
             let (slot, ballot) = match item {
@@ -136,13 +137,13 @@ impl<M: Traced> History<M> {
                 DiffItem::Remove(..) => continue,
             };
             if !is_vote(slot, ballot) {
-                self.founders.insert(node);
+                self.initial_members.insert(node);
             } else if let Some(entry) = after.log.get(&slot) {
                 self.vote(node, slot, ballot, entry, broken);
             }
         }
         if after.snapshot.applied != before.snapshot.applied {
-            self.rules_asked.insert(Rule::Prefix.name());
+            self.exercised_rules.insert(Rule::Prefix.name());
             let applied = after.snapshot.applied;
             let digest = Digest::of(&after.snapshot);
             if *self.snapshots.entry(applied).or_insert(digest) != digest {
@@ -152,9 +153,16 @@ impl<M: Traced> History<M> {
         }
     }
 
-    fn vote(&mut self, node: Id, slot: Slot, ballot: Ballot, entry: &message::Entry<M::Command>, broken: &mut Broken) {
+    fn vote(
+        &mut self,
+        node: Id,
+        slot: Slot,
+        ballot: Ballot,
+        entry: &message::Entry<M::Command>,
+        broken: &mut Violations,
+    ) {
         let value = Digest::of(entry);
-        self.rules_asked.insert(Rule::OneValueABallot.name());
+        self.exercised_rules.insert(Rule::OneValueABallot.name());
         let configuration = self.at(slot).clone();
         let chosen = self.chosen.entry(slot).or_default();
         let values = self.votes.entry((slot, ballot)).or_default();
@@ -170,7 +178,7 @@ impl<M: Traced> History<M> {
             let voters = values.entry(value).or_default();
             voters.insert(node);
             if configuration.is_quorum(voters) {
-                self.rules_asked.insert(Rule::Agreement.name());
+                self.exercised_rules.insert(Rule::Agreement.name());
                 let others = self.votes.range((slot, Ballot::default())..).take_while(|((s, _), _)| *s == slot);
                 let ballots = others.filter(|(_, values)| values.contains_key(&value)).map(|((_, ballot), _)| *ballot);
                 chosen.insert(value, Chosen { first: ballot, since: self.steps, ballots: ballots.collect() });
@@ -206,7 +214,7 @@ impl<M: Traced> History<M> {
 
     /// Records the decisions in the state with which a file begins, for the slots whose votes may
     /// be missing from the traces.
-    pub(super) fn decided_before(&mut self, durable: &Durable<M>, broken: &mut Broken) {
+    pub(super) fn decided_before(&mut self, durable: &Durable<M>, broken: &mut Violations) {
         for (slot, entry) in durable.log.range(..durable.decided.min(self.unseen_below)) {
             self.decide(*slot, Some(entry), broken);
         }
@@ -215,8 +223,8 @@ impl<M: Traced> History<M> {
     /// Checks that a node may treat `slot` as decided: its value must have been chosen. `entry` is
     /// the node's entry for the slot, or `None` if the node has none. Violations are added to
     /// `broken`.
-    pub(super) fn decide(&mut self, slot: Slot, entry: Option<&message::Entry<M::Command>>, broken: &mut Broken) {
-        self.rules_asked.insert(Rule::DecidedIsChosen.name());
+    pub(super) fn decide(&mut self, slot: Slot, entry: Option<&message::Entry<M::Command>>, broken: &mut Violations) {
+        self.exercised_rules.insert(Rule::DecidedIsChosen.name());
         if slot < self.unseen_below {
             // The traces may lack votes for this slot, so do not require a quorum. Check only that
             // no other value is chosen or decided in the slot.
@@ -244,11 +252,13 @@ impl<M: Traced> History<M> {
             );
         }
         if self.is_complete() {
-            self.rules_asked.insert(Rule::Validity.name());
+            self.exercised_rules.insert(Rule::Validity.name());
         }
         let unasked = |operation: &&Operation<_>| match operation {
             Operation::Open { node, .. } => !self.is_member(*node),
-            Operation::InSession { act, .. } => self.is_unasked(act) && !(self.has_founders() && founds(slot, entry)),
+            Operation::InSession { act, .. } => {
+                self.is_unasked(act) && !(self.has_bootstrap_quorum() && founds(slot, entry))
+            }
         };
         if let Some(operation) = entry.operations().iter().find(|operation| self.is_complete() && unasked(operation)) {
             let operation = display::operation::<M>(operation);
@@ -258,8 +268,8 @@ impl<M: Traced> History<M> {
 
     /// Returns whether the initial members form a quorum. They may then raise the feature level
     /// without a client's request.
-    fn has_founders(&self) -> bool {
-        self.at(0).is_quorum(&self.founders)
+    fn has_bootstrap_quorum(&self) -> bool {
+        self.at(0).is_quorum(&self.initial_members)
     }
 
     fn is_unasked(&self, act: &Act<M::Command>) -> bool {

@@ -1,16 +1,16 @@
 //! Replays the traces of all nodes side by side, and checks each step.
 
-use super::files::{self, Part, Traces};
+use super::files::{self, TraceFile, Traces};
 use super::history::History;
-use super::life::Life;
+use super::incarnation::Incarnation;
 use super::machine::Traced;
 use super::player::Player;
-use super::shown::{Moment, Shown};
+use super::shown::{NodeState, ReplayedStep};
 use super::timeline::Timeline;
 use super::verdicts::{
-    self, Broken, RELEASED_AFTER_COMMIT, Replayed, SAME_OUTPUTS, SENT_BEFORE_RECEIVED, STARTS_FROM_SAVED,
+    self, RELEASED_AFTER_COMMIT, Replayed, SAME_OUTPUTS, SENT_BEFORE_RECEIVED, STARTS_FROM_SAVED, Violations,
 };
-use super::{SHOWN, SHOWN_ON_PAGE, asked};
+use super::{SHOWN, SHOWN_ON_PAGE, exercised};
 use crate::display;
 use crate::engine::{NO_PANIC, panic_text};
 use crate::properties::participants::Stored;
@@ -44,8 +44,8 @@ struct TurnResult {
 }
 
 /// The result of replaying one line.
-enum Followed {
-    Yes,
+enum LineResult {
+    Advanced,
     /// The line delivers a message that this sender has not sent yet.
     Waits(Id),
     /// There are no more lines.
@@ -64,25 +64,29 @@ pub fn replay_for_page(paths: &[PathBuf], progress: &mut dyn FnMut(u64)) -> Resu
     replay_keeping(SHOWN_ON_PAGE, paths, progress)
 }
 
-fn replay_keeping(kept: usize, paths: &[PathBuf], progress: &mut dyn FnMut(u64)) -> Result<Replayed, String> {
+fn replay_keeping(steps_max: usize, paths: &[PathBuf], progress: &mut dyn FnMut(u64)) -> Result<Replayed, String> {
     if files::are_of_mvcc(paths)? {
-        replay_with::<Mvcc>(kept, paths, progress)
+        replay_with::<Mvcc>(steps_max, paths, progress)
     } else {
-        replay_with::<Kv>(kept, paths, progress)
+        replay_with::<Kv>(steps_max, paths, progress)
     }
 }
 
-fn replay_with<M: Traced>(kept: usize, paths: &[PathBuf], progress: &mut dyn FnMut(u64)) -> Result<Replayed, String> {
-    let Traces { parts, begin, whole, unseen_below } = files::find::<M>(paths)?;
-    let paths = |parts: &Vec<Part>| parts.iter().map(|part| part.path.clone()).collect();
+fn replay_with<M: Traced>(
+    steps_max: usize,
+    paths: &[PathBuf],
+    progress: &mut dyn FnMut(u64),
+) -> Result<Replayed, String> {
+    let Traces { parts, begin, fully_traced, unseen_below } = files::find::<M>(paths)?;
+    let paths = |parts: &Vec<TraceFile>| parts.iter().map(|part| part.path.clone()).collect();
     let paths: BTreeMap<Id, Vec<PathBuf>> = parts.iter().map(|(node, parts)| (*node, paths(parts))).collect();
     let mut history = History::new(begin.configuration.clone());
-    (history.whole, history.unseen_below) = (whole, unseen_below);
+    (history.fully_traced, history.unseen_below) = (fully_traced, unseen_below);
     history.members.extend(parts.keys().copied());
     // If traces are missing, a message that no trace contains is not waited for.
     let known = if history.is_complete() { None } else { Some(files::all_sends::<M>(&paths)?) };
     let timeline = Timeline::new(begin.configuration.clone(), begin.options.election.clone());
-    let mut play = Play { history, known, paths, kept, timeline, ..Play::default() };
+    let mut play = Replayer { history, known, paths, steps_max, timeline, ..Replayer::default() };
     let mut players: Vec<Player<M>> = parts.into_iter().map(|(node, parts)| Player::new(node, parts)).collect();
     for player in &mut players {
         player.read_next()?;
@@ -110,24 +114,24 @@ fn replay_with<M: Traced>(kept: usize, paths: &[PathBuf], progress: &mut dyn FnM
         shown: M::keep(play.shown),
         timeline: play.timeline,
         chosen_ages: play.history.chosen_ages(),
-        rules_asked: play.history.rules_asked,
+        exercised_rules: play.history.exercised_rules,
         members: play.history.members.into_iter().collect(),
     })
 }
 
 #[derive(Default)]
-struct Play<M: Traced> {
+struct Replayer<M: Traced> {
     history: History<M>,
     /// Every message that a trace contains as sent; `None` if the traces are complete.
     known: Option<FxHashSet<(Id, Id, Digest)>>,
     paths: BTreeMap<Id, Vec<PathBuf>>,
-    shown: VecDeque<Shown<M>>,
+    shown: VecDeque<ReplayedStep<M>>,
     timeline: Timeline,
     /// The maximum number of steps in `shown`.
-    kept: usize,
+    steps_max: usize,
     /// The total length of the trace lines of the steps in `shown`.
     bytes: usize,
-    broken: Broken,
+    broken: Violations,
     lives: u64,
     steps: u64,
     commits: u64,
@@ -136,7 +140,7 @@ struct Play<M: Traced> {
     nowhere: u64,
 }
 
-impl<M: Traced> Play<M> {
+impl<M: Traced> Replayer<M> {
     /// Gives each node a turn. Returns false when all traces have ended.
     fn turn(&mut self, players: &mut [Player<M>]) -> Result<bool, String> {
         // Replay the steps in time order, to the extent that the nodes' clocks agree. If the
@@ -162,8 +166,8 @@ impl<M: Traced> Play<M> {
         // Every unfinished node waits for a message that the replay has not yet seen sent. If a
         // sender's trace is incomplete, the message may also have been sent in the missing part. So
         // let one node that waits for such a sender go on.
-        let Some((waiting, _)) = waits.into_iter().find(|(_, src)| !self.history.whole.contains(src)) else {
-            self.come_from_nowhere(players)?;
+        let Some((waiting, _)) = waits.into_iter().find(|(_, src)| !self.history.fully_traced.contains(src)) else {
+            self.report_unsent_messages(players)?;
             return Ok(false);
         };
         self.history.unseen_below = u64::MAX;
@@ -183,12 +187,12 @@ impl<M: Traced> Play<M> {
                     break;
                 }
                 match self.follow(player, false)? {
-                    Followed::Yes => moved = true,
-                    Followed::Waits(src) => {
+                    LineResult::Advanced => moved = true,
+                    LineResult::Waits(src) => {
                         waits.push((index, src));
                         break;
                     }
-                    Followed::Ended => break,
+                    LineResult::Ended => break,
                 }
                 if !self.broken.0.is_empty() {
                     return Ok(TurnResult { moved: false, waits });
@@ -200,27 +204,27 @@ impl<M: Traced> Play<M> {
 
     /// Replays the next line of `player`'s trace. A line that delivers a message may have to wait
     /// until the replay has seen that message sent. If `never_wait` is true, the line never waits.
-    fn follow(&mut self, player: &mut Player<M>, never_wait: bool) -> Result<Followed, String> {
-        let Some(line) = &player.next else { return Ok(Followed::Ended) };
+    fn follow(&mut self, player: &mut Player<M>, never_wait: bool) -> Result<LineResult, String> {
+        let Some(line) = &player.next else { return Ok(LineResult::Ended) };
         if let Line::Step(Taken { input: Input::Deliver { src, msg }, .. }) = line
             && !never_wait
             && self.history.is_member(*src)
         {
             let message = (*src, player.node, Digest::of(msg));
             if self.history.was_sent(message) {
-                self.history.rules_asked.insert(SENT_BEFORE_RECEIVED);
+                self.history.exercised_rules.insert(SENT_BEFORE_RECEIVED);
             } else {
                 // The replay has not yet seen this message sent. Wait if the sender's trace is
                 // complete, or if the message appears later in that trace. Otherwise assume that
                 // the message was sent in a missing part of the trace.
-                let known = self.known.as_ref().filter(|_| !self.history.whole.contains(src));
+                let known = self.known.as_ref().filter(|_| !self.history.fully_traced.contains(src));
                 if known.is_none_or(|known| known.contains(&message)) {
-                    return Ok(Followed::Waits(*src));
+                    return Ok(LineResult::Waits(*src));
                 }
                 self.nowhere += 1;
             }
         }
-        let Some(line) = player.next.take() else { return Ok(Followed::Ended) };
+        let Some(line) = player.next.take() else { return Ok(LineResult::Ended) };
         let place = player.place.clone();
         let before = self.broken.0.len();
         let steps_before = self.history.steps;
@@ -229,11 +233,11 @@ impl<M: Traced> Play<M> {
             Line::Step(taken) => self.step(player, taken)?,
             Line::Committed { step, .. } => {
                 self.commits += 1;
-                player.life()?.commit(step, &mut self.history, &mut self.broken);
+                player.incarnation()?.commit(step, &mut self.history, &mut self.broken);
             }
             Line::Released { messages, .. } => {
-                self.history.rules_asked.insert(RELEASED_AFTER_COMMIT);
-                player.life()?.release(messages, &mut self.history, &mut self.broken);
+                self.history.exercised_rules.insert(RELEASED_AFTER_COMMIT);
+                player.incarnation()?.release(messages, &mut self.history, &mut self.broken);
             }
         }
         // Prefix each new violation with its place in the trace, because the last step shown may be
@@ -248,7 +252,7 @@ impl<M: Traced> Play<M> {
             step.broke = self.broken.0.iter().map(|(rule, why)| format!("{rule}: {why}")).collect();
         }
         player.read_next()?;
-        Ok(Followed::Yes)
+        Ok(LineResult::Advanced)
     }
 
     /// Handles the first line of a file, which either continues the previous file's incarnation or
@@ -256,29 +260,29 @@ impl<M: Traced> Play<M> {
     fn begin(&mut self, player: &mut Player<M>, begin: Begin<M>) {
         // The votes of a lost data directory stay in the history, so the votes of its replacement
         // are still checked against them for `agreement`.
-        player.life.take_if(|life| life.is_followed_by_new_store(&begin.at));
-        match (&mut player.life, &begin.at) {
-            (Some(life), At::Middle { .. }) if player.follows => {
-                if let Err(why) = life.goes_on(&begin) {
+        player.incarnation.take_if(|incarnation| incarnation.is_followed_by_new_store(&begin.at));
+        match (&mut player.incarnation, &begin.at) {
+            (Some(incarnation), At::Middle { .. }) if player.follows => {
+                if let Err(why) = incarnation.ensure_continued_by(&begin) {
                     let why = format!("{}: the file does not continue the one before: {why}", player.place);
                     self.broken.add(SAME_OUTPUTS, why);
                 }
                 // A node begins a new file when its memory quota changes its options.
-                life.replica.options = begin.options;
+                incarnation.replica.options = begin.options;
                 return;
             }
-            (Some(life), At::Start(stored)) if player.follows => {
-                self.history.rules_asked.insert(STARTS_FROM_SAVED);
-                life.ends_with(stored, &mut self.history, &mut self.broken);
-                let mut next = Life::begin(&begin);
-                next.state = life.state.take();
-                player.life = Some(next);
+            (Some(incarnation), At::Start(stored)) if player.follows => {
+                self.history.exercised_rules.insert(STARTS_FROM_SAVED);
+                incarnation.check_next_start(stored, &mut self.history, &mut self.broken);
+                let mut next = Incarnation::begin(&begin);
+                next.state = incarnation.state.take();
+                player.incarnation = Some(next);
             }
             (before, at) => {
                 if let Some(before) = before {
                     let (At::Start(stored) | At::Middle { saved: stored, .. }) = at;
-                    self.history.rules_asked.insert(STARTS_FROM_SAVED);
-                    before.leads_to(stored, &mut self.broken);
+                    self.history.exercised_rules.insert(STARTS_FROM_SAVED);
+                    before.check_after_gap(stored, &mut self.broken);
                 }
                 match at {
                     At::Start(None) => {}
@@ -290,7 +294,7 @@ impl<M: Traced> Play<M> {
                     }
                     At::Middle { state, .. } => self.history.decided_before(&state.durable, &mut self.broken),
                 }
-                player.life = Some(Life::begin(&begin));
+                player.incarnation = Some(Incarnation::begin(&begin));
             }
         }
         self.lives += 1;
@@ -303,21 +307,21 @@ impl<M: Traced> Play<M> {
         let follows = !std::mem::take(&mut player.has_gap);
         let mode = player.mode;
         let measured = player.measured;
-        let life = player.life()?;
-        life.replica = life.replica.clone().in_mode(mode);
-        life.replica.measure(measured);
+        let incarnation = player.incarnation()?;
+        incarnation.replica = incarnation.replica.clone().in_mode(mode);
+        incarnation.replica.measure(measured);
         self.steps += 1;
-        let stored = life.saved.clone();
+        let stored = incarnation.saved.clone();
         let restarts = taken.input == Input::Start;
-        let before = life.state.take();
-        if restarts != (life.step == 0) || taken.n != life.step {
+        let before = incarnation.state.take();
+        if restarts != (incarnation.step == 0) || taken.n != incarnation.step {
             let number = taken.n;
-            let steps = life.step;
+            let steps = incarnation.step;
             return Err(format!(
                 "{place}: step {number} follows after {steps} steps; the first step of an incarnation is its start"
             ));
         }
-        let run = || M::step(&life.replica, life.node, before.as_ref(), &stored, &taken.input);
+        let run = || M::step(&incarnation.replica, incarnation.node, before.as_ref(), &stored, &taken.input);
         let step = match catch_unwind(AssertUnwindSafe(run)) {
             Ok(step) => step,
             Err(payload) => {
@@ -330,13 +334,13 @@ impl<M: Traced> Play<M> {
         };
         self.history.learn_members(after.executor.settings.as_deref());
         self.compare(&place, &taken, &Outputs::of(&step.outputs, stored.as_deref()));
-        let timers_before = life.timers.clone();
-        self.run_timers(&mut life.timers, &taken.input, &step.outputs);
-        let (sends, saved) = sorted(step.outputs);
+        let timers_before = incarnation.timers.clone();
+        self.run_timers(&mut incarnation.timers, &taken.input, &step.outputs);
+        let (sends, saved) = split_outputs(step.outputs);
         let saves = saved.is_some();
         let stored_after = saved.clone().or_else(|| stored.clone());
         let seen = Seen {
-            node: life.node,
+            node: incarnation.node,
             input: &taken.input,
             before: before.as_ref().unwrap_or(&after),
             stored_before: &stored,
@@ -344,7 +348,7 @@ impl<M: Traced> Play<M> {
             stored_after: &stored_after,
             sends: &sends,
         };
-        self.judge(life, &seen);
+        self.check_step(incarnation, &seen);
         if let Input::Deliver { msg, .. } = &taken.input {
             self.history.ask(msg);
         }
@@ -355,15 +359,15 @@ impl<M: Traced> Play<M> {
         for slot in decided..after.durable.decided {
             self.history.decide(slot, after.durable.log.get(&slot), &mut self.broken);
         }
-        life.put_out(saved, sends.iter().map(|(dst, message)| (*dst, Digest::of(message))));
-        let moment = |state: &State<M>, saved: &Option<Stored<M>>, timers: &Option<BTreeSet<Timer>>| Moment {
+        incarnation.record_outputs(saved, sends.iter().map(|(dst, message)| (*dst, Digest::of(message))));
+        let moment = |state: &State<M>, saved: &Option<Stored<M>>, timers: &Option<BTreeSet<Timer>>| NodeState {
             state: state.clone(),
             saved: saved.clone(),
             timers: timers.iter().flatten().cloned().collect(),
         };
-        let mut shown = Shown {
-            node: life.node,
-            incarnation: life.number,
+        let mut shown = ReplayedStep {
+            node: incarnation.node,
+            incarnation: incarnation.number,
             step_number: taken.n,
             us: taken.us,
             began,
@@ -371,12 +375,12 @@ impl<M: Traced> Play<M> {
             bytes,
             input: taken.input,
             before: before.as_ref().map(|state| moment(state, &stored, &timers_before)),
-            after: moment(&after, &stored_after, &life.timers),
+            after: moment(&after, &stored_after, &incarnation.timers),
             sends,
             saves,
             broke: Vec::new(),
         };
-        life.state = Some(after);
+        incarnation.state = Some(after);
         self.timeline.note(&shown, follows);
         shown.elapsed_us = self.timeline.now.elapsed_us;
         self.show(shown);
@@ -439,20 +443,20 @@ impl<M: Traced> Play<M> {
     }
 
     /// Checks a step against the rules that apply to single steps.
-    fn judge(&mut self, life: &Life<M>, seen: &Seen<'_, M>) {
-        self.history.rules_asked.extend(asked::by_step(seen).chain([SAME_OUTPUTS, NO_PANIC]));
-        for (rule, why) in M::broken(&life.replica, seen) {
+    fn check_step(&mut self, incarnation: &Incarnation<M>, seen: &Seen<'_, M>) {
+        self.history.exercised_rules.extend(exercised::by_step(seen).chain([SAME_OUTPUTS, NO_PANIC]));
+        for (rule, why) in M::broken(&incarnation.replica, seen) {
             self.broken.add(rule.name(), why);
         }
     }
 
-    fn show(&mut self, shown: Shown<M>) {
+    fn show(&mut self, shown: ReplayedStep<M>) {
         self.history.steps += 1;
         self.bytes += shown.bytes;
         self.shown.push_back(shown);
         let is_full = |play: &Self| {
             let is_within_limit = play.shown.len() <= SHOWN || play.bytes <= BYTES_ON_PAGE;
-            play.shown.len() > play.kept || !is_within_limit
+            play.shown.len() > play.steps_max || !is_within_limit
         };
         while is_full(self)
             && let Some(oldest) = self.shown.pop_front()
@@ -463,7 +467,7 @@ impl<M: Traced> Play<M> {
 
     /// Reports the violation when every unfinished node waits for a message from a sender whose
     /// trace is complete. Some node must then have received a message that had not been sent.
-    fn come_from_nowhere(&mut self, players: &[Player<M>]) -> Result<(), String> {
+    fn report_unsent_messages(&mut self, players: &[Player<M>]) -> Result<(), String> {
         let all = files::all_sends::<M>(&self.paths)?;
         let waiting = players.iter().filter_map(|player| match &player.next {
             Some(Line::Step(Taken { n, input: Input::Deliver { src, msg }, .. })) => Some((player, *n, *src, msg)),
@@ -495,7 +499,7 @@ impl<M: Traced> Play<M> {
 type Sends<M> = Vec<(Id, MessageOf<M>)>;
 
 /// The messages and the last saved value among the outputs of a step.
-fn sorted<M: Traced>(outputs: Vec<OutputOf<Replica<M>>>) -> (Sends<M>, Option<Stored<M>>) {
+fn split_outputs<M: Traced>(outputs: Vec<OutputOf<Replica<M>>>) -> (Sends<M>, Option<Stored<M>>) {
     let mut sends = Vec::new();
     let mut saved = None;
     for output in outputs {
@@ -511,7 +515,7 @@ fn sorted<M: Traced>(outputs: Vec<OutputOf<Replica<M>>>) -> (Sends<M>, Option<St
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replay::tests::{ballot, begins, entry, history, life, voted};
+    use crate::replay::tests::{ballot, begins, entry, history, incarnation, voted};
     use paxos_model::replica::message::Message;
     use paxos_rules::recorded::Recorded;
     use std::sync::Arc;
@@ -521,7 +525,7 @@ mod tests {
     #[test]
     fn votes_in_the_starting_state_count_as_durable() {
         let voted = |val| voted(&[(0, ballot(1, 0), val)]);
-        let mut play = Play { history: history(), ..Play::default() };
+        let mut play = Replayer { history: history(), ..Replayer::default() };
         let mut player = Player::new(Id::from(0), Vec::new());
         play.begin(&mut player, begins(At::Start(Some(Arc::new(voted("a"))))));
         assert_eq!((&play.broken.0[..], play.lives), (&[][..], 1));
@@ -533,17 +537,17 @@ mod tests {
     #[test]
     fn a_step_that_the_abstract_protocol_forbids_is_reported() {
         let node = Id::from(0);
-        let life = life(&[]);
+        let incarnation = incarnation(&[]);
         let accept = |val: &str| {
             let msg = Message::Accept { ballot: ballot(1, 1), slot: 0, entry: entry(val) };
             Input::Deliver { src: 1.into(), msg }
         };
-        let started = Kv::step(&life.replica, node, None, &None, &Input::Start).state.expect("it has a state");
-        let step = Kv::step(&life.replica, node, Some(&started), &None, &accept("a"));
+        let started = Kv::step(&incarnation.replica, node, None, &None, &Input::Start).state.expect("it has a state");
+        let step = Kv::step(&incarnation.replica, node, Some(&started), &None, &accept("a"));
         let after = step.state.expect("it votes");
-        let (sends, saved) = sorted(step.outputs);
+        let (sends, saved) = split_outputs(step.outputs);
         let broken = |input| {
-            let mut play = Play { history: history(), ..Play::default() };
+            let mut play = Replayer { history: history(), ..Replayer::default() };
             let seen = Seen {
                 node,
                 input: &input,
@@ -553,7 +557,7 @@ mod tests {
                 stored_after: &saved,
                 sends: &sends,
             };
-            play.judge(&life, &seen);
+            play.check_step(&incarnation, &seen);
             play.broken.0
         };
         assert_eq!(broken(accept("a")), []);

@@ -1,7 +1,7 @@
 //! Reads the trace of one node, file by file.
 
-use super::files::{Lines, Part};
-use super::life::Life;
+use super::files::{Lines, TraceFile};
+use super::incarnation::Incarnation;
 use super::machine::Traced;
 use super::timeline::Absence;
 use paxos_model::replica::inputs::{Measurements, Mode};
@@ -13,14 +13,14 @@ use std::collections::VecDeque;
 #[derive(Default)]
 pub(super) struct Player<M: Traced> {
     pub(super) node: Id,
-    parts: VecDeque<Part>,
+    parts: VecDeque<TraceFile>,
     lines: Option<Lines>,
     /// The next line; `None` at the end.
     pub(super) next: Option<Line<M>>,
     /// The mode and the measurements with which the step in that line was taken.
     pub(super) mode: Mode,
     pub(super) measured: Measurements,
-    pub(super) life: Option<Life<M>>,
+    pub(super) incarnation: Option<Incarnation<M>>,
     /// Whether the present file continues where the one before ends.
     pub(super) follows: bool,
     /// Whether steps are missing since the last one that was replayed.
@@ -32,7 +32,7 @@ pub(super) struct Player<M: Traced> {
 }
 
 impl<M: Traced> Player<M> {
-    pub(super) fn new(node: Id, parts: Vec<Part>) -> Self {
+    pub(super) fn new(node: Id, parts: Vec<TraceFile>) -> Self {
         Player { node, parts: parts.into(), ..Player::default() }
     }
 
@@ -43,7 +43,7 @@ impl<M: Traced> Player<M> {
             if let Some(lines) = &mut self.lines {
                 if let Some(line) = lines.next()? {
                     self.place = lines.place();
-                    (self.mode, self.measured) = (lines.beside_step(), lines.beside_step());
+                    (self.mode, self.measured) = (lines.parse_step_input(), lines.parse_step_input());
                     self.next = Some(line);
                     return Ok(());
                 }
@@ -88,8 +88,8 @@ impl<M: Traced> Player<M> {
     }
 
     /// Returns the node's current incarnation. Fails if the trace has not begun one.
-    pub(super) fn life(&mut self) -> Result<&mut Life<M>, String> {
+    pub(super) fn incarnation(&mut self) -> Result<&mut Incarnation<M>, String> {
         let place = &self.place;
-        self.life.as_mut().ok_or_else(|| format!("{place}: the first line does not begin a trace"))
+        self.incarnation.as_mut().ok_or_else(|| format!("{place}: the first line does not begin a trace"))
     }
 }

@@ -29,20 +29,20 @@ const CHANGED_MAX: usize = 60;
 
 /// The state of a node at one point.
 #[derive(Clone)]
-pub(super) struct Moment<M: Traced> {
+pub(super) struct NodeState<M: Traced> {
     pub(super) state: State<M>,
     pub(super) saved: Option<Stored<M>>,
     pub(super) timers: Vec<Timer>,
 }
 
-impl<M: Traced> Moment<M> {
+impl<M: Traced> NodeState<M> {
     /// The state in words.
     pub(super) fn fields(&self) -> Fields {
         display::replica(&self.state, &self.saved, &self.timers)
     }
 
     /// The same state with only the slots, keys and sessions that `cut` selects.
-    pub(super) fn cut(&self, cut: &Cut) -> Self {
+    pub(super) fn cut(&self, cut: &Selection) -> Self {
         let shorten = |durable: &mut Durable<M>| {
             durable.log = durable.log.range(cut.first..).map(|(slot, entry)| (*slot, entry.clone())).collect();
             durable.accepted = durable.accepted.range(cut.first..).map(|(slot, ballot)| (*slot, *ballot)).collect();
@@ -66,7 +66,7 @@ impl<M: Traced> Moment<M> {
 
 /// Selects which of a node's slots, keys and sessions are shown. Consecutive states use the same
 /// selection, so that a visible difference between them is a real change of state.
-pub(super) struct Cut {
+pub(super) struct Selection {
     /// The first slot.
     first: Slot,
     keys: BTreeSet<Arc<str>>,
@@ -74,7 +74,7 @@ pub(super) struct Cut {
     sessions: BTreeMap<SessionId, u64>,
 }
 
-impl Cut {
+impl Selection {
     fn store(&self, whole: &Kv) -> Kv {
         let mut machine = Kv::default();
         let floor = whole.floor();
@@ -91,8 +91,8 @@ impl Cut {
     }
 
     /// The selection for consecutive states of one node.
-    pub(super) fn of<M: Traced>(moments: &[&Moment<M>]) -> Cut {
-        let mut cut = Cut { first: 0, keys: BTreeSet::new(), sessions: BTreeMap::new() };
+    pub(super) fn of<M: Traced>(moments: &[&NodeState<M>]) -> Selection {
+        let mut cut = Selection { first: 0, keys: BTreeSet::new(), sessions: BTreeMap::new() };
         let Some(begin) = moments.first() else { return cut };
         let decided = moments.iter().map(|moment| moment.state.durable.decided).min().unwrap_or(0);
         cut.first = decided.saturating_sub(LISTED as Slot);
@@ -134,8 +134,8 @@ fn key_of(place: StoreKey) -> Option<Arc<str>> {
 /// The latest steps, with the state machine that the nodes ran.
 #[derive(Clone)]
 pub(super) enum Steps {
-    Kv(VecDeque<Shown<Kv>>),
-    Mvcc(VecDeque<Shown<Mvcc>>),
+    Kv(VecDeque<ReplayedStep<Kv>>),
+    Mvcc(VecDeque<ReplayedStep<Mvcc>>),
 }
 
 /// Evaluates `$body` with `$shown` bound to the list in `$steps`, whatever its machine.
@@ -163,7 +163,7 @@ impl Steps {
 
 /// A step of a node.
 #[derive(Clone)]
-pub(super) struct Shown<M: Traced> {
+pub(super) struct ReplayedStep<M: Traced> {
     pub(super) node: Id,
     /// The number of the node's incarnation.
     pub(super) incarnation: u64,
@@ -180,15 +180,15 @@ pub(super) struct Shown<M: Traced> {
     pub(super) bytes: usize,
     pub(super) input: Input<MessageOf<M>, Timer>,
     /// The node before the step; `None` if that is unknown.
-    pub(super) before: Option<Moment<M>>,
-    pub(super) after: Moment<M>,
+    pub(super) before: Option<NodeState<M>>,
+    pub(super) after: NodeState<M>,
     pub(super) sends: Vec<(Id, MessageOf<M>)>,
     pub(super) saves: bool,
     /// The rules that the step broke, with the reasons.
     pub(super) broke: Vec<String>,
 }
 
-impl<M: Traced> Shown<M> {
+impl<M: Traced> ReplayedStep<M> {
     /// Formats the time of this step as a time of day (UTC) by the node's clock. If the trace has
     /// no wall-clock time, gives the seconds since the trace began.
     pub(super) fn time(&self) -> String {
@@ -232,10 +232,10 @@ impl<M: Traced> Shown<M> {
     }
 
     /// Describes this step, as step `number` of a counterexample or a page.
-    pub(super) fn told(&self, number: usize, is_member: impl Fn(Id) -> bool) -> StoryStep {
+    pub(super) fn to_story_step(&self, number: usize, is_member: impl Fn(Id) -> bool) -> StoryStep {
         let who = |node: usize| if is_member(node.into()) { format!("node {node}") } else { "client".to_owned() };
-        let both: Vec<&Moment<M>> = self.before.iter().chain([&self.after]).collect();
-        let cut = Cut::of(&both);
+        let both: Vec<&NodeState<M>> = self.before.iter().chain([&self.after]).collect();
+        let cut = Selection::of(&both);
         let description = Told::<M> {
             node: self.node.into(),
             input: &self.input,

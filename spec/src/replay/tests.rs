@@ -2,8 +2,8 @@
 //! tests the reading of traces, with traces of real nodes.
 
 use super::history::History;
-use super::life::Life;
-use super::verdicts::Broken;
+use super::incarnation::Incarnation;
+use super::verdicts::Violations;
 use crate::properties::participants::Stored;
 use paxos_model::kv::{Command, Kv, Put};
 use paxos_model::replica::ballot::{Ballot, Slot};
@@ -53,7 +53,7 @@ pub(super) fn history() -> History<Kv> {
 /// Adds `votes` to `history` in order, and returns the names of the rules that they break. Each
 /// vote is added as if its node had stored nothing before.
 fn broken(history: &mut History<Kv>, votes: &[(usize, Slot, Ballot, &str)]) -> Vec<&'static str> {
-    let mut broken = Broken::default();
+    let mut broken = Violations::default();
     for (node, slot, ballot, val) in votes {
         history.stored((*node).into(), &Durable::default(), &voted(&[(*slot, *ballot, val)]), &mut broken);
     }
@@ -61,7 +61,7 @@ fn broken(history: &mut History<Kv>, votes: &[(usize, Slot, Ballot, &str)]) -> V
 }
 
 fn decided(history: &mut History<Kv>, slot: Slot, entry: Option<&Entry<Command>>) -> Vec<&'static str> {
-    let mut broken = Broken::default();
+    let mut broken = Violations::default();
     history.decide(slot, entry, &mut broken);
     broken.0.into_iter().map(|(rule, _)| rule).collect()
 }
@@ -111,7 +111,7 @@ fn what_no_quorum_voted_for_in_one_ballot_is_not_decided() {
     );
     assert_eq!(decided(&mut history, 1, Some(&entry("b"))), ["decided-is-chosen"], "another one was decided there");
     assert_eq!(broken(&mut history, &[(0, 1, ballot(1, 0), "b"), (1, 1, ballot(1, 0), "b")]), ["decided-is-chosen"]);
-    let mut found = Broken::default();
+    let mut found = Violations::default();
     let begun = Durable { decided: 2, ..voted(&[(0, ballot(1, 0), "b"), (1, ballot(1, 0), "b")]) };
     history.decided_before(&begun, &mut found);
     assert_eq!(found.0.len(), 2, "a file begins with other decisions");
@@ -136,14 +136,14 @@ fn an_unrequested_value_violates_validity_if_the_traces_are_complete() {
     let mut history = history();
     assert!(broken(&mut history, &[(0, 0, ballot(1, 0), "c"), (1, 0, ballot(1, 0), "c")]).is_empty());
     assert_eq!(decided(&mut history, 0, Some(&entry("c"))), ["validity"]);
-    history.whole.clear();
+    history.fully_traced.clear();
     assert!(decided(&mut history, 0, Some(&entry("c"))).is_empty());
 }
 
 #[test]
 fn one_slot_with_two_states_is_refused() {
     let mut history = history();
-    let mut broken = Broken::default();
+    let mut broken = Violations::default();
     let mut stored = Durable::<Kv>::default();
     stored.snapshot.applied = 4;
     history.stored(0.into(), &Durable::default(), &stored, &mut broken);
@@ -187,29 +187,29 @@ fn middle(saved: Option<Stored<Kv>>) -> At<Kv> {
 
 /// Returns an incarnation that has saved one of these values in each step, and sent a message after
 /// each save.
-pub(super) fn life(saves: &[Durable<Kv>]) -> Life<Kv> {
-    let mut life = Life::begin(&begins(At::Start(None)));
+pub(super) fn incarnation(saves: &[Durable<Kv>]) -> Incarnation<Kv> {
+    let mut incarnation = Incarnation::begin(&begins(At::Start(None)));
     for value in saves {
-        life.put_out(Some(Arc::new(value.clone())), [(Id::from(1), Digest(7))].into_iter());
+        incarnation.record_outputs(Some(Arc::new(value.clone())), [(Id::from(1), Digest(7))].into_iter());
     }
-    life
+    incarnation
 }
 
 #[test]
 fn no_message_leaves_before_the_state_that_it_depends_on_is_durable() {
     let saves = [voted(&[(0, ballot(1, 0), "a")]), voted(&[(0, ballot(1, 0), "a"), (1, ballot(1, 0), "b")])];
     let mut history = history();
-    let mut broken = Broken::default();
-    let mut life = life(&saves);
+    let mut broken = Violations::default();
+    let mut incarnation = incarnation(&saves);
     assert!(!history.was_sent((0.into(), 1.into(), Digest(7))));
-    life.commit(0, &mut history, &mut broken);
-    life.release(1, &mut history, &mut broken);
+    incarnation.commit(0, &mut history, &mut broken);
+    incarnation.release(1, &mut history, &mut broken);
     assert!(broken.0.is_empty() && history.was_sent((0.into(), 1.into(), Digest(7))));
-    life.release(2, &mut history, &mut broken);
+    incarnation.release(2, &mut history, &mut broken);
     assert_eq!(broken.0.remove(0).0, "released-after-commit");
-    life.release(3, &mut history, &mut broken);
+    incarnation.release(3, &mut history, &mut broken);
     assert_eq!(broken.0.remove(0).0, "released-after-commit", "there are but two");
-    life.commit(9, &mut history, &mut broken);
+    incarnation.commit(9, &mut history, &mut broken);
     assert_eq!(broken.0.remove(0).0, "released-after-commit", "that step was not taken");
 }
 
@@ -218,12 +218,12 @@ fn a_node_starts_from_what_was_durable_or_about_to_be() {
     let saves = [voted(&[(0, ballot(1, 0), "a")]), voted(&[(0, ballot(1, 0), "a"), (1, ballot(1, 0), "b")])];
     let start = |stored: Option<Stored<Kv>>, committed: bool| {
         let mut history = history();
-        let mut broken = Broken::default();
-        let mut life = life(&saves);
+        let mut broken = Violations::default();
+        let mut incarnation = incarnation(&saves);
         if committed {
-            life.commit(0, &mut history, &mut broken);
+            incarnation.commit(0, &mut history, &mut broken);
         }
-        life.ends_with(&stored, &mut history, &mut broken);
+        incarnation.check_next_start(&stored, &mut history, &mut broken);
         broken.0.first().map(|(rule, _)| *rule)
     };
     let stored = |index: usize| Some(Arc::new(saves[index].clone()));
@@ -240,9 +240,9 @@ fn a_node_starts_from_what_was_durable_or_about_to_be() {
 #[test]
 fn votes_in_the_state_of_the_next_start_count_as_durable() {
     let mut history = history();
-    let mut found = Broken::default();
+    let mut found = Violations::default();
     let stored = voted(&[(0, ballot(1, 0), "a")]);
-    Life::begin(&begins(middle(None))).ends_with(&Some(Arc::new(stored)), &mut history, &mut found);
+    Incarnation::begin(&begins(middle(None))).check_next_start(&Some(Arc::new(stored)), &mut history, &mut found);
     assert!(found.0.is_empty());
     assert_eq!(broken(&mut history, &[(1, 0, ballot(1, 0), "b")]), ["one-value-a-ballot"]);
 }
@@ -254,11 +254,11 @@ fn what_was_saved_before_a_file_is_durable_once_a_message_leaves() {
     let stored = Arc::new(voted(&[(0, ballot(1, 0), "a")]));
     let restarts_empty = |leaves: u64| {
         let mut history = history();
-        let mut broken = Broken::default();
-        let mut life = Life::begin(&begins(middle(Some(stored.clone()))));
-        life.put_out(None, [(Id::from(1), Digest(7))].into_iter());
-        life.release(leaves, &mut history, &mut broken);
-        life.ends_with(&None, &mut history, &mut broken);
+        let mut broken = Violations::default();
+        let mut incarnation = Incarnation::begin(&begins(middle(Some(stored.clone()))));
+        incarnation.record_outputs(None, [(Id::from(1), Digest(7))].into_iter());
+        incarnation.release(leaves, &mut history, &mut broken);
+        incarnation.check_next_start(&None, &mut history, &mut broken);
         broken.0.first().map(|(rule, _)| *rule)
     };
     assert_eq!(restarts_empty(0), None, "it may not have been durable");
@@ -272,20 +272,24 @@ fn durable_state_must_survive_a_gap_in_the_traces() {
         Durable { promised, ..voted(votes) }
     };
     let durable = voted(&[(0, ballot(2, 0), "a")]);
-    let leads_to = |stored: Option<Durable<Kv>>| {
+    let check_after_gap = |stored: Option<Durable<Kv>>| {
         let mut history = history();
-        let mut broken = Broken::default();
-        let mut life = life(std::slice::from_ref(&durable));
-        life.commit(0, &mut history, &mut broken);
-        life.leads_to(&stored.map(Arc::new), &mut broken);
+        let mut broken = Violations::default();
+        let mut incarnation = incarnation(std::slice::from_ref(&durable));
+        incarnation.commit(0, &mut history, &mut broken);
+        incarnation.check_after_gap(&stored.map(Arc::new), &mut broken);
         broken.0.first().map(|(rule, _)| *rule)
     };
     let refuted = Some("starts-from-what-it-saved");
-    assert_eq!(leads_to(Some(durable.clone())), None);
-    assert_eq!(leads_to(Some(voted(&[(0, ballot(3, 1), "b"), (1, ballot(3, 1), "c")]))), None, "it may have gone on");
-    assert_eq!(leads_to(None), refuted);
+    assert_eq!(check_after_gap(Some(durable.clone())), None);
+    assert_eq!(
+        check_after_gap(Some(voted(&[(0, ballot(3, 1), "b"), (1, ballot(3, 1), "c")]))),
+        None,
+        "it may have gone on"
+    );
+    assert_eq!(check_after_gap(None), refuted);
     let lower = Durable { promised: ballot(2, 0), ..voted(&[(0, ballot(1, 0), "a")]) };
-    assert_eq!(leads_to(Some(lower)), refuted, "a lower vote");
-    assert_eq!(leads_to(Some(voted(&[(0, ballot(2, 0), "b")]))), refuted, "another vote in the ballot");
-    assert_eq!(leads_to(Some(Durable { promised: ballot(9, 0), ..Durable::default() })), refuted, "no vote");
+    assert_eq!(check_after_gap(Some(lower)), refuted, "a lower vote");
+    assert_eq!(check_after_gap(Some(voted(&[(0, ballot(2, 0), "b")]))), refuted, "another vote in the ballot");
+    assert_eq!(check_after_gap(Some(Durable { promised: ballot(9, 0), ..Durable::default() })), refuted, "no vote");
 }

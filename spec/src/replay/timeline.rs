@@ -8,7 +8,7 @@
 mod tests;
 
 use super::machine::Traced;
-use super::shown::Shown;
+use super::shown::ReplayedStep;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::{Configuration, Role as Member};
 use paxos_model::replica::{Role, State};
@@ -55,15 +55,15 @@ impl Absence {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Kind {
+pub(super) enum EventKind {
     Election,
     Outage,
     Members,
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Event {
-    pub(super) kind: Kind,
+pub(super) struct TimelineEvent {
+    pub(super) kind: EventKind,
     pub(super) node: Id,
     pub(super) from: Point,
     pub(super) to: Point,
@@ -75,7 +75,7 @@ pub(super) struct Event {
 }
 
 /// What is known of a node after its latest step.
-struct Latest {
+struct NodeStatus {
     point: Point,
     us: u64,
     /// The time of the first step of this incarnation.
@@ -102,7 +102,7 @@ struct Election {
     /// Its first step.
     step: u64,
     /// Whether the node led when it began the ballot, as it does at a change of members.
-    goes_on: bool,
+    was_leading: bool,
 }
 
 #[derive(Default)]
@@ -111,12 +111,12 @@ pub(super) struct Timeline {
     members: BTreeMap<Id, Member>,
     election_timeout: Range<Duration>,
     /// The events, in the order of their first steps.
-    events: BTreeMap<(u64, u64), Event>,
+    events: BTreeMap<(u64, u64), TimelineEvent>,
     dropped: usize,
     /// For each node, the ranges of steps after which it is absent. Ranges too old for the page are
     /// dropped.
     absences: BTreeMap<Id, VecDeque<(Range<u64>, Absence)>>,
-    latest: BTreeMap<Id, Latest>,
+    latest: BTreeMap<Id, NodeStatus>,
     /// The first slot of the latest members that any node knows.
     members_from: Slot,
     /// The clock of the first step, in microseconds since 1970.
@@ -130,7 +130,7 @@ impl Timeline {
     }
 
     /// Records the next step. `follows` is false if steps of its node are missing before it.
-    pub(super) fn note<M: Traced>(&mut self, shown: &Shown<M>, follows: bool) {
+    pub(super) fn note<M: Traced>(&mut self, shown: &ReplayedStep<M>, follows: bool) {
         let node = shown.node;
         let state = &shown.after.state;
         let starts = shown.input == Input::Start;
@@ -147,12 +147,12 @@ impl Timeline {
         self.note_members(shown);
         let votes = self.member(node, state) == Some(Member::Voter);
         let leads = matches!(state.role, Role::Leading(_));
-        self.latest.insert(node, Latest { point: now, us: shown.us, origin, time, votes, leads, election });
+        self.latest.insert(node, NodeStatus { point: now, us: shown.us, origin, time, votes, leads, election });
     }
 
     /// Advances the timeline to the step `shown`. If the trace has no wall-clock time, an
     /// incarnation's clock counts from the time at which the replay first saw it.
-    fn advance<M: Traced>(&mut self, shown: &Shown<M>, before: Option<&Latest>) -> ClockOrigin {
+    fn advance<M: Traced>(&mut self, shown: &ReplayedStep<M>, before: Option<&NodeStatus>) -> ClockOrigin {
         let clock = shown.began.map(|began| began.saturating_add(shown.us));
         self.first_clock_us = self.first_clock_us.or(clock);
         let by_clock = clock.zip(self.first_clock_us).map(|(clock, first)| clock.saturating_sub(first));
@@ -165,7 +165,7 @@ impl Timeline {
     }
 
     /// Notes the outage that `shown` ends, if there is one.
-    fn note_return<M: Traced>(&mut self, shown: &Shown<M>, before: &mut Latest, follows: bool) {
+    fn note_return<M: Traced>(&mut self, shown: &ReplayedStep<M>, before: &mut NodeStatus, follows: bool) {
         let pause = Duration::from_micros(shown.us.saturating_sub(before.us));
         let lasted = seconds(self.now.elapsed_us - before.point.elapsed_us);
         let (absence, what) = if !follows {
@@ -185,12 +185,12 @@ impl Timeline {
         }
     }
 
-    fn outage(&mut self, node: Id, last: &Latest, end: u64, absence: Absence, what: &str) {
+    fn outage(&mut self, node: Id, last: &NodeStatus, end: u64, absence: Absence, what: &str) {
         let text = format!("node {}{} {what}", usize::from(node), if last.leads { ", the leader," } else { "" });
         let from = last.point;
         let to = self.now;
         let time = last.time.clone();
-        self.add(Event { kind: Kind::Outage, node, from, to, leads_until: None, time, text });
+        self.add(TimelineEvent { kind: EventKind::Outage, node, from, to, leads_until: None, time, text });
         self.absent(node, last.point.step + 1..end, absence);
     }
 
@@ -202,7 +202,7 @@ impl Timeline {
     }
 
     /// Notes a campaign or its success. Returns the election that the node is in after the step.
-    fn note_role<M: Traced>(&mut self, shown: &Shown<M>, before: Option<&Latest>) -> Option<Election> {
+    fn note_role<M: Traced>(&mut self, shown: &ReplayedStep<M>, before: Option<&NodeStatus>) -> Option<Election> {
         let (ballot, leads) = match &shown.after.state.role {
             Role::Preparing(proposer) => (proposer.ballot, false),
             Role::Leading(leader) => (leader.ballot, true),
@@ -212,8 +212,8 @@ impl Timeline {
         let number = usize::from(shown.node);
         let now = self.now;
         let known = before.and_then(|before| before.election).filter(|known| known.ballot == ballot);
-        let goes_on = before.is_some_and(|before| before.leads);
-        let election = known.unwrap_or(Election { ballot, step: now.step, goes_on });
+        let was_leading = before.is_some_and(|before| before.leads);
+        let election = known.unwrap_or(Election { ballot, step: now.step, was_leading });
         let role_before = shown.before.as_ref().map(|before| &before.state.role);
         let has_led = matches!(role_before, Some(Role::Leading(leader)) if leader.ballot == ballot);
         if known.is_none() {
@@ -223,11 +223,19 @@ impl Timeline {
                 format!("node {number} campaigns in ballot {ballot}, and is not elected")
             };
             let time = shown.time();
-            self.add(Event { kind: Kind::Election, node, from: now, to: now, leads_until: None, time, text });
+            self.add(TimelineEvent {
+                kind: EventKind::Election,
+                node,
+                from: now,
+                to: now,
+                leads_until: None,
+                time,
+                text,
+            });
         }
         if leads && let Some(event) = self.events.get_mut(&(election.step, election.step)) {
             if !has_led {
-                let wins = if election.goes_on { "goes on leading" } else { "is elected" };
+                let wins = if election.was_leading { "goes on leading" } else { "is elected" };
                 (event.to, event.text) = (now, format!("node {number} {wins} in ballot {ballot}"));
                 event.time = shown.time();
             }
@@ -237,7 +245,7 @@ impl Timeline {
     }
 
     /// Notes a change of members at the first node that applies it.
-    fn note_members<M: Traced>(&mut self, shown: &Shown<M>) {
+    fn note_members<M: Traced>(&mut self, shown: &ReplayedStep<M>) {
         let Some(settings) = &shown.after.state.executor.settings else { return };
         let known = shown.before.as_ref().map(|before| before.state.executor.settings.as_ref());
         let (from, after) = settings.configurations.latest();
@@ -261,15 +269,23 @@ impl Timeline {
             changes.iter().map(|(node, what)| format!("node {} {what}", usize::from(*node))).collect();
         let text = format!("{}, from slot {from} on", words.join(" and "));
         let time = shown.time();
-        self.add(Event { kind: Kind::Members, node, from: self.now, to: self.now, leads_until: None, time, text });
+        self.add(TimelineEvent {
+            kind: EventKind::Members,
+            node,
+            from: self.now,
+            to: self.now,
+            leads_until: None,
+            time,
+            text,
+        });
     }
 
-    fn add(&mut self, event: Event) {
+    fn add(&mut self, event: TimelineEvent) {
         // One step may begin an election, change the members, and be the last before an outage.
         let second = match event.kind {
-            Kind::Election => event.from.step,
-            Kind::Members => 0,
-            Kind::Outage => u64::MAX,
+            EventKind::Election => event.from.step,
+            EventKind::Members => 0,
+            EventKind::Outage => u64::MAX,
         };
         self.events.insert((event.from.step, second), event);
         if self.events.len() > EVENTS_MAX {
@@ -283,7 +299,7 @@ impl Timeline {
     pub(super) fn end(&mut self, node: Id, absence: Absence) {
         let Some(last) = self.latest.remove(&node) else { return };
         let silence = Duration::from_micros(self.now.elapsed_us - last.point.elapsed_us);
-        let is_succeeded = |event: &Event| event.leads_until.is_some() && event.to.step > last.point.step;
+        let is_succeeded = |event: &TimelineEvent| event.leads_until.is_some() && event.to.step > last.point.step;
         if silence >= self.election_timeout.start || self.events.values().any(is_succeeded) {
             let what = match absence {
                 Absence::Untraced => "could not write the rest of its trace",
@@ -314,9 +330,9 @@ impl Timeline {
 
     /// Returns the latest events in order: elections by their last step, other events by their
     /// first.
-    pub(super) fn events(&self) -> impl Iterator<Item = &Event> {
-        let mut all: Vec<&Event> = self.events.values().collect();
-        all.sort_by_key(|event| if event.kind == Kind::Election { event.to.step } else { event.from.step });
+    pub(super) fn events(&self) -> impl Iterator<Item = &TimelineEvent> {
+        let mut all: Vec<&TimelineEvent> = self.events.values().collect();
+        all.sort_by_key(|event| if event.kind == EventKind::Election { event.to.step } else { event.from.step });
         all.into_iter()
     }
 

@@ -21,18 +21,18 @@ pub(super) const SENT_BEFORE_RECEIVED: &str = "sent-before-received";
 pub(super) const SAME_OUTPUTS: &str = "same-outputs";
 
 /// The rules about the boundaries between the replica, the disk and the network.
-const AT_BORDER: [&str; 4] = [RELEASED_AFTER_COMMIT, STARTS_FROM_SAVED, SENT_BEFORE_RECEIVED, SAME_OUTPUTS];
+const BOUNDARY_RULES: [&str; 4] = [RELEASED_AFTER_COMMIT, STARTS_FROM_SAVED, SENT_BEFORE_RECEIVED, SAME_OUTPUTS];
 /// The rules about the common history, which scopes have too.
 const OF_HISTORY: [Rule; 5] =
     [Rule::Agreement, Rule::OneValueABallot, Rule::DecidedIsChosen, Rule::Validity, Rule::Prefix];
 /// The number of steps that a counterexample shows.
-const TOLD: usize = 40;
+const COUNTEREXAMPLE_STEPS: usize = 40;
 
 /// The broken rules, each with the reason.
 #[derive(Debug, Default)]
-pub(super) struct Broken(pub(super) Vec<(&'static str, String)>);
+pub(super) struct Violations(pub(super) Vec<(&'static str, String)>);
 
-impl Broken {
+impl Violations {
     pub(super) fn add(&mut self, rule: &'static str, why: String) {
         self.0.push((rule, why));
     }
@@ -65,7 +65,7 @@ pub struct Replayed {
     pub(super) timeline: Timeline,
     pub(super) members: Vec<Id>,
     /// The names of the rules that some step exercised.
-    pub(super) rules_asked: BTreeSet<&'static str>,
+    pub(super) exercised_rules: BTreeSet<&'static str>,
     /// For each chosen value, how many steps were completed after it was chosen.
     pub(super) chosen_ages: BTreeMap<(Slot, Digest), u64>,
 }
@@ -73,7 +73,7 @@ pub struct Replayed {
 impl Replayed {
     /// Returns whether any step in the traces exercised the rule `name`.
     pub fn was_asked(&self, name: &str) -> bool {
-        self.rules_asked.contains(name)
+        self.exercised_rules.contains(name)
     }
 
     /// The latest elections, outages and membership changes, a line for each.
@@ -90,7 +90,7 @@ impl Replayed {
     pub(super) fn story(&self, count: usize) -> Vec<StoryStep> {
         let is_member = |node| self.members.contains(&node);
         with_steps!(self.shown.last(count), last => {
-            (1..).zip(&last).map(|(number, shown)| shown.told(number, is_member)).collect()
+            (1..).zip(&last).map(|(number, shown)| shown.to_story_step(number, is_member)).collect()
         })
     }
 
@@ -99,7 +99,7 @@ impl Replayed {
     pub fn counterexample(&self) -> Option<Counterexample> {
         let (property, _) = self.broken.first()?;
         let reasons: Vec<String> = self.broken.iter().map(|(rule, why)| format!("{rule}: {why}")).collect();
-        let steps = self.story(TOLD);
+        let steps = self.story(COUNTEREXAMPLE_STEPS);
         let before = self.steps - steps.len() as u64;
         Some(Counterexample {
             scope: super::NAME.into(),
@@ -127,7 +127,7 @@ pub fn names() -> Vec<&'static str> {
 }
 
 /// Describes how missing traces limit the check of the boundary rule `name`.
-fn limited_at_border(name: &str) -> Option<&'static str> {
+fn boundary_rule_limit(name: &str) -> Option<&'static str> {
     match name {
         RELEASED_AFTER_COMMIT => Some("not checked for values that were saved before the traces begin"),
         STARTS_FROM_SAVED => Some("across gaps in the traces, checked only that the stored state does not regress"),
@@ -147,8 +147,8 @@ pub(super) fn rules(complete: bool, unseen: bool) -> Vec<Judged> {
         Rule::Agreement | Rule::OneValueABallot if !complete => Some("checked only for the votes in the traces"),
         _ => None,
     };
-    let border = |name: &'static str| Judged { name, limited: if complete { None } else { limited_at_border(name) } };
+    let border = |name: &'static str| Judged { name, limited: if complete { None } else { boundary_rule_limit(name) } };
     let of = |rule: &Rule| Judged { name: rule.name(), limited: limited(*rule) };
-    let rules = AT_BORDER.into_iter().map(border).chain([Judged { name: NO_PANIC, limited: None }]);
-    rules.chain(super::asked::of_steps::<Kv>().map(|(rule, _)| rule).iter().chain(&OF_HISTORY).map(of)).collect()
+    let rules = BOUNDARY_RULES.into_iter().map(border).chain([Judged { name: NO_PANIC, limited: None }]);
+    rules.chain(super::exercised::of_steps::<Kv>().map(|(rule, _)| rule).iter().chain(&OF_HISTORY).map(of)).collect()
 }

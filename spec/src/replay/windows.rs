@@ -1,9 +1,9 @@
 //! Serves a long trace to the Explorer's page, one range of steps at a time.
 
 use super::machine::Traced;
-use super::shown::{Cut, Moment, Shown, with_steps};
+use super::shown::{NodeState, ReplayedStep, Selection, with_steps};
 use super::time::Period;
-use super::timeline::{Absence, Event, Point};
+use super::timeline::{Absence, Point, TimelineEvent};
 use super::verdicts::Replayed;
 use crate::explorer::{self, server::decode};
 use paxos_model::trace::line::Digest;
@@ -19,14 +19,14 @@ const SIZE: usize = 400;
 const GRID_SLOTS: usize = 12;
 
 /// Answers the page's requests for ranges of the steps that a replay has kept.
-pub(super) struct Windows<'a> {
+pub(super) struct TracePager<'a> {
     replayed: &'a Replayed,
     nodes: Vec<Id>,
 }
 
-impl<'a> Windows<'a> {
+impl<'a> TracePager<'a> {
     pub(super) fn new(replayed: &'a Replayed) -> Self {
-        Windows { replayed, nodes: replayed.timeline.nodes().collect() }
+        TracePager { replayed, nodes: replayed.timeline.nodes().collect() }
     }
 
     /// Returns the range of consecutive steps that the page asks for in the URL query string
@@ -35,7 +35,7 @@ impl<'a> Windows<'a> {
     /// - `around=N`: centre the range on step N.
     /// - `find=TEXT`: centre it on the next step after `around` whose time, slot or ballot matches
     ///   TEXT.
-    /// - `step=LINK`: centre it on the step whose `Shown::link` is LINK.
+    /// - `step=LINK`: centre it on the step whose `ReplayedStep::link` is LINK.
     /// - `size=N`: the number of steps in the range.
     pub(super) fn answer(&self, query: &str) -> Value {
         let total = self.replayed.shown.len();
@@ -53,7 +53,7 @@ impl<'a> Windows<'a> {
         } else {
             Ok(near)
         };
-        let mut data = self.beside(*found.as_ref().unwrap_or(&near), size);
+        let mut data = self.steps_around(*found.as_ref().unwrap_or(&near), size);
         data["lost"] = found.err().into();
         data
     }
@@ -66,14 +66,14 @@ impl<'a> Windows<'a> {
         with_steps!(&self.replayed.shown, shown => Self::find_in(shown, wanted, after))
     }
 
-    fn find_in<M: Traced>(shown: &VecDeque<Shown<M>>, wanted: &str, after: usize) -> Option<usize> {
-        let by_time = Period::parse(wanted).map(|period| period.matches(shown.iter().map(Shown::clock_ms)));
+    fn find_in<M: Traced>(shown: &VecDeque<ReplayedStep<M>>, wanted: &str, after: usize) -> Option<usize> {
+        let by_time = Period::parse(wanted).map(|period| period.matches(shown.iter().map(ReplayedStep::clock_ms)));
         let is_match = |index: &usize| by_time.as_ref().map_or_else(|| shown[*index].has(wanted), |all| all[*index]);
         (after..shown.len()).chain(0..after).find(is_match).map(|index| index + 1)
     }
 
     /// Returns the data of `size` steps, centred on step `near`.
-    fn beside(&self, near: usize, size: usize) -> Value {
+    fn steps_around(&self, near: usize, size: usize) -> Value {
         let total = self.replayed.shown.len();
         let from = near.saturating_sub(size / 2).min(total.saturating_sub(size));
         self.steps(from, (from + size).min(total), near - from)
@@ -87,8 +87,8 @@ impl<'a> Windows<'a> {
         with_steps!(&self.replayed.shown, shown => self.steps_of(shown, from, end, at))
     }
 
-    fn steps_of<M: Traced>(&self, shown: &VecDeque<Shown<M>>, from: usize, end: usize, at: usize) -> Value {
-        let state = |moment: &Moment<M>, cut: &Cut| {
+    fn steps_of<M: Traced>(&self, shown: &VecDeque<ReplayedStep<M>>, from: usize, end: usize, at: usize) -> Value {
+        let state = |moment: &NodeState<M>, cut: &Selection| {
             let moment = moment.cut(cut);
             let mut node = explorer::replica(&moment.state);
             node["fields"] = json!(moment.fields());
@@ -107,13 +107,13 @@ impl<'a> Windows<'a> {
         };
         let cut = |node: &Id| {
             let after = shown.range(from..end).filter(|shown| shown.node == *node).map(|shown| &shown.after);
-            Cut::of(&begins(node).into_iter().chain(after).collect::<Vec<_>>())
+            Selection::of(&begins(node).into_iter().chain(after).collect::<Vec<_>>())
         };
-        let cuts: Vec<Cut> = self.nodes.iter().map(cut).collect();
+        let cuts: Vec<Selection> = self.nodes.iter().map(cut).collect();
         let timeline = &self.replayed.timeline;
         let dropped = self.replayed.dropped();
         let absence = |node: Id, number: usize| timeline.absence(node, dropped + number as u64);
-        let view = |index: usize, moment: Option<&Moment<M>>, number: usize| {
+        let view = |index: usize, moment: Option<&NodeState<M>>, number: usize| {
             let node = self.nodes[index];
             let mut view = moment.map(|moment| {
                 let mut view = state(moment, &cuts[index]);
@@ -125,7 +125,7 @@ impl<'a> Windows<'a> {
             }
             view
         };
-        let mut latest: Vec<Option<&Moment<M>>> = self.nodes.iter().map(begins).collect();
+        let mut latest: Vec<Option<&NodeState<M>>> = self.nodes.iter().map(begins).collect();
         let first: Vec<_> = latest.iter().enumerate().map(|(index, moment)| view(index, *moment, from)).collect();
         let elapsed_us = shown.get(from.saturating_sub(1)).map_or(0, |shown| shown.elapsed_us);
         let mut moments = vec![json!({"nodes": first, "elapsed": elapsed_us})];
@@ -141,7 +141,7 @@ impl<'a> Windows<'a> {
                 after.push(changes.then(|| view(index, latest[index], number)).flatten());
             }
             moments.push(json!({
-                "step": shown.told(number, is_member),
+                "step": shown.to_story_step(number, is_member),
                 "time": shown.time(),
                 "elapsed": shown.elapsed_us,
                 "nodes": after,
@@ -181,7 +181,7 @@ impl<'a> Windows<'a> {
 
     /// An event for the page's timeline. A step that is not kept has no number. Times are
     /// microseconds since the first step of all.
-    fn event(&self, event: &Event) -> Value {
+    fn event(&self, event: &TimelineEvent) -> Value {
         let number = |point: Point| point.step.checked_sub(self.replayed.dropped()).filter(|number| *number > 0);
         json!({
             "kind": event.kind,

@@ -1,7 +1,7 @@
 //! Replays the traces of three replicas that the tests drive step by step.
 
 use crate::replay::tests::begins;
-use crate::replay::windows::Windows;
+use crate::replay::windows::TracePager;
 use crate::replay::{Replayed, replay, replay_for_page};
 use crate::report::svg::sequence_diagram;
 use paxos_model::kv::Kv;
@@ -45,10 +45,10 @@ fn options() -> Options {
 impl Cluster {
     fn start(&mut self, number: usize) {
         let node = &mut self.nodes[number];
-        let life = node.files.len() as u64;
-        let after = life.checked_sub(1).map(|life| (life, 0));
+        let incarnation = node.files.len() as u64;
+        let after = incarnation.checked_sub(1).map(|incarnation| (incarnation, 0));
         let first = begins(At::Start(node.stored.clone()));
-        let begin = Begin { node: number.into(), life, after, options: options(), ..first };
+        let begin = Begin { node: number.into(), life: incarnation, after, options: options(), ..first };
         let mut begin = json!(Line::Begin(Box::new(begin)));
         // The clock of node 1 is behind, so it seems to receive messages before they are sent.
         begin["begin"]["began"] = json!(if number == 1 { 0 } else { 5000 });
@@ -119,8 +119,8 @@ impl Cluster {
     fn replay_allowing_violations(&self, for_page: bool) -> Replayed {
         let directory = tempfile::tempdir().unwrap();
         for (number, node) in self.nodes.iter().enumerate() {
-            for (life, text) in node.files.iter().enumerate() {
-                std::fs::write(directory.path().join(format!("{number}-{life}.ndjson")), text).unwrap();
+            for (incarnation, text) in node.files.iter().enumerate() {
+                std::fs::write(directory.path().join(format!("{number}-{incarnation}.ndjson")), text).unwrap();
             }
         }
         let replay = if for_page { replay_for_page } else { replay };
@@ -227,7 +227,7 @@ fn a_killed_leader_is_down_until_it_starts_again() {
     cluster.us += 100_000;
     cluster.start(0);
     let replayed = cluster.replayed(true);
-    let data = Windows::new(&replayed).answer("");
+    let data = TracePager::new(&replayed).answer("");
     let mut of_first: Vec<&str> = roles(&data).iter().map(|roles| roles[0]).collect();
     of_first.dedup();
     assert_eq!(of_first, ["down", "follower", "prepares", "leads", "down", "follower"]);
@@ -238,7 +238,7 @@ fn a_killed_leader_is_down_until_it_starts_again() {
     assert!(places[0].is_some() && places.is_sorted() && text.lines().count() == 4, "{text}");
 
     let during = data["timeline"][1]["from"].as_u64().unwrap() + 5;
-    let window = Windows::new(&replayed).answer(&format!("around={during}&size=2"));
+    let window = TracePager::new(&replayed).answer(&format!("around={during}&size=2"));
     assert!(roles(&window).iter().all(|roles| roles[0] == "down"), "{window}");
     assert_eq!(window["moments"][0]["nodes"][0]["member"], "voter");
     assert!(replayed.rules.iter().all(|rule| data["about"]["properties"][rule.name].is_string()));
@@ -247,7 +247,7 @@ fn a_killed_leader_is_down_until_it_starts_again() {
 #[test]
 fn a_node_whose_trace_ends_early_is_down_also_where_none_of_its_steps_is_kept() {
     let replayed = after_a_kill(100).replayed(false);
-    let data = Windows::new(&replayed).answer("");
+    let data = TracePager::new(&replayed).answer("");
     assert!(roles(&data).iter().all(|roles| roles[..] == ["down", "leads", "follower"]));
     assert_eq!(replayed.timeline_text().matches("its trace ends").count(), 1);
     assert_eq!(data["timeline"][1]["from"], Value::Null);

@@ -4,7 +4,7 @@
 
 use super::history::History;
 use super::machine::Traced;
-use super::verdicts::{Broken, RELEASED_AFTER_COMMIT, STARTS_FROM_SAVED};
+use super::verdicts::{RELEASED_AFTER_COMMIT, STARTS_FROM_SAVED, Violations};
 use crate::properties::participants::Stored;
 use crate::properties::transition::{storage_goes_back, stored_or_empty};
 use paxos_model::identity;
@@ -16,7 +16,7 @@ use stateright::actor::Id;
 use std::collections::{BTreeSet, VecDeque};
 
 /// A message that the replica has emitted, but that has not left the node yet.
-struct Waiting {
+struct UnreleasedMessage {
     dst: Id,
     digest: Digest,
     /// The last step that saved state before the actor emitted this message. That save must be
@@ -25,7 +25,7 @@ struct Waiting {
 }
 
 /// An incarnation of a node, up to the step that the replay has reached.
-pub(super) struct Life<M: Traced> {
+pub(super) struct Incarnation<M: Traced> {
     pub(super) node: Id,
     pub(super) number: u64,
     pub(super) replica: Replica<M>,
@@ -42,7 +42,7 @@ pub(super) struct Life<M: Traced> {
     sent: u64,
     /// The number of those messages that have left the node.
     released: u64,
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<UnreleasedMessage>,
     /// The last step that saved a value.
     saved_by: Option<u64>,
     /// The last step whose save is known to be durable.
@@ -56,12 +56,12 @@ pub(super) struct Life<M: Traced> {
     saves: VecDeque<(u64, Stored<M>)>,
 }
 
-impl<M: Traced> Life<M> {
+impl<M: Traced> Incarnation<M> {
     /// Returns the incarnation as it is at the beginning of a file.
     pub(super) fn begin(begin: &Begin<M>) -> Self {
         let mut replica = Replica::new(begin.configuration.clone(), begin.options.clone());
         replica.level = super::files::level_of::<M>(begin.format).unwrap_or(replica.level);
-        let mut life = Life {
+        let mut incarnation = Incarnation {
             node: begin.node,
             number: begin.life,
             replica,
@@ -80,22 +80,22 @@ impl<M: Traced> Life<M> {
         };
         match &begin.at {
             At::Start(stored) => {
-                life.saved.clone_from(stored);
-                life.durable = Some(stored.clone());
+                incarnation.saved.clone_from(stored);
+                incarnation.durable = Some(stored.clone());
             }
             At::Middle { step, sent, saved, state } => {
-                life.state = Some((**state).clone());
-                life.saved.clone_from(saved);
-                life.before.clone_from(saved);
-                (life.step, life.sent, life.timers) = (*step, *sent, None);
+                incarnation.state = Some((**state).clone());
+                incarnation.saved.clone_from(saved);
+                incarnation.before.clone_from(saved);
+                (incarnation.step, incarnation.sent, incarnation.timers) = (*step, *sent, None);
             }
         }
-        life
+        incarnation
     }
 
     /// Checks that the file with the header `begin` continues this incarnation exactly where the
     /// replay is.
-    pub(super) fn goes_on(&self, begin: &Begin<M>) -> Result<(), String> {
+    pub(super) fn ensure_continued_by(&self, begin: &Begin<M>) -> Result<(), String> {
         let At::Middle { step, sent, saved, state } = &begin.at else {
             return Err("it begins with a start of the node".into());
         };
@@ -130,7 +130,12 @@ impl<M: Traced> Life<M> {
     /// last save known to be durable, or a later save: the node may have stopped after a write
     /// reached the disk but before its completion was reported. The votes in that later save are
     /// then added to `history`. Storage may have moved the snapshot, and dropped entries below it.
-    pub(super) fn ends_with(&mut self, stored: &Option<Stored<M>>, history: &mut History<M>, broken: &mut Broken) {
+    pub(super) fn check_next_start(
+        &mut self,
+        stored: &Option<Stored<M>>,
+        history: &mut History<M>,
+        broken: &mut Violations,
+    ) {
         let is_it = |saved: Option<&Stored<M>>| match (stored, saved) {
             (Some(stored), Some(saved)) => is_equivalent_at_start(stored, saved, &self.replica.configurations),
             (stored, saved) => stored.is_none() && saved.is_none(),
@@ -150,7 +155,7 @@ impl<M: Traced> Life<M> {
                 }
             }
             (None, Some(durable)) => {
-                let [is, was] = crate::display::contrast([stored, durable], told);
+                let [is, was] = crate::display::contrast([stored, durable], describe_stored);
                 let later = self.saves.len();
                 broken.add(
                     STARTS_FROM_SAVED,
@@ -165,7 +170,7 @@ impl<M: Traced> Life<M> {
     /// Checks a gap in the traces. The node was restarted after this incarnation, and the next
     /// trace begins some restarts later, with the state `stored`. That state must not be older than
     /// the state that this incarnation made durable.
-    pub(super) fn leads_to(&self, stored: &Option<Stored<M>>, broken: &mut Broken) {
+    pub(super) fn check_after_gap(&self, stored: &Option<Stored<M>>, broken: &mut Violations) {
         let Some(durable) = &self.durable else { return };
         if let Some(why) = storage_goes_back(&stored_or_empty(durable), &stored_or_empty(stored)) {
             broken.add(STARTS_FROM_SAVED, format!("after a gap in the traces, the node {why}"));
@@ -173,21 +178,21 @@ impl<M: Traced> Life<M> {
     }
 
     /// Records the outputs of a step: the saved value and the messages.
-    pub(super) fn put_out(&mut self, saved: Option<Stored<M>>, sends: impl Iterator<Item = (Id, Digest)>) {
+    pub(super) fn record_outputs(&mut self, saved: Option<Stored<M>>, sends: impl Iterator<Item = (Id, Digest)>) {
         if let Some(value) = saved {
             self.saves.push_back((self.step, value.clone()));
             self.saved = Some(value);
             self.saved_by = Some(self.step);
         }
         for (dst, digest) in sends {
-            self.waiting.push_back(Waiting { dst, digest, saved_by: self.saved_by });
+            self.waiting.push_back(UnreleasedMessage { dst, digest, saved_by: self.saved_by });
             self.sent += 1;
         }
         self.step += 1;
     }
 
     /// Records that everything saved up to and including `step` is durable.
-    pub(super) fn commit(&mut self, step: u64, history: &mut History<M>, broken: &mut Broken) {
+    pub(super) fn commit(&mut self, step: u64, history: &mut History<M>, broken: &mut Violations) {
         if step >= self.step {
             broken.add(RELEASED_AFTER_COMMIT, format!("step {step} is reported as durable, but was not taken"));
         }
@@ -200,7 +205,7 @@ impl<M: Traced> Life<M> {
     }
 
     /// Records that the first `messages` messages of this incarnation have left the node.
-    pub(super) fn release(&mut self, messages: u64, history: &mut History<M>, broken: &mut Broken) {
+    pub(super) fn release(&mut self, messages: u64, history: &mut History<M>, broken: &mut Violations) {
         if messages > self.sent || messages < self.released {
             let sent = self.sent;
             let before = self.released;
@@ -214,7 +219,7 @@ impl<M: Traced> Life<M> {
         self.released = messages;
         let stay = usize::try_from(self.sent.saturating_sub(messages)).unwrap_or(usize::MAX);
         while self.waiting.len() > stay
-            && let Some(Waiting { dst, digest, saved_by }) = self.waiting.pop_front()
+            && let Some(UnreleasedMessage { dst, digest, saved_by }) = self.waiting.pop_front()
         {
             if saved_by > self.committed {
                 let step = saved_by.unwrap_or_default();
@@ -240,7 +245,7 @@ impl<M: Traced> Life<M> {
 }
 
 /// Describes a stored state in a few words.
-fn told<M: Traced>(stored: &Option<Stored<M>>) -> String {
+fn describe_stored<M: Traced>(stored: &Option<Stored<M>>) -> String {
     stored.as_ref().map_or_else(
         || "nothing".into(),
         |stored| {
