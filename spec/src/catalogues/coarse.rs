@@ -2,7 +2,7 @@
 //! exchange of messages between hosts.
 
 use crate::cli::{Catalogue, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
-use crate::explorer::coarse::{Described, elaborate};
+use crate::explorer::coarse::{DescribeWorld, add_explorer_steps};
 use crate::explorer::source::Source;
 use crate::explorer::stateright_page::BesideStateright;
 use crate::explorer::stepwise;
@@ -12,7 +12,7 @@ use paxos_rules::scopes::coarse::CoarseScope;
 use std::path::Path;
 use std::time::Duration;
 
-impl<W: Described> Catalogue for CoarseScope<W> {
+impl<W: DescribeWorld> Catalogue for CoarseScope<W> {
     fn scopes(&self) -> Vec<ScopeInfo> {
         let name = self.name.into();
         let description = self.description.into();
@@ -25,7 +25,7 @@ impl<W: Described> Catalogue for CoarseScope<W> {
 
     fn run_for(&self, _: &str, options: &RunOptions, time: Duration, _: Observer<'_>) -> Option<ScopeRun> {
         let mut run = self.search(options, Some(options.seconds.map_or(time, |it| time.min(Duration::from_secs(it)))));
-        run.counterexamples.iter_mut().for_each(|example| elaborate(self, example));
+        run.counterexamples.iter_mut().for_each(|example| add_explorer_steps(self, example));
         Some(run)
     }
 

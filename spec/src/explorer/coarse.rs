@@ -18,28 +18,28 @@ use std::time::Duration;
 const SEARCH_TIME: Duration = Duration::from_secs(30);
 
 /// The state of a scope with coarse steps, with the descriptions that the Explorer's page needs.
-pub(crate) trait Described: Coarse + Send + Sync {
+pub(crate) trait DescribeWorld: Coarse + Send + Sync {
     /// Returns the host in whose lane of the sequence diagram an action appears, and the action's
     /// label.
     fn headline(action: &Self::Action) -> (usize, String);
 
     /// Returns the fields of the page's data that describe the last step: `step`, `meets` and
     /// `say`.
-    fn step(&self, scope: &CoarseScope<Self>, taken: &Taken<Self>) -> Value;
+    fn step(&self, scope: &CoarseScope<Self>, taken: &TakenStep<Self>) -> Value;
 
     /// Returns the data for the card that shows `host` on the page.
     fn card(&self, host: usize, seat: &Self::Seat) -> Value;
 }
 
-pub(super) fn who(host: usize) -> String {
+pub(super) fn host_name(host: usize) -> String {
     format!("host {host}")
 }
 
 /// A state, with the step that has led to it.
 #[derive(Clone)]
-pub(crate) struct Reached<W: Coarse> {
+pub(crate) struct CoarseState<W: Coarse> {
     world: Rc<W>,
-    by: Option<Taken<W>>,
+    by: Option<TakenStep<W>>,
     /// How many steps are left of each set of actions.
     left: Vec<u8>,
     /// The properties violated so far, each with the reason.
@@ -50,7 +50,7 @@ pub(crate) struct Reached<W: Coarse> {
 
 /// A step that was taken.
 #[derive(Clone)]
-pub(crate) struct Taken<W: Coarse> {
+pub(crate) struct TakenStep<W: Coarse> {
     pub(super) before: Rc<W>,
     pub(super) action: W::Action,
     pub(super) findings: Findings,
@@ -59,7 +59,7 @@ pub(crate) struct Taken<W: Coarse> {
     is_scripted: bool,
 }
 
-impl<W: Coarse> Reached<W> {
+impl<W: Coarse> CoarseState<W> {
     fn after(&self, action: &W::Action, is_scripted: bool) -> Self {
         let mut world = W::clone(&self.world);
         let findings = caught(|| world.apply(action));
@@ -70,7 +70,8 @@ impl<W: Coarse> Reached<W> {
         }
         next.note(&findings);
         let number = self.by.as_ref().filter(|by| by.is_scripted == is_scripted).map_or(1, |by| by.number + 1);
-        next.by = Some(Taken { before: Rc::clone(&self.world), action: action.clone(), findings, number, is_scripted });
+        next.by =
+            Some(TakenStep { before: Rc::clone(&self.world), action: action.clone(), findings, number, is_scripted });
         next
     }
 
@@ -90,21 +91,21 @@ impl<W: Coarse> Reached<W> {
     }
 }
 
-impl<W: Described> Taken<W> {
+impl<W: DescribeWorld> TakenStep<W> {
     /// Describes how the step changes the `fields` of each host. `hosts` is the number of hosts.
     pub(super) fn changes(&self, after: &W, hosts: usize, fields: impl Fn(&W, usize) -> Fields) -> Vec<String> {
         let of = |host| changes(&fields(&self.before, host), &fields(after, host));
         (0..hosts).flat_map(|host| of(host).into_iter().map(move |change| format!("host {host}, {change}"))).collect()
     }
 
-    /// Builds the JSON that [`Described::step`] returns.
-    pub(super) fn told(&self, changes: Vec<String>, meets: Value, say: &str) -> Value {
+    /// Builds the JSON that [`DescribeWorld::step`] returns.
+    pub(super) fn to_step_json(&self, changes: Vec<String>, meets: Value, say: &str) -> Value {
         let (host, label) = W::headline(&self.action);
         let step = StoryStep {
             number: self.number,
-            actor: who(host),
+            actor: host_name(host),
             what: self.action.to_string(),
-            kind: StepKind::Timeout { node: who(host), label },
+            kind: StepKind::Timeout { node: host_name(host), label },
             changes,
             sends: Vec::new(),
             broke: self.findings.violated.iter().map(|(property, why)| format!("{property}: {why}")).collect(),
@@ -121,12 +122,12 @@ impl<W: Described> Taken<W> {
 }
 
 /// Replaces the steps of `example` by the Explorer's more detailed ones, and adds its Explorer URL.
-pub(crate) fn elaborate<W: Described>(scope: &CoarseScope<W>, example: &mut Counterexample) {
+pub(crate) fn add_explorer_steps<W: DescribeWorld>(scope: &CoarseScope<W>, example: &mut Counterexample) {
     let mut state = scope.beginning().1;
     let mut path = Vec::new();
     let mut steps = Vec::<StoryStep>::new();
     for step in &example.steps {
-        let is_step = |(_, choice): &(usize, Choice<Reached<W>>)| choice.detail.as_ref() == Some(&step.what);
+        let is_step = |(_, choice): &(usize, Choice<CoarseState<W>>)| choice.detail.as_ref() == Some(&step.what);
         let Some((index, Choice { next: Ok(next), .. })) = scope.choices(&state).into_iter().enumerate().find(is_step)
         else {
             return;
@@ -138,8 +139,8 @@ pub(crate) fn elaborate<W: Described>(scope: &CoarseScope<W>, example: &mut Coun
     (example.steps, example.explore) = (steps, stepwise::address(scope, &path));
 }
 
-impl<W: Described> Stepwise for CoarseScope<W> {
-    type State = Reached<W>;
+impl<W: DescribeWorld> Stepwise for CoarseScope<W> {
+    type State = CoarseState<W>;
 
     fn about(&self) -> Value {
         let witness = |name: &&str| json!({"name": name, "text": name.trim_start_matches("sometimes ")});
@@ -150,14 +151,14 @@ impl<W: Described> Stepwise for CoarseScope<W> {
             "beginning": self.script.iter().map(ToString::to_string).collect::<Vec<_>>(),
             "sources": "",
             "replicas": self.seats.len(),
-            "nodes": (0..self.seats.len()).map(who).collect::<Vec<_>>(),
+            "nodes": (0..self.seats.len()).map(host_name).collect::<Vec<_>>(),
             "properties": super::properties::meanings(self.properties()),
             "witnesses": self.witnesses.iter().map(witness).collect::<Vec<_>>(),
         })
     }
 
-    fn beginning(&self) -> (Vec<Reached<W>>, Reached<W>) {
-        let mut state = Reached {
+    fn beginning(&self) -> (Vec<CoarseState<W>>, CoarseState<W>) {
+        let mut state = CoarseState {
             world: Rc::new(W::new(&self.seats)),
             by: None,
             left: self.moves.iter().map(|(steps, _)| *steps).collect(),
@@ -174,7 +175,7 @@ impl<W: Described> Stepwise for CoarseScope<W> {
         (script, state)
     }
 
-    fn choices(&self, state: &Reached<W>) -> Vec<Choice<Reached<W>>> {
+    fn choices(&self, state: &CoarseState<W>) -> Vec<Choice<CoarseState<W>>> {
         let choice = |set: Option<usize>, action: &W::Action| {
             let next = if set.is_some_and(|set| state.left[set] == 0) || state.has_panicked() {
                 Err(BEYOND_THE_BOUNDS)
@@ -191,7 +192,7 @@ impl<W: Described> Stepwise for CoarseScope<W> {
         self.actions(&state.world).iter().map(|(set, action)| choice(*set, action)).collect()
     }
 
-    fn moment(&self, state: &Reached<W>) -> Value {
+    fn moment(&self, state: &CoarseState<W>) -> Value {
         let mut state = state.clone();
         let is_searched = state.by.as_ref().is_some_and(|by| !by.is_scripted || by.number == self.script.len());
         if is_searched && !self.recovering.is_empty() {

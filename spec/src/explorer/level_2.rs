@@ -1,7 +1,7 @@
 //! Shows the scopes of the key-value store at feature level 2 (revisions, leases and watches) in
 //! the Explorer.
 
-use super::coarse::{Described, Taken};
+use super::coarse::{DescribeWorld, TakenStep};
 use crate::display::listed;
 use paxos_model::mvcc::KeyRange;
 use paxos_model::replica::Role;
@@ -34,12 +34,12 @@ fn fields(world: &World, host: usize) -> Vec<(String, String)> {
     fields.map(|(name, value)| (name.to_owned(), value)).to_vec()
 }
 
-impl Described for World {
+impl DescribeWorld for World {
     fn headline(action: &Action) -> (usize, String) {
         (action.host(), action.to_string())
     }
 
-    fn step(&self, scope: &Level2Scope, taken: &Taken<World>) -> Value {
+    fn step(&self, scope: &Level2Scope, taken: &TakenStep<World>) -> Value {
         let changes = [taken.changes(self, scope.seats.len(), fields), taken.findings.answers.clone()].concat();
         let pair = |event: &Event| match *event {
             Event::Message([from, to]) => Some((from.min(to), from.max(to))),
@@ -47,7 +47,7 @@ impl Described for World {
         };
         let pairs: BTreeSet<_> = taken.findings.events.iter().filter_map(pair).collect();
         let meets = pairs.iter().map(|(src, dst)| json!({"src": src, "dst": dst, "label": "messages"}));
-        taken.told(changes, meets.collect(), &taken.action.to_string())
+        taken.to_step_json(changes, meets.collect(), &taken.action.to_string())
     }
 
     fn card(&self, host: usize, _: &Seat) -> Value {

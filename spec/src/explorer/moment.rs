@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use stateright::actor::Id;
 
 /// A replica or a client: its state in memory, what it has stored, and its timers.
-pub(super) struct Party<'a, M: Specified> {
+pub(super) struct ParticipantView<'a, M: Specified> {
     pub(super) state: &'a ParticipantStateOf<M>,
     pub(super) stored: &'a Option<Stored<AuditOf<M>>>,
     pub(super) timers: Vec<&'a Timer>,
@@ -63,10 +63,10 @@ pub(crate) fn replica<S: display::Words>(state: &Replica<S>) -> Value {
 pub(super) fn state<M: Specified>(
     scope: &ScopeInMode<M>,
     words: &Vocabulary<M>,
-    parties: &[Party<'_, M>],
+    parties: &[ParticipantView<'_, M>],
     record: &RecordOf<M>,
 ) -> Value {
-    let node = |(number, Party { state, stored, timers }): (usize, &Party<'_, M>)| {
+    let node = |(number, ParticipantView { state, stored, timers }): (usize, &ParticipantView<'_, M>)| {
         let mut node = state.replica().map_or_else(|| json!({"role": "client"}), replica);
         for (index, (slot, entry)) in state.replica().iter().flat_map(|state| &state.durable.log).enumerate() {
             let cell = &mut node["log"][index];
@@ -89,7 +89,7 @@ pub(super) fn state<M: Specified>(
 
 /// Returns the membership role of `node` in the next slot of the most advanced replica. The node
 /// itself may not know that role yet.
-fn member<M: Specified>(scope: &ScopeInMode<M>, parties: &[Party<'_, M>], node: usize) -> &'static str {
+fn member<M: Specified>(scope: &ScopeInMode<M>, parties: &[ParticipantView<'_, M>], node: usize) -> &'static str {
     let executors = parties.iter().filter_map(|party| Some(&party.state.replica()?.executor));
     let furthest = executors.max_by_key(|executor| executor.applied);
     let configuration =

@@ -36,12 +36,12 @@ pub(crate) const ORIGINALS: [Original; 2] = [
 ];
 
 /// A state, with the step that has led to it and the sentence about that step.
-pub(crate) struct Reached {
+pub(crate) struct OriginalState {
     run: Run,
     by: Option<(StoryStep, String)>,
 }
 
-fn who(node: usize) -> String {
+fn node_name(node: usize) -> String {
     format!("node {node}")
 }
 
@@ -49,12 +49,12 @@ fn fields(run: &Run, node: usize) -> Vec<(String, String)> {
     run.fields(node).into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
-impl Reached {
-    fn after(&self, event: Event) -> Option<Reached> {
+impl OriginalState {
+    fn after(&self, event: Event) -> Option<OriginalState> {
         let (Step { label, sends, lesson, departure, .. }, run) = self.run.after(event)?;
         let node = event.node();
-        let actor = who(event.node());
-        let (what, kind) = match event.sender().map(who) {
+        let actor = node_name(event.node());
+        let (what, kind) = match event.sender().map(node_name) {
             Some(src) => {
                 (format!("{actor} receives {label} from {src}"), StepKind::Deliver { src, dst: actor.clone(), label })
             }
@@ -79,10 +79,10 @@ impl Reached {
             what,
             kind,
             changes,
-            sends: sends.into_iter().map(|(dst, label)| (who(dst), label)).collect(),
+            sends: sends.into_iter().map(|(dst, label)| (node_name(dst), label)).collect(),
             broke: departure.into_iter().chain(disagreement.map(|why| format!("{AGREEMENT}: {why}"))).collect(),
         };
-        Some(Reached { run, by: Some((step, lesson)) })
+        Some(OriginalState { run, by: Some((step, lesson)) })
     }
 
     /// Describes a node as a replica with one slot. The log cell shows the true ballot of the vote,
@@ -153,7 +153,7 @@ impl Original {
 }
 
 impl Stepwise for Original {
-    type State = Reached;
+    type State = OriginalState;
 
     fn about(&self) -> Value {
         let writers = (0..NODES as u8).filter(|node| self.scope.attempts[usize::from(*node)] > 0);
@@ -168,18 +168,18 @@ impl Stepwise for Original {
             "beginning": [],
             "sources": "",
             "replicas": NODES,
-            "nodes": (0..NODES).map(who).collect::<Vec<_>>(),
+            "nodes": (0..NODES).map(node_name).collect::<Vec<_>>(),
             "values": writers.map(value).collect::<Vec<_>>(),
             "properties": super::properties::meanings([AGREEMENT]),
             "witnesses": [{"name": AGREEMENT, "text": "two values are chosen"}],
         })
     }
 
-    fn beginning(&self) -> (Vec<Reached>, Reached) {
-        (Vec::new(), Reached { run: Run::new(self.scope), by: None })
+    fn beginning(&self) -> (Vec<OriginalState>, OriginalState) {
+        (Vec::new(), OriginalState { run: Run::new(self.scope), by: None })
     }
 
-    fn choices(&self, state: &Reached) -> Vec<Choice<Reached>> {
+    fn choices(&self, state: &OriginalState) -> Vec<Choice<OriginalState>> {
         let choice = |event: Event| Choice {
             node: event.node(),
             src: event.sender(),
@@ -190,7 +190,7 @@ impl Stepwise for Original {
         state.run.events().into_iter().map(choice).collect()
     }
 
-    fn moment(&self, state: &Reached) -> Value {
+    fn moment(&self, state: &OriginalState) -> Value {
         let mut values = Vec::new();
         for (_, value) in state.run.chosen() {
             if !values.contains(&value.letter()) {

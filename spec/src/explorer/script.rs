@@ -3,7 +3,7 @@
 //!
 //! The engine knows nothing of these steps, so they have no links and no messages in flight.
 
-use super::moment::{self, Party};
+use super::moment::{self, ParticipantView};
 use super::properties::meanings;
 use super::vocabulary::Vocabulary;
 use crate::engine::NO_PANIC;
@@ -46,12 +46,13 @@ impl<M: Specified> Script<M> {
         let mut words = Vocabulary::new(scope);
         played.steps.iter().for_each(|step| words.note_state(&step.after.state));
         let moment = |now: &Beginning<M>, asked: u32, violated: &[(&str, String)]| {
-            let participants = now.seats.iter().map(|node| Party {
+            let participants = now.seats.iter().map(|node| ParticipantView {
                 state: &node.state,
                 stored: &node.stored,
                 timers: node.timers.iter().collect(),
             });
-            let mut moment = moment::state(scope, &words, &participants.collect::<Vec<Party<'_, M>>>(), &now.record);
+            let mut moment =
+                moment::state(scope, &words, &participants.collect::<Vec<ParticipantView<'_, M>>>(), &now.record);
             moment["rules"] = badges(names, asked, violated, &words);
             moment
         };
@@ -80,7 +81,7 @@ impl<M: Specified> Script<M> {
             let mut moment = moment(&now, asked, &violated);
             let sends = step.sends.iter().map(|(dst, message)| (*dst, message));
             moment::add_step(&mut moment, &words, &exact, step.node, &step.input, sends.clone());
-            let narrated = narrator::Step {
+            let narrated = narrator::NarratedStep {
                 node: step.node,
                 input: &step.input,
                 before: &step.before.state,
@@ -120,7 +121,7 @@ pub(super) fn of_example<M: Specified>(scope: &ScopeInMode<M>, example: &Counter
 
 /// Returns whether the bit of the rule `name` is set in `asked`, or `None` if that property is not
 /// a rule.
-pub(super) fn is_among(name: &str, asked: u32) -> Option<bool> {
+pub(super) fn was_exercised(name: &str, asked: u32) -> Option<bool> {
     Rule::ALL.into_iter().find(|rule| rule.name() == name).map(|rule| asked & rule.bit() != 0)
 }
 
@@ -130,7 +131,7 @@ pub(super) fn is_among(name: &str, asked: u32) -> Option<bool> {
 fn badges<M: Specified>(names: &[&str], asked: u32, violated: &[(&str, String)], words: &Vocabulary<M>) -> Value {
     let badge = |name: &&str| {
         let why = violated.iter().find(|(other, _)| other == name).map(|(_, why)| words.explain(why));
-        let asked = why.is_some() || is_among(name, asked).unwrap_or(*name == NO_PANIC && asked != 0);
+        let asked = why.is_some() || was_exercised(name, asked).unwrap_or(*name == NO_PANIC && asked != 0);
         json!({"name": name, "broken": why, "asked": asked})
     };
     names.iter().map(badge).collect()

@@ -4,7 +4,7 @@
 #![allow(clippy::disallowed_types, reason = "a browser has sockets")]
 
 use super::source::Source;
-use super::stateright_page::{PATIENCE, StaterightServer};
+use super::stateright_page::{REQUEST_TIMEOUT, StaterightServer};
 use paxos_rules::scopes::space::Ui;
 use serde_json::{Value, json};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -25,7 +25,7 @@ pub(crate) enum Answer {
     Page(String),
     Data(Value),
     /// A response of stateright's server, which is forwarded to the browser.
-    Passed {
+    Proxied {
         status: u16,
         content_type: &'static str,
         body: String,
@@ -38,12 +38,17 @@ pub(crate) enum Answer {
 pub(crate) fn serve_source(source: &dyn Source, address: SocketAddr) -> Result<(), String> {
     let listener = TcpListener::bind(address).map_err(|error| error.to_string())?;
     let ui = source.ui().ok_or("this scope has no stateright model")?;
-    serve_beside(listener, ui, |path, query| of_walk(source, path, query, |data| data))
+    serve_beside(listener, ui, |path, query| answer_walk_request(source, path, query, |data| data))
 }
 
 /// Answers a request for the Explorer's page of `source` or for its data. `amend` may add to the
 /// data of a path. Returns `None` for any other `path`.
-pub(crate) fn of_walk(source: &dyn Source, path: &str, query: &str, amend: impl Fn(Value) -> Value) -> Option<Answer> {
+pub(crate) fn answer_walk_request(
+    source: &dyn Source,
+    path: &str,
+    query: &str,
+    amend: impl Fn(Value) -> Value,
+) -> Option<Answer> {
     Some(match path {
         "walk" => Answer::Page(super::PAGE.into()),
         "walk/data" => Answer::Data(amend(source.along(&parameter(query, "steps")))),
@@ -96,7 +101,7 @@ pub(crate) fn serve(listener: TcpListener, answer: impl Fn(&Method, &str) -> Ans
         let (status, kind, body) = match answer(request.method(), request.url()) {
             Answer::Page(page) => (200, HTML, page),
             Answer::Data(data) => (200, "application/json", data.to_string()),
-            Answer::Passed { status, content_type, body } => (status, content_type, body),
+            Answer::Proxied { status, content_type, body } => (status, content_type, body),
             Answer::Failure(status, why) => (status, "text/plain; charset=utf-8", why + "\n"),
         };
         let kind = Header::from_bytes("Content-Type", kind).expect("it is plain text");
@@ -115,7 +120,7 @@ pub(crate) fn serve(listener: TcpListener, answer: impl Fn(&Method, &str) -> Ans
 #[allow(clippy::disallowed_methods, reason = "the server gives no signal when it listens")]
 pub(crate) fn connect_while(to: SocketAddr, is_starting: impl Fn() -> bool) -> std::io::Result<TcpStream> {
     loop {
-        match TcpStream::connect_timeout(&to, PATIENCE) {
+        match TcpStream::connect_timeout(&to, REQUEST_TIMEOUT) {
             Err(_) if is_starting() => thread::sleep(RETRY_PAUSE),
             stream => return stream,
         }

@@ -18,7 +18,7 @@ use std::time::Duration;
 use tiny_http::Method;
 
 /// The timeout of a request to stateright's server. Some requests take long to compute.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Stateright's server for one model. It binds its own socket, and runs until the process ends.
 #[derive(Clone, Copy)]
@@ -47,14 +47,14 @@ impl StaterightServer {
             Some("js") => "text/javascript; charset=utf-8",
             _ => "application/json",
         };
-        Answer::Passed { status, content_type, body }
+        Answer::Proxied { status, content_type, body }
     }
 
     fn ask(self, method: &Method, path: &str) -> io::Result<(u16, String)> {
         let begun = now();
         let mut answer = String::new();
-        let mut stream = connect_while(self.0, || begun.elapsed() < PATIENCE)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        let mut stream = connect_while(self.0, || begun.elapsed() < REQUEST_TIMEOUT)?;
+        stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
         write!(stream, "{method} /{path} HTTP/1.0\r\nHost: {}\r\nContent-Length: 0\r\n\r\n", self.0)?;
         stream.read_to_string(&mut answer)?;
         let (head, body) = answer.split_once("\r\n\r\n").ok_or(io::ErrorKind::InvalidData)?;

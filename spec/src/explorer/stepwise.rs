@@ -52,12 +52,12 @@ pub(crate) trait Stepwise: Send + Sync {
 
 impl<S> Choice<S> {
     /// Returns a checksum by which a link can find the step even if its index has changed.
-    fn check(&self) -> String {
+    fn checksum(&self) -> String {
         format!("{:04x}", digest(&(self.node, self.src, &self.label)) as u16)
     }
 
     fn link(&self, index: usize) -> String {
-        format!("{index}.{}", self.check())
+        format!("{index}.{}", self.checksum())
     }
 
     fn action(&self, index: usize) -> Value {
@@ -74,14 +74,14 @@ impl<S> Choice<S> {
 }
 
 /// The index of the choice that `link` names.
-pub(super) fn named<C>(choices: &[C], link: &str, checksum_of: impl Fn(&C) -> String) -> Option<usize> {
-    let (index, check) = link.split_once('.').map_or((link, None), |(index, check)| (index, Some(check)));
-    let is_wanted = |choice: &C| check.is_none_or(|check| checksum_of(choice) == check);
+pub(super) fn find_linked_choice<C>(choices: &[C], link: &str, checksum_of: impl Fn(&C) -> String) -> Option<usize> {
+    let (index, checksum) = link.split_once('.').map_or((link, None), |(index, checksum)| (index, Some(checksum)));
+    let is_wanted = |choice: &C| checksum.is_none_or(|checksum| checksum_of(choice) == checksum);
     let in_place = index.parse().ok().filter(|index: &usize| choices.get(*index).is_some_and(is_wanted));
-    in_place.or_else(|| check.and_then(|_| choices.iter().position(is_wanted)))
+    in_place.or_else(|| checksum.and_then(|_| choices.iter().position(is_wanted)))
 }
 
-pub(super) fn lost_at(step: usize) -> String {
+pub(super) fn stale_link_message(step: usize) -> String {
     format!("step {step} of this link is not possible any more: the sources or the scope have changed")
 }
 
@@ -127,9 +127,9 @@ impl<M: Stepwise> Source for M {
             }
             moments.push(moment);
             let Some(step) = steps.next() else { break None };
-            let taken = named(&choices, step, Choice::check)
+            let taken = find_linked_choice(&choices, step, Choice::checksum)
                 .map(|index| (choices[index].link(index), choices.swap_remove(index).next));
-            let Some((taken, Ok(next))) = taken else { break Some(lost_at(moments.len() - script.len())) };
+            let Some((taken, Ok(next))) = taken else { break Some(stale_link_message(moments.len() - script.len())) };
             (link, state) = (Some(taken), next);
         };
         if !script.is_empty() {

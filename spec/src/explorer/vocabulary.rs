@@ -22,7 +22,7 @@ type Members = BTreeMap<Id, Role>;
 
 /// A command that has a letter.
 #[derive(Clone)]
-struct Lettered<M: Specified> {
+struct LetteredCommand<M: Specified> {
     command: Command<M>,
     words: String,
     /// The id, if the scope fixes it. A client's command has one letter under any id that it gets.
@@ -34,7 +34,7 @@ struct Lettered<M: Specified> {
 /// The letters follow from the scope alone, so they are the same on every path.
 #[derive(Clone)]
 pub(crate) struct Vocabulary<M: Specified> {
-    values: Vec<Lettered<M>>,
+    values: Vec<LetteredCommand<M>>,
     scripts: BTreeMap<usize, Vec<ItemOf<M>>>,
     /// The members that a change may be based on, by the slot at which their settings took effect.
     members: BTreeMap<Slot, Members>,
@@ -106,10 +106,10 @@ impl<M: Specified> Vocabulary<M> {
                 }
             }
         }
-        let mut values = Vec::<Lettered<M>>::new();
+        let mut values = Vec::<LetteredCommand<M>>::new();
         for (command, id) in all {
             if !values.iter().any(|known| known.command == *command && known.id == id) {
-                values.push(Lettered { command: command.clone(), words: M::command(&command.command), id });
+                values.push(LetteredCommand { command: command.clone(), words: M::command(&command.command), id });
             }
         }
         Vocabulary { values, scripts, members: BTreeMap::new() }
@@ -117,7 +117,7 @@ impl<M: Specified> Vocabulary<M> {
 
     /// The page's `about.values`: each letter with its command.
     pub(super) fn legend(&self) -> Value {
-        let value = |(index, value): (usize, &Lettered<M>)| {
+        let value = |(index, value): (usize, &LetteredCommand<M>)| {
             let same_command =
                 self.values[..index].iter().position(|other| other.command.command == value.command.command);
             let note =
@@ -149,9 +149,10 @@ impl<M: Specified> Vocabulary<M> {
     pub(super) fn with_letters(&self, text: &str, keeps_ids: bool) -> String {
         let mut result = String::new();
         for (before, id) in display::split_at_ids(text) {
-            let has_id = |value: &Lettered<M>| value.id.map_or(id.contains('#'), |own| id == format!(" as {own:?}"));
-            let fits = |(_, value): &(usize, &Lettered<M>)| before.ends_with(&value.words) && has_id(value);
-            let rank = |(_, value): &(usize, &Lettered<M>)| (value.words.len(), value.id.is_some());
+            let has_id =
+                |value: &LetteredCommand<M>| value.id.map_or(id.contains('#'), |own| id == format!(" as {own:?}"));
+            let fits = |(_, value): &(usize, &LetteredCommand<M>)| before.ends_with(&value.words) && has_id(value);
+            let rank = |(_, value): &(usize, &LetteredCommand<M>)| (value.words.len(), value.id.is_some());
             let fitting = self.values.iter().enumerate().filter(fits);
             let best = fitting.clone().map(|it| rank(&it)).max();
             let kept = if keeps_ids { id } else { "" };

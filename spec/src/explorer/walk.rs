@@ -1,10 +1,10 @@
 //! Converts a path through a scope with replicas into the data that the Explorer's page shows.
 
-use super::moment::{self, Party};
+use super::moment::{self, ParticipantView};
 use super::properties::meanings;
-use super::script::{Script, is_among};
+use super::script::{Script, was_exercised};
 use super::source::Source;
-use super::stepwise::{lost_at, named};
+use super::stepwise::{find_linked_choice, stale_link_message};
 use super::vocabulary::Vocabulary;
 use super::witnesses::Witnesses;
 use crate::display;
@@ -41,12 +41,12 @@ pub struct Walk<M: Specified = Kv> {
 }
 
 /// A checksum of a step's name, by which a link recognises the step.
-fn check(name: &str) -> String {
+fn checksum(name: &str) -> String {
     format!("{:04x}", digest(&name) as u16)
 }
 
 /// Returns a bit for each rule that `step` exercises.
-fn asked_by<M: Specified>(step: &StepRecord<ParticipantOf<M>>) -> u32 {
+fn exercised_by<M: Specified>(step: &StepRecord<ParticipantOf<M>>) -> u32 {
     let sends: Vec<_> = step.sends.iter().map(|(dst, message, _)| (*dst, message.clone())).collect();
     let seen = Referee::seen_of_path(step, &sends).filter(|_| step.panicked.is_none());
     seen.map_or(0, |seen| Rule::asked::<M>(&seen, &Effect::of(&seen)))
@@ -100,9 +100,10 @@ impl<M: Specified> Walk<M> {
         let mut path = Vec::new();
         for (number, step) in (1..).zip(steps.split('/').filter(|step| !step.is_empty()).take(STEPS_MAX)) {
             let possible = self.possible(&state);
-            let action = named(&possible, step, |action| check(&self.system.name(action))).map(|place| possible[place]);
+            let action = find_linked_choice(&possible, step, |action| checksum(&self.system.name(action)))
+                .map(|place| possible[place]);
             let Some((action, next)) = action.and_then(|it| Some((it, self.system.next_state(&state, it)?))) else {
-                return (path, Some(lost_at(number)));
+                return (path, Some(stale_link_message(number)));
             };
             path.push(action);
             state = next;
@@ -119,7 +120,7 @@ impl<M: Specified> Walk<M> {
     /// The link of `action`, which is possible in `state`.
     fn link(&self, state: &State, action: &Action) -> String {
         let place = self.possible(state).iter().position(|other| other == action);
-        format!("{}.{}", place.unwrap_or_default(), check(&self.system.name(action)))
+        format!("{}.{}", place.unwrap_or_default(), checksum(&self.system.name(action)))
     }
 
     /// The data of a path.
@@ -143,12 +144,12 @@ impl<M: Specified> Walk<M> {
             moments.push(first);
         }
         for (before, (record, exact)) in records.iter().zip(story::steps(&self.system, path)).enumerate() {
-            asked |= asked_by(record);
+            asked |= exercised_by(record);
             let mut moment = self.moment(&states[before + 1], &path[..=before], asked, &words);
             let sends = record.sends.iter().filter(|(.., is_new)| *is_new).map(|(dst, message, _)| (*dst, message));
             moment::add_step(&mut moment, &words, &exact, record.node, &record.input, sends);
             let chosen = |state| &self.system.view(state).record().chosen;
-            let narrated = narrator::Step {
+            let narrated = narrator::NarratedStep {
                 node: record.node,
                 input: &record.input,
                 before: &record.before.state,
@@ -197,7 +198,7 @@ impl<M: Specified> Walk<M> {
                 Action::Restart(node) => (json!({"node": node, "label": label}), node as usize, Input::Start),
             };
             let does = self.system.next_state(state, *action).is_some();
-            shown["link"] = format!("{place}.{}", check(&name)).into();
+            shown["link"] = format!("{place}.{}", checksum(&name)).into();
             shown["does"] = does.into();
             if !does {
                 let is_beyond = self.is_beyond_bounds(state, node, &input);
@@ -209,15 +210,16 @@ impl<M: Specified> Walk<M> {
         let rules = self.system.violations_named().into_iter().map(|name| {
             let why = violated.contains(&name).then(|| story::why(&self.system, path, name));
             // Properties that are not rules are checked in every state.
-            let asked = why.is_some() || is_among(name, asked).unwrap_or(true);
+            let asked = why.is_some() || was_exercised(name, asked).unwrap_or(true);
             json!({"name": name, "broken": why.map(|why| words.explain(&why)), "asked": asked})
         });
-        let parties = view.locals().map(|local| Party {
+        let parties = view.locals().map(|local| ParticipantView {
             state: &local.state,
             stored: &local.stored,
             timers: local.timers.iter().collect(),
         });
-        let mut moment = moment::state(&self.scope, words, &parties.collect::<Vec<Party<'_, M>>>(), view.record());
+        let mut moment =
+            moment::state(&self.scope, words, &parties.collect::<Vec<ParticipantView<'_, M>>>(), view.record());
         moment["actions"] = actions.collect();
         moment["rules"] = rules.collect();
         moment

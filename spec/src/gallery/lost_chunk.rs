@@ -8,8 +8,8 @@
 //! releases, and the filter is needed only in the schedules of the property `progress`. A reader
 //! who fires that timer sees the fixed replica.
 
-use super::search::Seen;
-use super::telling::linked;
+use super::search::StateView;
+use super::story_walk::linked_moments;
 use crate::engine;
 use crate::explorer::properties::meaning;
 use crate::explorer::source::Source;
@@ -52,7 +52,7 @@ impl Progress {
     }
 
     /// Why the cluster would never recover from this state; `None` if it would.
-    pub(super) fn violation(&self, seen: &Seen<'_>) -> Option<String> {
+    pub(super) fn violation(&self, seen: &StateView<'_>) -> Option<String> {
         let frozen = seen.locals().filter_map(|local| {
             Some((local.node.into(), Frozen::new(&self.memo, local.state.replica()?.clone(), local.timers.clone())))
         });
@@ -66,7 +66,7 @@ impl Progress {
 }
 
 /// A scope in which [`Progress`] also checks each state.
-pub(super) struct Unfixed {
+pub(super) struct UnfixedScope {
     pub(super) model: Box<dyn Source>,
     pub(super) system: SystemOf<Kv>,
     pub(super) progress: Arc<Progress>,
@@ -78,7 +78,7 @@ fn add_rule(moment: &mut Value, rule: Value) {
     }
 }
 
-impl Source for Unfixed {
+impl Source for UnfixedScope {
     fn along(&self, steps: &str) -> Value {
         let mut data = self.model.along(steps);
         data["about"]["properties"][PROGRESS] = json!(meaning(PROGRESS));
@@ -86,10 +86,10 @@ impl Source for Unfixed {
         for moment in data["moments"].as_array_mut().into_iter().flatten().filter(|moment| moment["link"].is_null()) {
             add_rule(moment, json!({"name": PROGRESS, "broken": null, "asked": false}));
         }
-        let links = Vec::from_iter(linked(&mut data).filter_map(|moment| moment["link"].as_str())).join("/");
+        let links = Vec::from_iter(linked_moments(&mut data).filter_map(|moment| moment["link"].as_str())).join("/");
         let states = engine::walk(&self.system, &engine::decode(&self.system, &links).unwrap_or_default());
         let mut was_broken = false;
-        for (moment, state) in linked(&mut data).zip(&states[1..]) {
+        for (moment, state) in linked_moments(&mut data).zip(&states[1..]) {
             let why = self.progress.violation(&self.system.view(state));
             if let (Some(broke), Some(_), false) = (moment["step"]["broke"].as_array_mut(), &why, was_broken) {
                 broke.push(PROGRESS.into());

@@ -6,7 +6,7 @@
 //! - `stories.rs` has the texts, the scopes and the goals, and `search.rs` finds the paths.
 //! - `narrator.rs` says why a step matters, on a story's path and off it.
 //! - `lost_chunk.rs` puts a fixed bug back, for the story about it.
-//! - `telling.rs` adds a story to the data of the Explorer's page.
+//! - `story_walk.rs` adds a story to the data of the Explorer's page.
 //! - `server.rs` answers the browser, and `files.rs` writes pages that need no server.
 
 mod files;
@@ -15,7 +15,7 @@ pub(crate) mod narrator;
 mod search;
 mod server;
 mod stories;
-mod telling;
+mod story_walk;
 
 use crate::cli::Catalogue;
 use crate::explorer::stateright_page::StaterightServer;
@@ -26,7 +26,7 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use stories::{STORIES, Story};
-use telling::Telling;
+use story_walk::StoryWalk;
 
 /// The index page.
 const INDEX: &str = include_str!("../explorer/page/gallery.html");
@@ -36,14 +36,14 @@ const OPEN_MAX: usize = 4;
 /// The stories and the scopes of a catalogue. Each is built when it is first asked for.
 pub(crate) struct Gallery<'a> {
     catalogue: &'a dyn Catalogue,
-    stories: Vec<(&'static Story, OnceLock<Result<Telling, String>>)>,
+    stories: Vec<(&'static Story, OnceLock<Result<StoryWalk, String>>)>,
     /// A cache of the most recently requested scopes, with the latest at the back.
     open: Mutex<VecDeque<(String, Arc<dyn Source>)>>,
     /// The scopes that stateright's UI has shown. Its server cannot be stopped, so they stay.
-    shown: Mutex<BTreeMap<String, Shown>>,
+    shown: Mutex<BTreeMap<String, StaterightScope>>,
 }
 
-type Shown = (Arc<dyn Source>, StaterightServer);
+type StaterightScope = (Arc<dyn Source>, StaterightServer);
 
 /// How the pages link to each other: as URLs of a server, or as files in one directory.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -93,9 +93,9 @@ impl<'a> Gallery<'a> {
     }
 
     /// The story with this index. The error is one line.
-    fn story(&self, index: usize) -> Result<&Telling, String> {
+    fn story(&self, index: usize) -> Result<&StoryWalk, String> {
         let (story, cached) = &self.stories[index];
-        let found = cached.get_or_init(|| Telling::find(story)).as_ref();
+        let found = cached.get_or_init(|| StoryWalk::find(story)).as_ref();
         found.map_err(|why| format!("the story `{}` does not happen in this model: {why}", story.name))
     }
 
@@ -104,7 +104,7 @@ impl<'a> Gallery<'a> {
         let next = self.stories.get(index + 1).map(|(next, _)| next);
         let link = |next: &&Story| json!({"title": next.title, "href": layout.beside(Some(&layout.story(next.name)))});
         data["story"]["next"] = json!(next.map(link));
-        within(data, layout)
+        with_gallery_link(data, layout)
     }
 
     /// The scope `name`, which must be among [`Self::scopes`]. The error is one line.
@@ -150,7 +150,7 @@ impl<'a> Gallery<'a> {
         let stories = self.stories.iter().map(|(story, cached)| {
             let Story { name, title, summary, .. } = story;
             // The index does not wait for a story's search, which gives its length.
-            let steps = cached.get().and_then(|cached| cached.as_ref().ok()).map(Telling::length);
+            let steps = cached.get().and_then(|cached| cached.as_ref().ok()).map(StoryWalk::length);
             json!({"name": name, "title": title, "summary": summary, "steps": steps, "href": layout.story(name)})
         });
         let scopes = self.scopes().into_iter().filter(|_| layout == Layout::Served).map(|(name, description)| {
@@ -176,7 +176,7 @@ pub(crate) fn has_walk(name: &str) -> bool {
 }
 
 /// Adds a link to the gallery's index to a page's `data`.
-fn within(mut data: Value, layout: Layout) -> Value {
+fn with_gallery_link(mut data: Value, layout: Layout) -> Value {
     data["about"]["gallery"] = layout.beside(None).into();
     data
 }

@@ -28,7 +28,7 @@ pub(super) const NO_SESSION: &str = "no result, since it has no open session";
 type Chosen<M> = BTreeMap<Slot, BTreeSet<EntryOf<M>>>;
 
 /// A step of a replica or a client, with all that a sentence may mention.
-pub(crate) struct Step<'a, M: Specified> {
+pub(crate) struct NarratedStep<'a, M: Specified> {
     pub(crate) node: usize,
     pub(crate) input: &'a Input<MsgOf<M>, Timer>,
     pub(crate) before: &'a ParticipantStateOf<M>,
@@ -43,25 +43,25 @@ pub(crate) struct Step<'a, M: Specified> {
 }
 
 /// A step of a replica, with the replica's state before and after it.
-struct OfReplica<'a, M: Specified> {
-    step: &'a Step<'a, M>,
+struct ReplicaStep<'a, M: Specified> {
+    step: &'a NarratedStep<'a, M>,
     /// The replica's name, such as `node 1`.
     me: String,
     before: &'a State<AuditOf<M>>,
     after: &'a State<AuditOf<M>>,
 }
 
-/// Joins items as in `a`, `a and b` or `a, b and c`.
-fn and(items: impl IntoIterator<Item = String>) -> String {
+/// Joins items as in `a`, `a join_with_and b` or `a, b join_with_and c`.
+fn join_with_and(items: impl IntoIterator<Item = String>) -> String {
     let mut all: Vec<String> = items.into_iter().collect();
     let last = all.pop().unwrap_or_default();
     if all.is_empty() { last } else { format!("{} and {last}", all.join(", ")) }
 }
 
-/// Names nodes as in `node 1` or `nodes 0 and 2`.
+/// Names nodes as in `node 1` or `nodes 0 join_with_and 2`.
 fn nodes(ids: impl IntoIterator<Item = Id>) -> String {
     let all: BTreeSet<usize> = ids.into_iter().map(usize::from).collect();
-    format!("node{} {}", if all.len() == 1 { "" } else { "s" }, and(all.iter().map(usize::to_string)))
+    format!("node{} {}", if all.len() == 1 { "" } else { "s" }, join_with_and(all.iter().map(usize::to_string)))
 }
 
 /// Names the slots `from..end`, as in `slot 1` or `slots 0 to 2`.
@@ -78,12 +78,12 @@ fn configurations<M: Specified>(state: &State<AuditOf<M>>) -> Option<&Configurat
     state.executor.settings.as_ref().map(|settings| &settings.configurations)
 }
 
-impl<M: Specified> Step<'_, M> {
+impl<M: Specified> NarratedStep<'_, M> {
     /// Returns the sentence that describes the step.
     pub(crate) fn say(&self) -> String {
         sentence(&match (self.before.replica(), self.after.replica()) {
             (Some(before), Some(after)) => {
-                OfReplica { step: self, me: display::node(self.node.into()), before, after }.say()
+                ReplicaStep { step: self, me: display::node(self.node.into()), before, after }.say()
             }
             _ => self.of_client(),
         })
@@ -144,7 +144,7 @@ impl<M: Specified> Step<'_, M> {
     }
 
     fn operations(&self, operations: &[Operation<Tagged<M::Command>>]) -> String {
-        and(operations.iter().map(|operation| match operation {
+        join_with_and(operations.iter().map(|operation| match operation {
             Operation::Open { node, .. } => format!("a session for {}", display::node(*node)),
             Operation::InSession { act, id, .. } => self.act(act, Some(*id)),
         }))
@@ -158,7 +158,7 @@ impl<M: Specified> Step<'_, M> {
     }
 }
 
-impl<M: Specified> OfReplica<'_, M> {
+impl<M: Specified> ReplicaStep<'_, M> {
     fn say(&self) -> String {
         match self.step.input {
             Input::Start => self.restart(),
@@ -214,7 +214,7 @@ impl<M: Specified> OfReplica<'_, M> {
     }
 
     fn in_slots<'e>(&self, entries: impl IntoIterator<Item = (Slot, &'e EntryOf<M>)>) -> String {
-        and(entries.into_iter().map(|(slot, entry)| format!("{} for slot {slot}", self.step.entry(entry))))
+        join_with_and(entries.into_iter().map(|(slot, entry)| format!("{} for slot {slot}", self.step.entry(entry))))
     }
 
     fn led(&self) -> bool {
@@ -234,7 +234,7 @@ impl<M: Specified> OfReplica<'_, M> {
 
     fn restart(&self) -> String {
         let durable = &self.after.durable;
-        let votes = and(durable.accepted.keys().map(|slot| self.step.entry(&durable.log[slot])));
+        let votes = join_with_and(durable.accepted.keys().map(|slot| self.step.entry(&durable.log[slot])));
         let plural = if durable.accepted.len() > 1 { "s" } else { "" };
         let kept = [
             (durable.promised.round > 0).then(|| format!("its promise of ballot {}", durable.promised)),
@@ -248,8 +248,8 @@ impl<M: Specified> OfReplica<'_, M> {
             (decided > durable.decided).then(|| format!("that it had decided {}", slots(durable.decided, decided))),
         ];
         let me = &self.me;
-        let kept = and(kept.into_iter().flatten());
-        let lost = and(lost.into_iter().flatten());
+        let kept = join_with_and(kept.into_iter().flatten());
+        let lost = join_with_and(lost.into_iter().flatten());
         match (kept.is_empty(), lost.is_empty()) {
             (true, _) => format!("{me} crashes and starts afresh, which is safe: it has no promise or vote on disk"),
             (false, true) => format!("{me} crashes and restarts, and its disk still has {kept}"),
@@ -312,12 +312,12 @@ impl<M: Specified> OfReplica<'_, M> {
         if found.is_empty() {
             return Some(format!("{me} leads, and proposes {} to leave no hole in the log", self.in_slots(holes)));
         }
-        let values = and(found.iter().map(|(_, entry)| self.step.entry(entry)));
+        let values = join_with_and(found.iter().map(|(_, entry)| self.step.entry(entry)));
         let own = self.after.gateway.writes.values().map(|write| self.step.act(&write.act, None));
-        let own = and(own.filter(|own| found.iter().all(|(_, entry)| self.step.entry(entry) != *own)));
+        let own = join_with_and(own.filter(|own| found.iter().all(|(_, entry)| self.step.entry(entry) != *own)));
         let own = if own.is_empty() { own } else { format!(", not its own {own}") };
         let holes = if holes.is_empty() { "" } else { " (and no-ops for the holes)" };
-        let votes = and(found.iter().map(|(slot, entry)| self.known_vote(*slot, entry)));
+        let votes = join_with_and(found.iter().map(|(slot, entry)| self.known_vote(*slot, entry)));
         Some(format!(
             "{me} leads, but must propose {}{holes}{own}: {votes}, so for all {me} knows a majority has chosen \
              {values} already",
@@ -399,7 +399,7 @@ impl<M: Specified> OfReplica<'_, M> {
             Message::Forward { .. } | Message::ReadIndex { .. } => "clients' requests",
             _ => "open questions",
         });
-        let kinds = and(kinds.collect::<BTreeSet<_>>().into_iter().map(String::from));
+        let kinds = join_with_and(kinds.collect::<BTreeSet<_>>().into_iter().map(String::from));
         if !self.led() && kinds.is_empty() {
             return format!("time passes at {}, so it may ask or answer again what it did before", self.me);
         }
@@ -428,7 +428,7 @@ impl<M: Specified> OfReplica<'_, M> {
             (self.led() && self.leads()).then(|| "tells the others".into()),
             (self.led() && matches!(after.role, Role::Following)).then(|| "stops leading".into()),
         ];
-        let all = and(all.into_iter().flatten());
+        let all = join_with_and(all.into_iter().flatten());
         if all.is_empty() { all } else { format!(", so it {all}") }
     }
 
@@ -583,7 +583,7 @@ impl<M: Specified> OfReplica<'_, M> {
         }
         let vote = |vote: &Vote<_>| format!("for {} in ballot {}", self.step.entry(&vote.entry), vote.ballot);
         let reported = match (votes.is_empty(), first) {
-            (false, _) => format!("it has voted {}", and(votes.iter().map(vote))),
+            (false, _) => format!("it has voted {}", join_with_and(votes.iter().map(vote))),
             (true, 0) => "it has not voted yet".into(),
             (true, _) => format!("it has no vote beyond the decided {}", slots(0, first)),
         };

@@ -13,18 +13,18 @@ use std::sync::Arc;
 const STEPS_MAX: usize = 200_000;
 
 /// A state, as a goal sees it.
-pub(super) type Seen<'a> = View<'a, Participant, Referee<Kv>>;
+pub(super) type StateView<'a> = View<'a, Participant, Referee<Kv>>;
 
 /// A situation through which a story leads.
 #[derive(Clone)]
 pub(super) struct Goal {
-    pub(super) holds: Arc<dyn Fn(&Seen<'_>) -> bool + Send + Sync>,
+    pub(super) holds: Arc<dyn Fn(&StateView<'_>) -> bool + Send + Sync>,
     /// Takes the place of the narrator's sentence on the step that reaches the goal.
     pub(super) say: Option<&'static str>,
 }
 
 /// Returns a goal that is reached once `holds` is true.
-pub(super) fn until(holds: impl Fn(&Seen<'_>) -> bool + Send + Sync + 'static) -> Goal {
+pub(super) fn until(holds: impl Fn(&StateView<'_>) -> bool + Send + Sync + 'static) -> Goal {
     Goal { holds: Arc::new(holds), say: None }
 }
 
@@ -62,13 +62,13 @@ pub(super) fn path(system: &SystemOf<Kv>, goals: &[Goal]) -> Result<GoalPath, St
 }
 
 /// A stateright model for the search from `start` to the next goal.
-struct Leg {
+struct GoalSearch {
     system: SystemOf<Kv>,
     start: State,
     goal: Goal,
 }
 
-impl Model for Leg {
+impl Model for GoalSearch {
     type State = State;
     type Action = Action;
 
@@ -85,12 +85,12 @@ impl Model for Leg {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        vec![Property::sometimes("goal", |search: &Leg, state| (search.goal.holds)(&search.system.view(state)))]
+        vec![Property::sometimes("goal", |search: &GoalSearch, state| (search.goal.holds)(&search.system.view(state)))]
     }
 }
 
 fn nearest(system: &SystemOf<Kv>, start: State, goal: &Goal) -> Option<(Vec<usize>, State)> {
-    let search = Leg { system: system.clone(), start, goal: goal.clone() };
+    let search = GoalSearch { system: system.clone(), start, goal: goal.clone() };
     let checker = search.checker().target_state_count(STEPS_MAX).spawn_bfs().join();
     let path = checker.discovery("goal")?;
     let indexes = path.encode(checker.model()).split('/').skip(1).filter_map(|index| index.parse().ok()).collect();

@@ -3,8 +3,8 @@
 
 #![allow(clippy::disallowed_types, reason = "a browser has sockets")]
 
-use super::{Gallery, Layout, within};
-use crate::explorer::server::{Answer, decode, of_walk, serve};
+use super::{Gallery, Layout, with_gallery_link};
+use crate::explorer::server::{Answer, answer_walk_request, decode, serve};
 use std::net::TcpListener;
 use std::thread;
 use tiny_http::Method;
@@ -44,7 +44,7 @@ impl Gallery<'_> {
 
     fn in_story(&self, name: &str, rest: &str, query: &str) -> Result<Option<Answer>, String> {
         let Some(index) = self.stories.iter().position(|(story, _)| story.name == name) else { return Ok(None) };
-        Ok(of_walk(self.story(index)?, rest, query, |data| self.with_next(index, data, Layout::Served)))
+        Ok(answer_walk_request(self.story(index)?, rest, query, |data| self.with_next(index, data, Layout::Served)))
     }
 
     fn in_scope(&self, method: &Method, name: &str, rest: &str, query: &str) -> Result<Option<Answer>, String> {
@@ -52,10 +52,12 @@ impl Gallery<'_> {
             return Ok(None);
         }
         Ok(Some(match self.scope(name) {
-            Ok(scope) => match of_walk(&*scope, rest, query, |data| within(data, Layout::Served)) {
-                Some(answer) => answer,
-                None => self.stateright(name, scope)?.answer(method, rest),
-            },
+            Ok(scope) => {
+                match answer_walk_request(&*scope, rest, query, |data| with_gallery_link(data, Layout::Served)) {
+                    Some(answer) => answer,
+                    None => self.stateright(name, scope)?.answer(method, rest),
+                }
+            }
             Err(why) => Answer::Failure(404, format!("{why}; `check {name}` checks it")),
         }))
     }

@@ -2,7 +2,7 @@
 //!
 //! The bounds of a scope are wider than its story needs, so that the reader can leave the path.
 
-use super::search::{Goal, Seen, until};
+use super::search::{Goal, StateView, until};
 use crate::catalogues::own::{item, members::ask_for_change, source};
 use crate::properties::audit::{AuditOf, Tagged};
 use crate::properties::participants::{Client, ParticipantState, Want};
@@ -314,7 +314,7 @@ fn crash(base: Scope) -> (Scope, Vec<Goal>) {
 }
 
 fn read(base: Scope) -> (Scope, Vec<Goal>) {
-    let reads = |seen: &Seen<'_>| node(seen, 2).gateway.reads.values().next().map(|read| read.stage);
+    let reads = |seen: &StateView<'_>| node(seen, 2).gateway.reads.values().next().map(|read| read.stage);
     let goals = vec![
         has_voted(0, 2, 0),
         has_voted(1, 2, 0),
@@ -449,7 +449,7 @@ fn hands_to(node: usize, tag: u8) -> Client {
     source(node, id(tag), Act::Apply(put(tag)))
 }
 
-fn node<'a>(seen: &Seen<'a>, node: usize) -> &'a State<AuditOf<Kv>> {
+fn node<'a>(seen: &StateView<'a>, node: usize) -> &'a State<AuditOf<Kv>> {
     seen.local(node).state.replica().expect("a goal asks about replicas")
 }
 

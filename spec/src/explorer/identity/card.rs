@@ -59,8 +59,8 @@ pub(super) fn members(seen: &Seen<'_>, seat: &Seat) -> Vec<(Id, Member)> {
     }
 }
 
-fn pin((node, pin): (&Id, &Pin)) -> String {
-    let holder = match pin.holder {
+fn peer_disk_id((node, peer_disk_id): (&Id, &Pin)) -> String {
+    let holder = match peer_disk_id.holder {
         Holder::Met(store) => format!("has store {store}"),
         Holder::Registered(store, _) => format!("has store {store} (in the log)"),
         Holder::Admitted(store) | Holder::Forced(store, _) => format!("has store {store} (a replacement)"),
@@ -89,7 +89,7 @@ pub(super) fn fields(world: &World, host: usize, seat: &Seat) -> Vec<(String, St
         ("began with", Some(origin.into())),
         ("release", seen.is_release.then(|| "an earlier one".into())),
         ("cluster ID", seen.record.cluster.map(|id| format!("{id:x}"))),
-        ("peers", Some(listed(&seen.record.pins, pin))),
+        ("peers", Some(listed(&seen.record.pins, peer_disk_id))),
         ("members", seen.running.map(|_| listed(members(&seen, seat), member))),
         ("promised", (durable.promised.round > 0).then(|| durable.promised.to_string())),
         ("decided slots", Some(durable.decided.to_string())),
@@ -98,7 +98,7 @@ pub(super) fn fields(world: &World, host: usize, seat: &Seat) -> Vec<(String, St
 }
 
 /// Returns the data for the card that shows `host` on the page.
-pub(super) fn of(world: &World, host: usize, seat: &Seat) -> Value {
+pub(super) fn describe(world: &World, host: usize, seat: &Seat) -> Value {
     let node = seat.node;
     let fields = fields(world, host, seat);
     let Some(seen) = world.seen(host) else {

@@ -8,20 +8,20 @@ mod card;
 mod replacement;
 mod step;
 
-use super::coarse::{Described, Taken};
+use super::coarse::{DescribeWorld, TakenStep};
 use paxos_rules::scopes::identity::{Action, IdentityScope, Seat, World};
 use serde_json::Value;
 
-impl Described for World {
+impl DescribeWorld for World {
     fn headline(action: &Action) -> (usize, String) {
         step::headline(action)
     }
 
-    fn step(&self, scope: &IdentityScope, taken: &Taken<World>) -> Value {
-        step::of(scope, taken, self)
+    fn step(&self, scope: &IdentityScope, taken: &TakenStep<World>) -> Value {
+        step::describe(scope, taken, self)
     }
 
     fn card(&self, host: usize, seat: &Seat) -> Value {
-        card::of(self, host, seat)
+        card::describe(self, host, seat)
     }
 }

@@ -2,13 +2,13 @@
 
 use super::{card, step};
 use crate::display;
-use crate::explorer::coarse::{Described, Taken};
+use crate::explorer::coarse::{DescribeWorld, TakenStep};
 use crate::properties::audit::Audit;
 use paxos_rules::scopes::identity::Seat;
 use paxos_rules::scopes::identity::replacement::{Cluster, ReplacementScope, Step};
 use serde_json::{Value, json};
 
-impl Described for Cluster {
+impl DescribeWorld for Cluster {
     fn headline(step: &Step) -> (usize, String) {
         match step {
             Step::Coarse(action) => step::headline(action),
@@ -17,7 +17,7 @@ impl Described for Cluster {
         }
     }
 
-    fn step(&self, scope: &ReplacementScope, taken: &Taken<Cluster>) -> Value {
+    fn step(&self, scope: &ReplacementScope, taken: &TakenStep<Cluster>) -> Value {
         let message = taken.before.message(&taken.action).map(display::message::<Audit>);
         let changes = taken.changes(self, scope.seats.len(), |it, at| card::fields(it.world(), at, &scope.seats[at]));
         let meets = match taken.action {
@@ -25,10 +25,10 @@ impl Described for Cluster {
             Step::Call(src, dst) => json!([{"src": src, "dst": dst, "label": "handshake"}]),
             _ => json!([]),
         };
-        taken.told(message.into_iter().chain(changes).collect(), meets, &taken.action.to_string())
+        taken.to_step_json(message.into_iter().chain(changes).collect(), meets, &taken.action.to_string())
     }
 
     fn card(&self, host: usize, seat: &Seat) -> Value {
-        card::of(self.world(), host, seat)
+        card::describe(self.world(), host, seat)
     }
 }

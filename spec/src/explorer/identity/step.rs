@@ -3,7 +3,7 @@
 
 use super::card;
 use crate::display::{self, listed};
-use crate::explorer::coarse::{Taken, who};
+use crate::explorer::coarse::{TakenStep, host_name};
 use paxos_model::identity::Refusal;
 use paxos_model::replica::configuration::Role;
 use paxos_rules::scopes::identity::{Action, Event, Founding, IdentityScope, World};
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 fn hosts(group: &[usize]) -> String {
     match group {
         [] => "no host".into(),
-        [only] => who(*only),
+        [only] => host_name(*only),
         [first @ .., last] => format!("hosts {} and {last}", listed(first, usize::to_string)),
     }
 }
@@ -119,7 +119,7 @@ fn contacts(events: &[Event]) -> Vec<Contact> {
 }
 
 /// Returns the fields of the page's data that describe the step: `step`, `meets` and `say`.
-pub(super) fn of(scope: &IdentityScope, taken: &Taken<World>, after: &World) -> Value {
+pub(super) fn describe(scope: &IdentityScope, taken: &TakenStep<World>, after: &World) -> Value {
     let contacts = contacts(&taken.findings.events);
     let met = |contact: &Contact| format!("{}: {}", hosts(&contact.pair), contact.label());
     let mut changes: Vec<String> = contacts.iter().map(met).collect();
@@ -127,11 +127,11 @@ pub(super) fn of(scope: &IdentityScope, taken: &Taken<World>, after: &World) -> 
     changes.extend(answer(taken));
     let meet = |contact: &Contact| json!({"src": contact.pair[0], "dst": contact.pair[1], "label": contact.label()});
     let outcome = outcome(scope, taken, &contacts, after).map(|outcome| format!("; {outcome}")).unwrap_or_default();
-    taken.told(changes, contacts.iter().map(meet).collect(), &(lesson(taken, after) + &outcome))
+    taken.to_step_json(changes, contacts.iter().map(meet).collect(), &(lesson(taken, after) + &outcome))
 }
 
 /// Describes the answer to the action's client. Returns `None` if the action has no client.
-fn answer(taken: &Taken<World>) -> Option<String> {
+fn answer(taken: &TakenStep<World>) -> Option<String> {
     let answered = taken.findings.events.iter().find_map(|event| match event {
         Event::Written(tag) => Some(format!("write {tag} is answered")),
         Event::Read => Some("the read is answered".into()),
@@ -143,7 +143,7 @@ fn answer(taken: &Taken<World>) -> Option<String> {
 }
 
 /// Explains what an action does, regardless of its outcome.
-fn lesson(taken: &Taken<World>, after: &World) -> String {
+fn lesson(taken: &TakenStep<World>, after: &World) -> String {
     let among = |group: &[usize]| match group {
         [only] => format!("host {only} reaches nobody"),
         _ => format!("{} reach each other", hosts(group)),
@@ -195,7 +195,7 @@ fn lesson(taken: &Taken<World>, after: &World) -> String {
 }
 
 /// Describes a membership change as the acting host sees it, if there is one.
-fn change_of_members(scope: &IdentityScope, taken: &Taken<World>, after: &World) -> Option<String> {
+fn change_of_members(scope: &IdentityScope, taken: &TakenStep<World>, after: &World) -> Option<String> {
     let (host, _) = headline(&taken.action);
     let members = |world: &World| {
         let seen = world.seen(host).filter(|seen| seen.running.is_some() && seen.durable.decided > 0)?;
@@ -229,7 +229,7 @@ fn broken_assumption(scope: &IdentityScope, contacts: &[Contact], after: &World)
 }
 
 /// Describes the outcome of an action: the answer to its client, and its most important effect.
-fn outcome(scope: &IdentityScope, taken: &Taken<World>, contacts: &[Contact], after: &World) -> Option<String> {
+fn outcome(scope: &IdentityScope, taken: &TakenStep<World>, contacts: &[Contact], after: &World) -> Option<String> {
     if let Some((property, why)) = taken.findings.violated.first_key_value() {
         return Some(format!("{why}, which violates {property}"));
     }

@@ -1,6 +1,6 @@
 //! Finds the path of a story, and adds the story's texts to the data of the Explorer's page.
 
-use super::lost_chunk::{Progress, Unfixed};
+use super::lost_chunk::{Progress, UnfixedScope};
 use super::narrator::NO_SESSION;
 use super::search::{self, GoalPath, until};
 use super::stories::{Plot, Sequel, Story};
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 
 /// A story, its live model, and its path.
-pub(super) struct Telling {
+pub(super) struct StoryWalk {
     story: &'static Story,
     model: Box<dyn Source>,
     /// The link of each step, and the story's own sentence on it if it has one.
@@ -20,7 +20,7 @@ pub(super) struct Telling {
 }
 
 /// Returns the moments that the steps of a path lead to, without those of the scope's script.
-pub(super) fn linked(data: &mut Value) -> impl Iterator<Item = &mut Value> {
+pub(super) fn linked_moments(data: &mut Value) -> impl Iterator<Item = &mut Value> {
     data["moments"].as_array_mut().into_iter().flatten().filter(|moment| moment["link"].is_string())
 }
 
@@ -31,13 +31,14 @@ fn link_of(sequel: &Sequel, data: &mut Value) -> Result<String, String> {
             && (action["dst"] == sequel.node || action["node"] == sequel.node)
             && action["label"].as_str().is_some_and(|label| label.starts_with(sequel.label))
     };
-    let link = linked(data).last().and_then(|last| last["actions"].as_array()?.iter().find(is_it)?["link"].as_str());
+    let link =
+        linked_moments(data).last().and_then(|last| last["actions"].as_array()?.iter().find(is_it)?["link"].as_str());
     link.map(String::from).ok_or_else(|| format!("node {} has no step `{}`", sequel.node, sequel.label))
 }
 
-impl Telling {
+impl StoryWalk {
     /// Has the checker find the path of `story`. The error is one line.
-    pub(super) fn find(story: &'static Story) -> Result<Telling, String> {
+    pub(super) fn find(story: &'static Story) -> Result<StoryWalk, String> {
         let (model, steps, sentences): (Box<dyn Source>, _, _) = match story.plot {
             Plot::Goals(plot) => {
                 let (scope, goals) = plot(story.base());
@@ -62,13 +63,13 @@ impl Telling {
                     steps = format!("{steps}/{}", link_of(sequel, &mut model.along(&steps))?);
                     sentences.push(Some(sequel.say));
                 }
-                (Box::new(Unfixed { model, system, progress }), steps, sentences)
+                (Box::new(UnfixedScope { model, system, progress }), steps, sentences)
             }
         };
         let mut data = model.along(&steps);
-        let links = linked(&mut data).filter_map(|moment| moment["link"].as_str().map(String::from));
+        let links = linked_moments(&mut data).filter_map(|moment| moment["link"].as_str().map(String::from));
         let path = links.zip(sentences.into_iter().chain(std::iter::repeat(None))).collect();
-        Ok(Telling { story, model, path })
+        Ok(StoryWalk { story, model, path })
     }
 
     /// The number of steps.
@@ -82,11 +83,12 @@ impl Telling {
     }
 }
 
-impl Source for Telling {
+impl Source for StoryWalk {
     fn along(&self, steps: &str) -> Value {
         let mut data = self.model.along(steps);
         // The story's own sentences hold only as long as the reader has stayed on its path.
-        let on_path = linked(&mut data).zip(&self.path).take_while(|(moment, (link, _))| moment["link"] == **link);
+        let on_path =
+            linked_moments(&mut data).zip(&self.path).take_while(|(moment, (link, _))| moment["link"] == **link);
         for (moment, (_, say)) in on_path {
             if let Some(say) = say {
                 moment["say"] = json!(say);
@@ -95,7 +97,7 @@ impl Source for Telling {
         // No session expires in a story, so a client without a session never had one.
         let why = "that its value is chosen but not applied: only writes in a session are applied, and this story \
                    opens none, to keep the log short";
-        for moment in linked(&mut data) {
+        for moment in linked_moments(&mut data) {
             if let Some(say) = moment["say"].as_str().map(|say| say.replace(NO_SESSION, why)) {
                 moment["say"] = say.into();
             }
