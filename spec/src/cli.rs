@@ -65,7 +65,7 @@ pub fn main(catalogue: &dyn Catalogue) -> ExitCode {
     if arguments.len() == 1 && catalogue.is_recorded() {
         match std::env::var("CHECK_RECORD").as_deref() {
             Ok("verify") => arguments.push("--verify".into()),
-            Ok("renew") => arguments.push(check::renewal(console.root).into()),
+            Ok("renew") => arguments.push(check::record_renewal_option(console.root).into()),
             _ => (),
         }
     }
@@ -110,7 +110,8 @@ fn dispatch(catalogue: &dyn Catalogue, arguments: &[OsString], console: &mut Con
         None => check::run(catalogue, &parsed.check, console),
         Some(Command::Explore { write: Some(directory), .. }) => explore::write_gallery(catalogue, &directory, console),
         Some(Command::Explore { scope, address, .. }) => {
-            let address = address.unwrap_or_else(|| explore::usual_or_free(crate::explorer::ADDRESS, console));
+            let address =
+                address.unwrap_or_else(|| explore::default_or_free_address(crate::explorer::ADDRESS, console));
             match scope {
                 Some(scope) => explore::explore(catalogue, &scope, &address, console),
                 None => explore::gallery(catalogue, &address, console),

@@ -17,24 +17,24 @@
 //! mutant does not apply or build, or if a check times out. It changes nothing outside of
 //! `target/`, except the matrix in `spec/tables/mutants.md` when asked to.
 
+mod build_directory;
 mod joined;
 mod matrix;
 mod mutant;
 mod patch;
 mod programs;
 pub(crate) mod simulated;
-mod workshop;
 
 pub use matrix::{BEGIN, END, Row, Seconds};
 pub use mutant::{DIRECTORY, Mutant};
 
 use crate::{
-    cli::{catalogue::Catalogue, console::Console, nearest::unknown, runs::in_parallel},
+    cli::{catalogue::Catalogue, console::Console, nearest::unknown_name_error, runs::in_parallel},
     engine::now,
-    report::{RunReport, Verdict, files, having},
+    report::{RunReport, Verdict, files, properties_with},
 };
+use build_directory::{BuildDirectory, Program};
 use std::{fs, path::Path, sync::mpsc::Sender};
-use workshop::{Program, Workshop};
 
 /// The maximum number of mutants that are checked in parallel. Each check takes memory, and most
 /// checks end before they use all processors.
@@ -64,10 +64,10 @@ pub(crate) fn run(
     }
     let small: Vec<&str> = scopes.iter().filter(|scope| scope.small).map(|scope| scope.name.as_str()).collect();
     let control = control(&chosen, &small).ok_or("no scope is small: binaries without a mutant cannot be checked")?;
-    let workshop = Workshop::open(console.root)?;
+    let build_directory = BuildDirectory::open(console.root)?;
     let began = now();
-    let built = programs::build(&workshop, &chosen, &control, console)?;
-    workshop.close()?;
+    let built = programs::build(&build_directory, &chosen, &control, console)?;
+    build_directory.close()?;
     let mut rows: Vec<Option<Row>> = chosen.iter().map(|_| None).collect();
     let threads = std::thread::available_parallelism().map_or(1, |cores| cores.get().min(CHECKS_MAX)).min(chosen.len());
     let work = |place: usize, ended: &Sender<_>| {
@@ -76,7 +76,7 @@ pub(crate) fn run(
         let mut row = Row::new(mutant);
         row.seconds.build = built.seconds;
         let program = built.program.as_ref().map_err(String::clone);
-        row.failure = program.and_then(|program| refute(&workshop, program, mutant, small, &mut row)).err();
+        row.failure = program.and_then(|program| refute(&build_directory, program, mutant, small, &mut row)).err();
         ended.send((place, row)).ok()
     };
     in_parallel(threads, work, |ended| {
@@ -115,17 +115,24 @@ fn control<'a>(mutants: &[&Mutant], small: &[&'a str]) -> Option<Vec<&'a str>> {
 /// time taken, the length of the counterexample and the number of states. If the scope is `small`,
 /// runs the checker again without state-space reductions. Fails with the reason unless each run
 /// detects the mutant's bug.
-fn refute(workshop: &Workshop, program: &Program, mutant: &Mutant, small: bool, row: &mut Row) -> Result<(), String> {
+fn refute(
+    build_directory: &BuildDirectory,
+    program: &Program,
+    mutant: &Mutant,
+    small: bool,
+    row: &mut Row,
+) -> Result<(), String> {
     if mutant.scope.is_empty() {
         let began = now();
-        let run = workshop.check(program, &[], None, true);
+        let run = build_directory.check(program, &[], None, true);
         row.seconds.reduced = began.elapsed().as_secs_f64();
         return first_violation(&run?, row);
     }
     let timed_check = |reductions| {
         let began = now();
-        let run = workshop.check(program, &[&mutant.scope], mutant.alone.then_some(&mutant.property), reductions);
-        (run.and_then(|run| judge(&run, mutant)), began.elapsed().as_secs_f64())
+        let run =
+            build_directory.check(program, &[&mutant.scope], mutant.alone.then_some(&mutant.property), reductions);
+        (run.and_then(|run| ensure_refuted(&run, mutant)), began.elapsed().as_secs_f64())
     };
     let reduced;
     (reduced, row.seconds.reduced) = timed_check(true);
@@ -164,18 +171,18 @@ struct Refutation {
 }
 
 /// Checks that `run` found a violation of the property that the mutant names.
-fn judge(run: &RunReport, mutant: &Mutant) -> Result<Refutation, String> {
+fn ensure_refuted(run: &RunReport, mutant: &Mutant) -> Result<Refutation, String> {
     let Some(scope) = run.scopes.iter().find(|scope| scope.name == mutant.scope) else {
         return Err(format!("the report has no scope `{}`", mutant.scope));
     };
-    let violated: Vec<&str> = having(scope, Verdict::Violated).collect();
+    let violated: Vec<&str> = properties_with(scope, Verdict::Violated).collect();
     if violated.contains(&mutant.property.as_str()) && run.exit_status == 1 {
         let example = run.counterexamples.iter().find(|example| example.property == mutant.property);
         return Ok(Refutation { steps: example.map_or(0, |example| example.steps), states: scope.unique_states });
     }
     let names: Vec<&str> = scope.properties.iter().map(|property| property.name.as_str()).collect();
     Err(if !names.contains(&mutant.property.as_str()) {
-        unknown("property", &mutant.property, &names, "its scope's report")
+        unknown_name_error("property", &mutant.property, &names, "its scope's report")
     } else if !violated.is_empty() {
         format!("survived: refuted by {} only, not by the property that it names", violated.join(", "))
     } else if !scope.exhausted {

@@ -79,7 +79,7 @@ pub struct Record {
 
 /// A record as it is stored. [`Record`] is released, so it can't gain a field.
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct StoredRecord {
     #[serde(flatten)]
     record: Record,
     /// The names of all larger scopes, passed or not; `None` if the writer didn't know them.
@@ -186,7 +186,7 @@ pub(crate) fn write_with_names(
     let dependencies = built::DEPENDENCIES.split_terminator(',').map(String::from).collect();
     let seeded = count_using(Method::Seeded, scopes);
     let cases = count_using(Method::Cases, scopes);
-    store(root, &Stored { record, all_larger: all_larger.or(old_names), crates, dependencies, seeded, cases })
+    store(root, &StoredRecord { record, all_larger: all_larger.or(old_names), crates, dependencies, seeded, cases })
 }
 
 /// Adds the `larger` scopes to the record, after they and the default `scopes` have passed. Changes
@@ -209,10 +209,10 @@ pub(crate) fn add(
     record.larger.extend(counts(&new));
     // Sort, so that the file does not depend on the order in which the scopes passed.
     record.larger.sort_by_key(|scope| all_larger.iter().position(|name| *name == scope.name));
-    store(root, &Stored { all_larger: Some(all_larger), ..stored })
+    store(root, &StoredRecord { all_larger: Some(all_larger), ..stored })
 }
 
-fn store(root: &Path, stored: &Stored) -> Result<(), String> {
+fn store(root: &Path, stored: &StoredRecord) -> Result<(), String> {
     let text = serde_json::to_string_pretty(stored).map_err(|error| format!("cannot encode {FILE}: {error}"))?;
     files::write(&root.join(FILE), &(text + "\n"))
 }
@@ -221,7 +221,7 @@ fn store(root: &Path, stored: &Stored) -> Result<(), String> {
 pub fn status(root: &Path, fingerprint: &Fingerprint) -> Result<Status, String> {
     Ok(match read(root)? {
         None => Status::Missing,
-        Some(Stored { record, .. }) => judged(differences(&record.fingerprint, fingerprint)),
+        Some(StoredRecord { record, .. }) => status_from_differences(differences(&record.fingerprint, fingerprint)),
     })
 }
 
@@ -236,7 +236,7 @@ pub fn verify(
     larger: Option<&[ScopeReport]>,
     whole: bool,
 ) -> Result<Status, String> {
-    let Some(Stored { record, .. }) = read(root)? else {
+    let Some(StoredRecord { record, .. }) = read(root)? else {
         return Ok(Status::Missing);
     };
     let mut what = differences(&record.fingerprint, fingerprint);
@@ -256,10 +256,10 @@ pub fn verify(
             .filter(|name| recorded.get(*name) != found.get(*name))
             .map(|name| format!("the counts of {name}")),
     );
-    Ok(judged(what))
+    Ok(status_from_differences(what))
 }
 
-fn judged(what: Vec<String>) -> Status {
+fn status_from_differences(what: Vec<String>) -> Status {
     if what.is_empty() { Status::Matches } else { Status::Differs { what } }
 }
 
@@ -285,7 +285,7 @@ pub(crate) fn transitions(root: &Path) -> BTreeMap<String, u64> {
     scopes.map(|scope| (scope.name, scope.generated_states)).collect()
 }
 
-fn read(root: &Path) -> Result<Option<Stored>, String> {
+fn read(root: &Path) -> Result<Option<StoredRecord>, String> {
     match fs::read_to_string(root.join(FILE)) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(format!("cannot read {FILE}: {error}")),

@@ -201,7 +201,7 @@ fn the_original_chooses_two_values_in_both_ways() {
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn the_repaired_twin_is_clean_in_the_same_scopes() {
+fn the_repaired_version_is_clean_in_the_same_scopes() {
     let expected = [
         ("in-turn-2-ballots", 5_671),
         ("in-turn-3-ballots", 74_993),

@@ -2,7 +2,7 @@
 //! commands and queries from the machine's `Checkable` implementation.
 
 use super::collection::{Collection, boxed};
-use super::own::{self, Own};
+use super::own::{self, CustomScope};
 use super::single::Single;
 use crate::cli::{Bounds, Catalogue, Events};
 use crate::properties::specified::Checkable;
@@ -31,7 +31,7 @@ impl<M: Checkable> ScopesOf<M> {
 }
 
 impl<M: Checkable> Collection for ScopesOf<M> {
-    const IS_OF_STORE: bool = false;
+    const IS_KEY_VALUE_STORE: bool = false;
 
     fn all() -> impl Iterator<Item = Box<dyn Catalogue>> {
         let standard = for_machine().into_iter().map(|scope| scope.in_mode(Mode::CURRENT));
@@ -41,8 +41,10 @@ impl<M: Checkable> Collection for ScopesOf<M> {
 
     fn user_defined(bounds: &Bounds, events: &Events) -> Result<Box<dyn Catalogue>, String> {
         match own::scope::<M>(bounds, events)? {
-            Own::Replicas(scope) => Ok(Box::new(Single { scope: scope.in_mode(Mode::CURRENT), search: |scope| scope })),
-            Own::Identity(_) => {
+            CustomScope::Replicas(scope) => {
+                Ok(Box::new(Single { scope: scope.in_mode(Mode::CURRENT), search: |scope| scope }))
+            }
+            CustomScope::Identity(_) => {
                 Err("--wipe of a voter can only be checked with the key-value store, not with this state machine"
                     .into())
             }

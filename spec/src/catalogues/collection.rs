@@ -13,7 +13,7 @@ use std::time::Duration;
 pub(crate) trait Collection: Sync {
     /// Whether these are the scopes of the key-value store. Only those come with a record of the
     /// last successful check, coverage points, and the scopes of the Go original.
-    const IS_OF_STORE: bool;
+    const IS_KEY_VALUE_STORE: bool;
 
     /// Returns a catalogue for each scope, in the order of `check --list`.
     fn all() -> impl Iterator<Item = Box<dyn Catalogue>>;
@@ -86,20 +86,20 @@ impl<C: Collection> Catalogue for C {
     }
 
     fn hints(&self, name: &str) -> Vec<String> {
-        if Self::IS_OF_STORE { Vec::new() } else { Self::find(name).hints(name) }
+        if Self::IS_KEY_VALUE_STORE { Vec::new() } else { Self::find(name).hints(name) }
     }
 
     fn is_recorded(&self) -> bool {
-        Self::IS_OF_STORE
+        Self::IS_KEY_VALUE_STORE
     }
 
     fn exhibits(&self) -> Vec<Exhibit> {
         let exhibit =
             |it: Original| Exhibit { scope: it.name.into(), property: AGREEMENT.into(), claim: it.claim.into() };
-        if Self::IS_OF_STORE { ORIGINALS.map(exhibit).to_vec() } else { Vec::new() }
+        if Self::IS_KEY_VALUE_STORE { ORIGINALS.map(exhibit).to_vec() } else { Vec::new() }
     }
 
     fn marks(&self) -> Vec<(String, String, bool)> {
-        if Self::IS_OF_STORE { paxos_rules::verdict::coverage_points() } else { Vec::new() }
+        if Self::IS_KEY_VALUE_STORE { paxos_rules::verdict::coverage_points() } else { Vec::new() }
     }
 }

@@ -1,7 +1,7 @@
 //! Lists the scopes of the key-value store, and builds its user-defined scopes.
 
 use super::collection::{Collection, boxed};
-use super::own::{self, Own};
+use super::own::{self, CustomScope};
 use super::single::Single;
 use crate::cli::{Bounds, Catalogue, Events};
 use paxos_model::replica::Mode;
@@ -14,7 +14,7 @@ use paxos_rules::store::messages;
 pub struct Scopes;
 
 impl Collection for Scopes {
-    const IS_OF_STORE: bool = true;
+    const IS_KEY_VALUE_STORE: bool = true;
 
     fn all() -> impl Iterator<Item = Box<dyn Catalogue>> {
         // The scopes that show the core result are listed first.
@@ -31,8 +31,10 @@ impl Collection for Scopes {
 
     fn user_defined(bounds: &Bounds, events: &Events) -> Result<Box<dyn Catalogue>, String> {
         Ok(match own::scope(bounds, events)? {
-            Own::Replicas(scope) => Box::new(Single { scope: scope.in_mode(Mode::CURRENT), search: compiled_in_mode }),
-            Own::Identity(scope) => Box::new(scope),
+            CustomScope::Replicas(scope) => {
+                Box::new(Single { scope: scope.in_mode(Mode::CURRENT), search: compiled_in_mode })
+            }
+            CustomScope::Identity(scope) => Box::new(scope),
         })
     }
 }

@@ -76,7 +76,7 @@ pub(super) struct CheckArguments {
     pub(super) breadth_first: bool,
     /// Mix this number (the salt) into the hash of each state; if runs with two different salts
     /// count equally many states, no state was lost to a hash collision
-    #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = whole)]
+    #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = whole_number)]
     pub(super) salt: Option<u64>,
     /// Whether the state machine is a user's own. `check run` sets this, because the single-scope
     /// catalogue that it builds does not know
@@ -86,7 +86,7 @@ pub(super) struct CheckArguments {
 
 /// The arguments of `check run`.
 #[derive(Args, Clone, Debug)]
-pub(super) struct OwnArguments {
+pub(super) struct CustomScopeArguments {
     /// A file with one bound per line, as in `replicas = 4`; command-line options override it
     pub(super) file: Option<PathBuf>,
     #[command(flatten)]
@@ -140,10 +140,10 @@ pub(super) enum Command {
         #[arg(long, value_name = "N", default_value_t = 60, allow_negative_numbers = true, value_parser = at_least_one)]
         seconds: u64,
         /// Seed of the random choices
-        #[arg(long, value_name = "S", default_value_t = 0, allow_negative_numbers = true, value_parser = whole)]
+        #[arg(long, value_name = "S", default_value_t = 0, allow_negative_numbers = true, value_parser = whole_number)]
         seed: u64,
         /// Without a scope: follow only the run with this number
-        #[arg(long, value_name = "N", conflicts_with = "scope", allow_negative_numbers = true, value_parser = whole)]
+        #[arg(long, value_name = "N", conflicts_with = "scope", allow_negative_numbers = true, value_parser = whole_number)]
         run: Option<u64>,
         /// Worker threads, 1 to 256 [default: the number of cores]
         #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = threads)]
@@ -162,7 +162,7 @@ pub(super) enum Command {
         address: String,
     },
     /// Check a custom scope, with bounds from options or from a file
-    Run(Box<OwnArguments>),
+    Run(Box<CustomScopeArguments>),
     /// Print the shortest counterexamples for this project's original Go implementation
     Original,
     /// Put each known bug of spec/mutants into a copy of the sources, and fail unless it is found
@@ -194,7 +194,7 @@ fn threads(text: &str) -> Result<usize, String> {
     }
 }
 
-fn whole(text: &str) -> Result<u64, String> {
+fn whole_number(text: &str) -> Result<u64, String> {
     text.parse().map_err(|_| "give a whole number from 0 to 2^64 - 1".into())
 }
 

@@ -12,7 +12,7 @@ const FILE_MAX: u64 = 64 << 10;
 /// The options that a file may have.
 #[derive(Parser)]
 #[command(no_binary_name = true, disable_help_flag = true)]
-pub(crate) struct Line {
+pub(crate) struct FileOptions {
     #[command(flatten)]
     pub(crate) bounds: Bounds,
     #[command(flatten)]
@@ -47,13 +47,13 @@ fn parse(text: &str) -> Result<(Bounds, Events), String> {
         let name = name.trim().trim_start_matches('-').replace('_', "-");
         let option = format!("--{name}={}", value.trim().trim_matches('"'));
         // Parse the option by itself first, so that an error can name its line.
-        Line::try_parse_from([&option]).map_err(|error| wrong(super::one_line(&error.to_string())))?;
+        FileOptions::try_parse_from([&option]).map_err(|error| wrong(super::one_line(&error.to_string())))?;
         if options.iter().any(|other| other.split('=').next() == option.split('=').next()) {
             return Err(wrong(format!("`{name}` is given twice")));
         }
         options.push(option);
     }
-    Line::try_parse_from(options)
+    FileOptions::try_parse_from(options)
         .map(|line| (line.bounds, line.events))
         .map_err(|error| super::one_line(&error.to_string()))
 }

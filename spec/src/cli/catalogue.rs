@@ -3,7 +3,7 @@
 //! `catalogues` implements it. The tests of the command line have scopes of their own.
 
 use super::Events;
-use super::nearest::unknown;
+use super::nearest::unknown_name_error;
 use crate::report::{Counterexample, files, progress::Observer, violations::Violation};
 use paxos_rules::bounds::Bounds;
 pub use paxos_rules::scopes::run::{RunOptions, SimulateOptions};
@@ -101,7 +101,7 @@ pub trait Catalogue: Sync {
         }
         if checking_scopes.is_empty() {
             let known: Vec<&str> = known.iter().map(String::as_str).collect();
-            return Err(unknown("property", property, &known, "spec/README.md"));
+            return Err(unknown_name_error("property", property, &known, "spec/README.md"));
         }
         let others = checking_scopes.len().saturating_sub(NAMED_MAX);
         checking_scopes.truncate(NAMED_MAX);

@@ -4,7 +4,7 @@
 use super::arguments::{CheckArguments, SUBCOMMANDS};
 use super::catalogue::{Catalogue, RunOptions, ScopeInfo};
 use super::console::Console;
-use super::nearest::unknown;
+use super::nearest::unknown_name_error;
 use super::relevance;
 use super::runs::{Task, Until, run_all};
 use crate::{
@@ -125,7 +125,7 @@ pub(super) fn run(
         console.say(&format!("{}\n", table::table(&report, console.out_is_terminal).trim_end()));
     }
     if total.is_some() && exit_status != 1 {
-        console.say(&extent(&tasks, &report.scopes));
+        console.say(&describe_search_extent(&tasks, &report.scopes));
     } else {
         let context = context(catalogue, arguments, &scopes, &chosen, &report);
         console.say(&summary(&report, &Context { coloured: console.out_is_terminal, ..context }));
@@ -158,7 +158,7 @@ fn context<'a>(
         is_other_machine,
         explore: names.filter(|_| suggests_scope).find(|name| catalogue.begin(name).is_ok()),
         hints: too_large.map(|scope| (scope.name.as_str(), catalogue.hints(&scope.name))).collect(),
-        is_hurried: arguments.total_seconds.is_some(),
+        has_total_time_limit: arguments.total_seconds.is_some(),
         coloured: false,
     }
 }
@@ -166,14 +166,14 @@ fn context<'a>(
 /// Returns the option that keeps the record at `root` current. That is `--verify` if the record
 /// matches this checker's sources, so that different state counts are a failure. Otherwise it is
 /// `--record`.
-pub(super) fn renewal(root: &Path) -> &'static str {
+pub(super) fn record_renewal_option(root: &Path) -> &'static str {
     let status = built::digests().and_then(|built| record::status(root, &built.fingerprint));
     if status == Ok(Status::Matches) { "--verify" } else { "--record" }
 }
 
 /// Describes how many scopes were searched fully, partly or not at all, in a run that found no
 /// violation.
-fn extent(tasks: &[Task], reports: &[ScopeReport]) -> String {
+fn describe_search_extent(tasks: &[Task], reports: &[ScopeReport]) -> String {
     let whole = reports.iter().filter(|report| report.exhausted).count();
     if whole == tasks.len() {
         return format!("No property is violated. Scopes that were fully searched: all {whole}");
@@ -271,7 +271,7 @@ pub(crate) fn find<'a>(scopes: &'a [ScopeInfo], name: &str) -> Result<&'a ScopeI
             return format!("`{name}` is a subcommand: give it first, without scopes or options before it");
         }
         let known: Vec<&str> = scopes.iter().map(|scope| scope.name.as_str()).chain(SUBCOMMANDS).collect();
-        unknown("scope", name, &known, "`check --list`")
+        unknown_name_error("scope", name, &known, "`check --list`")
     })
 }
 

@@ -7,7 +7,7 @@ use super::console::Console;
 use super::runs::{with_progress, write};
 use crate::explorer::server::connect_while;
 use crate::gallery::{Gallery, has_walk, scope_path};
-use crate::report::{ScopeReport, Verdict, files, having, is_violated, table, violations};
+use crate::report::{ScopeReport, Verdict, files, is_violated, properties_with, table, violations};
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::panic::resume_unwind;
@@ -37,7 +37,7 @@ pub(super) fn write_gallery(
 
 /// Returns the address `usual`. If that address is in use, returns the same host with port 0, which
 /// selects a free port.
-pub(super) fn usual_or_free(usual: &str, console: &mut Console<'_>) -> String {
+pub(super) fn default_or_free_address(usual: &str, console: &mut Console<'_>) -> String {
     match (TcpListener::bind(usual), usual.rsplit_once(':')) {
         (Err(error), Some((host, _))) if error.kind() == ErrorKind::AddrInUse => {
             let _ = writeln!(console.err, "check: {usual} is in use, so the Explorer takes a free port");
@@ -117,7 +117,7 @@ pub(super) fn simulate(
 /// Summarises random runs. It gives no count of distinct states, because random runs store no
 /// states.
 fn summary(scope: &ScopeReport) -> String {
-    let named = |verdict| Vec::from_iter(having(scope, verdict));
+    let named = |verdict| Vec::from_iter(properties_with(scope, verdict));
     let list = |names: Vec<&str>| if names.is_empty() { "nothing".to_string() } else { names.join(", ") };
     format!(
         "{}: {}, {} steps, at most {} in a run, {}\nviolated: {}\nseen: {}\nRandom runs can find a violation, but not rule one out.",

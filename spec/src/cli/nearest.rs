@@ -7,7 +7,7 @@ const DISTANCE_MAX: f64 = 0.1;
 
 /// Builds the one-line error message for an unknown `name` of this `kind`. The message suggests
 /// similar names from `known`. It also mentions `list_with`, the command that lists all names.
-pub(crate) fn unknown(kind: &str, name: &str, known: &[&str], list_with: &str) -> String {
+pub(crate) fn unknown_name_error(kind: &str, name: &str, known: &[&str], list_with: &str) -> String {
     let mut near: Vec<(f64, &str)> = known.iter().map(|other| (similarity(name, other), *other)).collect();
     let best = near.iter().map(|(similarity, _)| *similarity).fold(0.0, f64::max);
     near.retain(|(similarity, _)| *similarity >= SIMILARITY_MIN.max(best - DISTANCE_MAX));
@@ -29,17 +29,17 @@ fn similarity(name: &str, other: &str) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use super::unknown;
+    use super::unknown_name_error;
 
     #[test]
     fn the_nearest_names_come_first() {
         let known = ["one-slot", "two-slots", "five-replicas", "explore"];
         assert_eq!(
-            unknown("scope", "one-slto", &known, "--list"),
+            unknown_name_error("scope", "one-slto", &known, "--list"),
             "there is no scope `one-slto`; nearest is `one-slot`; --list shows all"
         );
-        assert!(unknown("scope", "slot", &known, "--list").contains("nearest are `one-slot`, `two-slots`;"));
-        assert!(unknown("scope", "explor", &known, "--list").contains("`explore`"));
-        assert_eq!(unknown("scope", "zzz", &known, "--list"), "there is no scope `zzz`; --list shows all");
+        assert!(unknown_name_error("scope", "slot", &known, "--list").contains("nearest are `one-slot`, `two-slots`;"));
+        assert!(unknown_name_error("scope", "explor", &known, "--list").contains("`explore`"));
+        assert_eq!(unknown_name_error("scope", "zzz", &known, "--list"), "there is no scope `zzz`; --list shows all");
     }
 }

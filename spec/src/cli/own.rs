@@ -1,13 +1,17 @@
 //! The command `check run`, which checks a scope that is not in the catalogue.
 
-use super::arguments::{CheckArguments, OwnArguments};
+use super::arguments::{CheckArguments, CustomScopeArguments};
 use super::catalogue::Catalogue;
 use super::console::Console;
 use super::{Bounds, Events, Rejoin, check, explore};
 use crate::report::OWN;
 
-pub(super) fn run(catalogue: &dyn Catalogue, given: OwnArguments, console: &mut Console<'_>) -> Result<u8, String> {
-    let OwnArguments { mut bounds, events, address, threads, seconds, memory_mib, property, json, .. } = given;
+pub(super) fn run(
+    catalogue: &dyn Catalogue,
+    given: CustomScopeArguments,
+    console: &mut Console<'_>,
+) -> Result<u8, String> {
+    let CustomScopeArguments { mut bounds, events, address, threads, seconds, memory_mib, property, json, .. } = given;
     // A search with the default bounds takes minutes, which is too long for a first try.
     if bounds == Bounds::default() && events == Events::default() {
         bounds.lose = Some("heartbeats".into());
@@ -27,7 +31,7 @@ pub(super) fn run(catalogue: &dyn Catalogue, given: OwnArguments, console: &mut 
         return explore::explore(&*own, OWN, &address, console);
     }
     if let Some(property) = &property
-        && !judges(&*own, OWN, property)
+        && !checks_property(&*own, OWN, property)
         && let Some(remedy) = remedy(catalogue, &bounds, &events, property)
     {
         return Err(format!("a scope with these bounds does not check `{property}`: {remedy}"));
@@ -41,7 +45,7 @@ pub(super) fn run(catalogue: &dyn Catalogue, given: OwnArguments, console: &mut 
     check::run(&*own, &arguments, console)
 }
 
-fn judges(catalogue: &dyn Catalogue, scope: &str, property: &str) -> bool {
+fn checks_property(catalogue: &dyn Catalogue, scope: &str, property: &str) -> bool {
     catalogue.properties(scope, true).iter().any(|checked| checked == property)
 }
 
@@ -49,10 +53,10 @@ fn judges(catalogue: &dyn Catalogue, scope: &str, property: &str) -> bool {
 /// built-in scope to run.
 fn remedy(catalogue: &dyn Catalogue, bounds: &Bounds, events: &Events, property: &str) -> Option<String> {
     let with_progress = Bounds { progress: Some(true), ..bounds.clone() };
-    if catalogue.own_with(&with_progress, events).is_ok_and(|own| judges(&*own, OWN, property)) {
+    if catalogue.own_with(&with_progress, events).is_ok_and(|own| checks_property(&*own, OWN, property)) {
         return Some("give `--progress`".into());
     }
-    let listed = catalogue.scopes().into_iter().find(|scope| judges(catalogue, &scope.name, property))?;
+    let listed = catalogue.scopes().into_iter().find(|scope| checks_property(catalogue, &scope.name, property))?;
     Some(format!("run `check {}`", listed.name))
 }
 

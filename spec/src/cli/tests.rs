@@ -363,7 +363,7 @@ fn a_free_port_is_used_if_the_default_port_is_taken() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = listener.local_addr().unwrap().to_string();
     let here = Path::new("");
-    let (address, _, err) = captured(here, here, |console| super::explore::usual_or_free(&taken, console));
+    let (address, _, err) = captured(here, here, |console| super::explore::default_or_free_address(&taken, console));
     assert_eq!(address, "127.0.0.1:0");
     assert!(err.contains(&format!("{taken} is in use")));
     refused(&["explore", "--address", &taken], &["cannot listen on", &taken]);
@@ -588,10 +588,10 @@ fn a_record_grows_by_the_larger_scopes_that_pass_on_its_sources() {
     let (status, out, _) = add();
     assert!(status == 1 && out.contains("differs in the counts") && out.contains("of two-slots-larger"), "{out}");
     assert_eq!(fs::read_to_string(&record).unwrap(), other_counts);
-    assert_eq!(super::check::renewal(root), "--verify", "other counts on the same sources are a failure");
+    assert_eq!(super::check::record_renewal_option(root), "--verify", "other counts on the same sources are a failure");
 
     change_field(&record, "digest");
-    assert_eq!((add().0, super::check::renewal(root)), (2, "--record"));
+    assert_eq!((add().0, super::check::record_renewal_option(root)), (2, "--record"));
     assert_eq!((check_in(root, &fake, &["--record"]).0, counted()), (0, Some((2, 3))));
 }
 

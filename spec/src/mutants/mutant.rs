@@ -2,7 +2,7 @@
 //! that are given by their paths.
 
 use super::patch;
-use crate::cli::{catalogue::Catalogue, console::Console, nearest::unknown};
+use crate::cli::{catalogue::Catalogue, console::Console, nearest::unknown_name_error};
 use mutant_patch::{
     Change,
     table::{self, Entry},
@@ -95,7 +95,7 @@ pub(super) fn select(
         let known = if scopes.contains(&mutant.scope.as_str()) {
             catalogue.ensure_judged(&mutant.property, &mutant.scope, true)
         } else {
-            Err(unknown("scope", &mutant.scope, &scopes, "`check --list`"))
+            Err(unknown_name_error("scope", &mutant.scope, &scopes, "`check --list`"))
         };
         known.map_err(|why| mutant.error(root, &why))?;
     }
@@ -134,8 +134,12 @@ fn read_all(root: &Path) -> Result<Vec<Mutant>, String> {
 pub(super) fn choose(mut mutants: Vec<Mutant>, names: &[String]) -> Result<Vec<Mutant>, String> {
     let known: Vec<&str> = mutants.iter().map(|mutant| mutant.name.as_str()).collect();
     if let Some(name) = names.iter().find(|name| !known.contains(&patch::plain(name))) {
-        let unknown = unknown("mutant", patch::plain(name), &known, DIRECTORY);
-        return Err(if is_path(name) { format!("there is no file {name}, and {unknown}") } else { unknown });
+        let unknown_name_error = unknown_name_error("mutant", patch::plain(name), &known, DIRECTORY);
+        return Err(if is_path(name) {
+            format!("there is no file {name}, and {unknown_name_error}")
+        } else {
+            unknown_name_error
+        });
     }
     mutants.retain(|mutant| names.is_empty() || names.iter().any(|name| patch::plain(name) == mutant.name));
     Ok(mutants)

@@ -3,15 +3,15 @@
 
 use super::{
     Mutant,
+    build_directory::{BuildDirectory, Program},
     joined::{Bodies, join},
     now,
-    workshop::{Program, Workshop},
 };
 use crate::cli::console::Console;
 use std::{cell::LazyCell, collections::BTreeMap};
 
 /// A mutant's program, or the reason why there is none, in one line.
-pub(super) struct Built {
+pub(super) struct BuildResult {
     pub(super) program: Result<Program, String>,
     /// The mutant's share of the time for building.
     pub(super) seconds: f64,
@@ -27,21 +27,21 @@ pub(super) struct Built {
 /// one-line message, only if the sources without any mutant also fail to build or to pass
 /// `control`.
 pub(super) fn build(
-    workshop: &Workshop,
+    build_directory: &BuildDirectory,
     mutants: &[&Mutant],
     control: &[&str],
     console: &mut Console<'_>,
-) -> Result<Vec<Built>, String> {
-    let mut built: BTreeMap<usize, Built> = BTreeMap::new();
+) -> Result<Vec<BuildResult>, String> {
+    let mut built: BTreeMap<usize, BuildResult> = BTreeMap::new();
     let mut bodies: BTreeMap<usize, Vec<Bodies>> = BTreeMap::new();
     for (place, mutant) in mutants.iter().enumerate() {
         let began = now();
-        let changes = workshop.changes(mutant);
+        let changes = build_directory.changes(mutant);
         match changes.map(|changes| changes.into_iter().map(Bodies::of).collect::<Option<Vec<_>>>()) {
             Ok(Some(changed)) => drop(bodies.insert(place, changed)),
             Ok(None) => (),
             Err(error) => {
-                let failed = Built { program: Err(error), seconds: began.elapsed().as_secs_f64() };
+                let failed = BuildResult { program: Err(error), seconds: began.elapsed().as_secs_f64() };
                 built.insert(place, failed);
             }
         }
@@ -50,8 +50,8 @@ pub(super) fn build(
     // first time that a build with mutants fails. If the unchanged sources fail too, no mutant is
     // at fault.
     let original = LazyCell::new(|| {
-        let program = workshop.make_joined(&BTreeMap::new(), 0);
-        let right = program.and_then(|program| ensure_right(workshop, &program, control));
+        let program = build_directory.make_joined(&BTreeMap::new(), 0);
+        let right = program.and_then(|program| ensure_passes(build_directory, &program, control));
         right.map_err(|error| format!("no mutant is at fault: {error}"))
     });
     let mut groups = vec![bodies.keys().copied().collect::<Vec<_>>()];
@@ -61,12 +61,13 @@ pub(super) fn build(
             continue;
         }
         let began = now();
-        match build_joined(workshop, &group, &bodies, control) {
+        match build_joined(build_directory, &group, &bodies, control) {
             Ok(program) => {
                 let seconds = began.elapsed().as_secs_f64();
                 let _ = writeln!(console.err, "{} mutants are one binary, built in {seconds:.1} s", group.len());
                 let seconds = seconds / group.len() as f64;
-                let of = |place| Built { program: Ok(Program { number: number(place), ..program.clone() }), seconds };
+                let of =
+                    |place| BuildResult { program: Ok(Program { number: number(place), ..program.clone() }), seconds };
                 built.extend(group.into_iter().map(|place| (place, of(place))));
             }
             // One of the mutants does not build, alone or combined with the others. Split the
@@ -84,12 +85,12 @@ pub(super) fn build(
             continue;
         }
         let began = now();
-        let program = workshop.make(mutant, number(place));
+        let program = build_directory.make(mutant, number(place));
         let seconds = began.elapsed().as_secs_f64();
         if program.is_err() {
             original.clone()?;
         }
-        built.insert(place, Built { program, seconds });
+        built.insert(place, BuildResult { program, seconds });
     }
     Ok(built.into_values().collect())
 }
@@ -101,23 +102,23 @@ fn number(place: usize) -> usize {
 
 /// Builds one program with all mutants of `group`.
 fn build_joined(
-    workshop: &Workshop,
+    build_directory: &BuildDirectory,
     group: &[usize],
     bodies: &BTreeMap<usize, Vec<Bodies>>,
     control: &[&str],
 ) -> Result<Program, String> {
     let members: Vec<(usize, &[Bodies])> =
         group.iter().map(|place| (number(*place), bodies[place].as_slice())).collect();
-    let files = join(&members, |file| workshop.read(file))?;
-    let program = workshop.make_joined(&files, number(group[0]))?;
-    ensure_right(workshop, &Program { number: 0, ..program.clone() }, control)?;
+    let files = join(&members, |file| build_directory.read(file))?;
+    let program = build_directory.make_joined(&files, number(group[0]))?;
+    ensure_passes(build_directory, &Program { number: 0, ..program.clone() }, control)?;
     Ok(program)
 }
 
 /// Fails unless a program finds nothing wrong in the scopes `control` while no mutant is selected.
-fn ensure_right(workshop: &Workshop, program: &Program, control: &[&str]) -> Result<(), String> {
+fn ensure_passes(build_directory: &BuildDirectory, program: &Program, control: &[&str]) -> Result<(), String> {
     let failed = |error| format!("without a mutant, {error}");
-    match workshop.check(program, control, None, true).map_err(failed)?.exit_status {
+    match build_directory.check(program, control, None, true).map_err(failed)?.exit_status {
         0 => Ok(()),
         status => Err(failed(format!("`check {}` exits with status {status}", control.join(" ")))),
     }

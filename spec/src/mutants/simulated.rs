@@ -1,7 +1,7 @@
 //! The command `check mutants --simulate`: random combinations of features must find each mutant.
 //! The scope and the property that the mutant names are not used.
 
-use super::workshop::Workshop;
+use super::build_directory::BuildDirectory;
 use super::{mutant, now};
 use crate::cli::{catalogue::Catalogue, console::Console};
 
@@ -11,13 +11,13 @@ const SECONDS: u64 = 300;
 /// Builds and runs the named mutants one after the other, and returns the exit status.
 pub(crate) fn run(catalogue: &dyn Catalogue, names: &[String], console: &mut Console<'_>) -> Result<u8, String> {
     let mutants = mutant::select(catalogue, names, console)?;
-    let workshop = Workshop::open(console.root)?;
+    let build_directory = BuildDirectory::open(console.root)?;
     let mut survived = false;
     for mutant in &mutants {
-        let program = workshop.make(mutant, 0)?;
-        workshop.close()?;
+        let program = build_directory.make(mutant, 0)?;
+        build_directory.close()?;
         let began = now();
-        let is_found = workshop.simulate(&program, SECONDS)?;
+        let is_found = build_directory.simulate(&program, SECONDS)?;
         let outcome = if is_found { "found by random runs after" } else { "SURVIVED random runs for" };
         console.say(&format!("{}: {outcome} {:.1} s", mutant.name, began.elapsed().as_secs_f64()));
         survived |= !is_found;

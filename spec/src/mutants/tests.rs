@@ -1,6 +1,6 @@
 //! Tests the selection of mutants, and whole runs of `check mutants` on a toy workspace.
 
-use super::{Mutant, Refutation, control, judge, mutant::choose};
+use super::{Mutant, Refutation, control, ensure_refuted, mutant::choose};
 use crate::{
     cli::tests::{Fake, check_in, put},
     report::{CounterexampleSummary, RunReport, Verdict, samples},
@@ -23,24 +23,27 @@ fn report() -> RunReport {
 fn only_the_property_that_is_named_refutes_a_mutant() {
     let mut run = report();
     run.scopes[0].properties[0].verdict = Verdict::Violated;
-    assert_eq!(judge(&run, &mutant("a")), Ok(Refutation { steps: 6, states: 4408 }));
+    assert_eq!(ensure_refuted(&run, &mutant("a")), Ok(Refutation { steps: 6, states: 4408 }));
     let mut misnamed = mutant("a");
     misnamed.property = "agreemnt".into();
-    assert!(judge(&run, &misnamed).unwrap_err().contains("nearest is `agreement`"));
+    assert!(ensure_refuted(&run, &misnamed).unwrap_err().contains("nearest is `agreement`"));
 
     let mut run = report();
     run.scopes[0].properties[1].verdict = Verdict::Violated;
     assert_eq!(
-        judge(&run, &mutant("a")).unwrap_err(),
+        ensure_refuted(&run, &mutant("a")).unwrap_err(),
         "survived: refuted by validity only, not by the property that it names"
     );
     let mut run = report();
-    assert_eq!(judge(&run, &mutant("a")).unwrap_err(), "survived: its scope was exhausted, and everything holds");
+    assert_eq!(
+        ensure_refuted(&run, &mutant("a")).unwrap_err(),
+        "survived: its scope was exhausted, and everything holds"
+    );
     run.scopes[0].exhausted = false;
     run.scopes[0].why_incomplete = Some("time limit of 180 s".into());
-    assert_eq!(judge(&run, &mutant("a")).unwrap_err(), "survived: incomplete, time limit of 180 s");
+    assert_eq!(ensure_refuted(&run, &mutant("a")).unwrap_err(), "survived: incomplete, time limit of 180 s");
     run.scopes.clear();
-    assert!(judge(&run, &mutant("a")).unwrap_err().contains("no scope `one-slot`"));
+    assert!(ensure_refuted(&run, &mutant("a")).unwrap_err().contains("no scope `one-slot`"));
 }
 
 #[test]

@@ -34,9 +34,9 @@ pub fn write(path: &Path, text: &str) -> Result<(), String> {
     if is_special(path) {
         return fs::write(path, text).map_err(failed);
     }
-    let beside = beside(path);
-    fs::write(&beside, text).and_then(|()| fs::rename(&beside, path)).map_err(|error| {
-        let _ = fs::remove_file(&beside);
+    let temporary_path = temporary_path(path);
+    fs::write(&temporary_path, text).and_then(|()| fs::rename(&temporary_path, path)).map_err(|error| {
+        let _ = fs::remove_file(&temporary_path);
         failed(error)
     })
 }
@@ -55,8 +55,8 @@ pub fn ensure_writable(path: &Path) -> Result<(), String> {
     if is_special(path) {
         return Ok(());
     }
-    let beside = beside(path);
-    let tried = fs::write(&beside, "").and_then(|()| fs::remove_file(&beside));
+    let temporary_path = temporary_path(path);
+    let tried = fs::write(&temporary_path, "").and_then(|()| fs::remove_file(&temporary_path));
     tried.map_err(|error| format!("cannot write {}: {error}; {advice}", path.display()))
 }
 
@@ -69,7 +69,7 @@ pub fn prepare(root: &Path) -> Result<(), String> {
 
 /// The content of the JSON file.
 #[derive(Serialize)]
-struct Exact<'a, R> {
+struct CounterexampleJson<'a, R> {
     #[serde(flatten)]
     example: &'a Counterexample,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -86,7 +86,7 @@ pub fn write_with_replay(
     example: &Counterexample,
     replay: Option<impl Serialize>,
 ) -> Result<Vec<String>, String> {
-    let json = serde_json::to_string_pretty(&Exact { example, replay })
+    let json = serde_json::to_string_pretty(&CounterexampleJson { example, replay })
         .map_err(|error| format!("cannot encode a counterexample: {error}"))?;
     let forms = [
         ("txt", story::story(example)),
@@ -187,7 +187,7 @@ fn is_special(path: &Path) -> bool {
 }
 
 /// A temporary name in the same directory, for this process alone.
-fn beside(path: &Path) -> PathBuf {
+fn temporary_path(path: &Path) -> PathBuf {
     let mut name = path.file_name().unwrap_or_default().to_os_string();
     name.push(format!(".{}.tmp", std::process::id()));
     path.with_file_name(name)

@@ -93,12 +93,12 @@ impl Totals {
 }
 
 /// The names of the properties that have `verdict` in `scope`.
-pub(crate) fn having(scope: &ScopeReport, verdict: Verdict) -> impl Iterator<Item = &str> {
+pub(crate) fn properties_with(scope: &ScopeReport, verdict: Verdict) -> impl Iterator<Item = &str> {
     scope.properties.iter().filter(move |property| property.verdict == verdict).map(|property| property.name.as_str())
 }
 
 pub(crate) fn is_violated(scope: &ScopeReport) -> bool {
-    having(scope, Verdict::Violated).next().is_some()
+    properties_with(scope, Verdict::Violated).next().is_some()
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@
 use super::guarantees::{GUARANTEES, Guarantee};
 use super::method::{Method, count_using, exhaustive};
 use super::table::{GREEN, PLAIN, RED, duration, odds, thousands};
-use super::{OWN, RunReport, ScopeReport, Verdict, having, is_violated, ranges};
+use super::{OWN, RunReport, ScopeReport, Verdict, is_violated, properties_with, ranges};
 use paxos_rules::scopes::level_2;
 use paxos_rules::store::messages;
 use std::collections::BTreeSet;
@@ -37,7 +37,7 @@ pub(crate) struct Context<'a> {
     pub(crate) hints: Vec<(&'a str, Vec<String>)>,
     /// Whether the scopes shared a total time limit, so that most of them are not expected to
     /// finish.
-    pub(crate) is_hurried: bool,
+    pub(crate) has_total_time_limit: bool,
     /// Whether the last line has a colour.
     pub(crate) coloured: bool,
 }
@@ -50,7 +50,7 @@ pub(crate) fn summary(run: &RunReport, context: &Context<'_>) -> String {
         if run.exit_status == 0 {
             agreement(&mut text, &ended, context);
         }
-        shown(&mut text, run, &ended, context);
+        add_guarantees(&mut text, run, &ended, context);
         not_checked(&mut text, &ended, context);
     }
     if run.exit_status == 0 {
@@ -69,7 +69,7 @@ pub(crate) fn summary(run: &RunReport, context: &Context<'_>) -> String {
 fn exercising<'a>(scopes: &[&'a ScopeReport], property: &str, context: &Context<'_>) -> Vec<&'a ScopeReport> {
     // Some scopes report on all their properties even if violations of only one were looked for.
     let was_sought = context.property.is_none_or(|sought| sought == property);
-    let holds = |scope: &&ScopeReport| having(scope, Verdict::Holds).any(|name| name == property);
+    let holds = |scope: &&ScopeReport| properties_with(scope, Verdict::Holds).any(|name| name == property);
     scopes.iter().copied().filter(|scope| was_sought && holds(scope)).collect()
 }
 
@@ -95,7 +95,7 @@ fn agreement(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
 }
 
 /// Adds the guarantees that the `ended` scopes have exercised, and their bounds.
-fn shown(text: &mut Text, run: &RunReport, ended: &[&ScopeReport], context: &Context<'_>) {
+fn add_guarantees(text: &mut Text, run: &RunReport, ended: &[&ScopeReport], context: &Context<'_>) {
     let searched = exhaustive(ended);
     let coarse = count_using(Method::CoarseSteps, ended.iter().copied());
     let mut said = match searched[..] {
@@ -119,7 +119,7 @@ fn shown(text: &mut Text, run: &RunReport, ended: &[&ScopeReport], context: &Con
             text.row(guarantee.topic, guarantee.sentence, &scopes.len().to_string(), &thousands(states(scopes)));
         }
     }
-    let held: BTreeSet<&str> = ended.iter().flat_map(|scope| having(scope, Verdict::Holds)).collect();
+    let held: BTreeSet<&str> = ended.iter().flat_map(|scope| properties_with(scope, Verdict::Holds)).collect();
     let has_no_row = |name: &&str| !rows.iter().any(|(guarantee, _)| guarantee.has(name));
     let others = held.into_iter().filter(has_no_row).filter(|name| !exercising(ended, name, context).is_empty());
     let others = quoted(others);
@@ -253,7 +253,8 @@ fn next(text: &mut Text, run: &RunReport, context: &Context<'_>) {
 /// have already been printed.
 fn faults(text: &mut Text, run: &RunReport, context: &Context<'_>) {
     text.gap();
-    let unfinished = run.scopes.iter().filter(|scope| !scope.exhausted && !is_violated(scope) && !context.is_hurried);
+    let unfinished =
+        run.scopes.iter().filter(|scope| !scope.exhausted && !is_violated(scope) && !context.has_total_time_limit);
     text.list(unfinished.map(|scope| {
         let why = scope.why_incomplete.as_deref().unwrap_or("not exhausted");
         let seen = scope.unique_states;
@@ -263,18 +264,16 @@ fn faults(text: &mut Text, run: &RunReport, context: &Context<'_>) {
         text.say("", &format!("`{scope}` has too many states. It has fewer with"));
         hints.iter().for_each(|hint| text.say("  ", hint));
     }
-    text.list(
-        run.scopes.iter().filter(|scope| lacks_witness(scope)).map(|scope| {
-            format!("Scope `{}` never reaches {}", scope.name, quoted(having(scope, Verdict::NotWitnessed)))
-        }),
-    );
+    text.list(run.scopes.iter().filter(|scope| lacks_witness(scope)).map(|scope| {
+        format!("Scope `{}` never reaches {}", scope.name, quoted(properties_with(scope, Verdict::NotWitnessed)))
+    }));
     // A scope that ends early would have reached more coverage points.
     if let Some(marks) = run.marks.as_ref().filter(|_| run.scopes.iter().all(|scope| scope.exhausted)) {
         text.list(
             marks.unreached.iter().map(|mark| format!("Coverage point not reached: {}: {}", mark.name, mark.meaning)),
         );
     }
-    if context.skipped > 0 && !context.is_hurried {
+    if context.skipped > 0 && !context.has_total_time_limit {
         text.say("", &format!("Scopes that did not run, because of --first: {}", context.skipped));
     }
     // After a violation the counts differ anyway.
@@ -284,7 +283,7 @@ fn faults(text: &mut Text, run: &RunReport, context: &Context<'_>) {
 }
 
 fn lacks_witness(scope: &ScopeReport) -> bool {
-    scope.exhausted && having(scope, Verdict::NotWitnessed).next().is_some()
+    scope.exhausted && properties_with(scope, Verdict::NotWitnessed).next().is_some()
 }
 
 /// How the run ended, and the colour for it.
@@ -306,7 +305,8 @@ fn last_line(run: &RunReport, context: &Context<'_>) -> (&'static str, String) {
         },
         (0, None) => (GREEN, format!("PASSED: no property is violated in {}.", extent(&all))),
         (1, _) => {
-            let violated: BTreeSet<&str> = all.iter().flat_map(|scope| having(scope, Verdict::Violated)).collect();
+            let violated: BTreeSet<&str> =
+                all.iter().flat_map(|scope| properties_with(scope, Verdict::Violated)).collect();
             let place = format!("in {} of {}", count(is_violated), counted(all.len() as u64, "scope"));
             let unreached = run.marks.as_ref().map_or(0, |marks| marks.unreached.len());
             let why = match violated.len() {

@@ -42,7 +42,7 @@ pub(crate) fn with_legend(lanes: &[String], steps: &[StoryStep], legend: &[Strin
     let rows = placed.last().map_or(0, |last| last.row + last.rows());
     let widest = placed
         .iter()
-        .map(Placed::text_width)
+        .map(PlacedStep::text_width)
         .chain(legend.iter().map(|line| line.chars().count() * CHARACTER))
         .max()
         .unwrap_or(0);
@@ -69,7 +69,7 @@ pub(crate) fn with_legend(lanes: &[String], steps: &[StoryStep], legend: &[Strin
             escaped(name),
         );
     }
-    for Placed { step, row, .. } in &placed {
+    for PlacedStep { step, row, .. } in &placed {
         let from = plot.x(&step.actor);
         let to = plot.right() - CHARACTER;
         let y = plot.y(*row);
@@ -113,7 +113,7 @@ impl Plot<'_> {
 /// A step and its position in the diagram. The step takes one row itself, followed by a row for
 /// each of its `answers` and rows for each rule that it breaks. Row 0 is the state before the
 /// first step.
-struct Placed<'a> {
+struct PlacedStep<'a> {
     step: &'a StoryStep,
     row: usize,
     /// The answers that this step sends to clients and that no later step delivers, as pairs of
@@ -121,7 +121,7 @@ struct Placed<'a> {
     answers: Vec<(&'a str, &'a str)>,
 }
 
-fn place(steps: &[StoryStep]) -> Vec<Placed<'_>> {
+fn place(steps: &[StoryStep]) -> Vec<PlacedStep<'_>> {
     let mut next = 1;
     let mut placed = Vec::with_capacity(steps.len());
     for (index, step) in steps.iter().enumerate() {
@@ -133,14 +133,14 @@ fn place(steps: &[StoryStep]) -> Vec<Placed<'_>> {
         };
         let sends = step.sends.iter().map(|(receiver, message)| (receiver.as_str(), message.as_str()));
         let answers = sends.filter(|(receiver, message)| is_client(receiver) && !is_delivered(receiver, message));
-        let step = Placed { step, row: next, answers: answers.collect() };
+        let step = PlacedStep { step, row: next, answers: answers.collect() };
         next += step.rows();
         placed.push(step);
     }
     placed
 }
 
-impl Placed<'_> {
+impl PlacedStep<'_> {
     fn rows(&self) -> usize {
         1 + self.texts_below().count()
     }
@@ -148,7 +148,7 @@ impl Placed<'_> {
     /// The texts of the rows below the step's own.
     fn texts_below(&self) -> impl Iterator<Item = (String, &'static str)> {
         let answer = |(client, message): &(&str, &str)| (format!("{} → {client}: {message}", self.step.actor), "");
-        let rules = self.step.broke.iter().flat_map(|rule| shown(rule)).map(|line| (line, BROKEN_TEXT));
+        let rules = self.step.broke.iter().flat_map(|rule| wrap_reason(rule)).map(|line| (line, BROKEN_TEXT));
         self.answers.iter().map(answer).chain(rules)
     }
 
@@ -205,7 +205,7 @@ fn is_first_start(step: &StoryStep) -> bool {
 
 /// Wraps a reason at spaces, and returns its first lines. The text of the counterexample has the
 /// full reason.
-fn shown(rule: &str) -> Vec<String> {
+fn wrap_reason(rule: &str) -> Vec<String> {
     const COLUMNS: usize = 80;
     const LINES_MAX: usize = 3;
     let mut lines = Vec::new();
@@ -223,8 +223,8 @@ fn shown(rule: &str) -> Vec<String> {
     lines
 }
 
-fn write_texts(svg: &mut String, plot: &Plot<'_>, placed: &Placed<'_>) {
-    let Placed { step, row, .. } = placed;
+fn write_texts(svg: &mut String, plot: &Plot<'_>, placed: &PlacedStep<'_>) {
+    let PlacedStep { step, row, .. } = placed;
     let colour = if step.broke.is_empty() { "" } else { BROKEN_TEXT };
     let mut write = |x: usize, row: usize, colour: &str, text: &str| {
         let y = plot.y(row) + 4;
@@ -239,8 +239,8 @@ fn write_texts(svg: &mut String, plot: &Plot<'_>, placed: &Placed<'_>) {
 }
 
 /// Draws the event of a step, and its answers.
-fn draw(svg: &mut String, plot: &Plot<'_>, placed: &[Placed<'_>], index: usize) {
-    let Placed { step, row, answers } = &placed[index];
+fn draw(svg: &mut String, plot: &Plot<'_>, placed: &[PlacedStep<'_>], index: usize) {
+    let PlacedStep { step, row, answers } = &placed[index];
     let is_broken = !step.broke.is_empty();
     match &step.kind {
         StepKind::Deliver { src, dst, .. } => {
@@ -282,7 +282,7 @@ fn draw(svg: &mut String, plot: &Plot<'_>, placed: &[Placed<'_>], index: usize) 
 /// If the diagram has no such step, a node's message was sent before the diagram begins, and its
 /// arrow starts in row 0. The arrow of a client's request starts one row above the delivery,
 /// because the rules treat a request as issued only when it arrives.
-fn sent_in(placed: &[Placed<'_>], index: usize) -> usize {
+fn sent_in(placed: &[PlacedStep<'_>], index: usize) -> usize {
     let delivery = &placed[index];
     let StepKind::Deliver { src, dst, label } = &delivery.step.kind else { return delivery.row };
     let is_sender =
@@ -317,7 +317,7 @@ fn escaped(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{ROW, escaped, sequence_diagram, shown};
+    use super::{ROW, escaped, sequence_diagram, wrap_reason};
     use crate::report::{StepKind, samples};
 
     #[test]
@@ -386,8 +386,8 @@ mod tests {
     #[test]
     fn a_long_reason_takes_three_lines_at_most() {
         let reason = "word → ".repeat(20);
-        assert_eq!((shown(&reason).len(), shown(&reason).concat()), (2, reason));
-        let endless = shown(&"→".repeat(1000));
+        assert_eq!((wrap_reason(&reason).len(), wrap_reason(&reason).concat()), (2, reason));
+        let endless = wrap_reason(&"→".repeat(1000));
         assert!(endless.len() == 3 && endless[2].ends_with('…'));
     }
 

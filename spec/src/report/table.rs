@@ -1,6 +1,6 @@
 //! The table of `--table`: a row for each scope, the sums, and notes on the whole run.
 
-use super::{RunReport, ScopeReport, Verdict, having, is_violated};
+use super::{RunReport, ScopeReport, Verdict, is_violated, properties_with};
 use std::fmt::Write;
 use std::ops::Range;
 
@@ -123,7 +123,7 @@ fn row(scope: &ScopeReport) -> [String; 7] {
 /// The result of a scope in a few words: the names of the properties that failed, or else how many
 /// hold.
 pub fn verdict(scope: &ScopeReport) -> String {
-    let named = |verdict| Vec::from_iter(having(scope, verdict));
+    let named = |verdict| Vec::from_iter(properties_with(scope, verdict));
     let holds = named(Verdict::Holds);
     let violated = named(Verdict::Violated);
     let witnessed = named(Verdict::Witnessed);

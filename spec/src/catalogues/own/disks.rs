@@ -4,7 +4,7 @@
 //! voted for a write. With an odd number of voters, the wiped voter and the voters that missed the
 //! write then form a majority that knows nothing of the write.
 
-use super::{described, item, source};
+use super::{item, leak_description, source};
 use crate::cli::{Ballots, Bounds, Crashes, Rejoin};
 use paxos_model::replica::Timer;
 use paxos_model::replica::message::{Act, OperationId, SessionId};
@@ -23,17 +23,17 @@ const NEW_STORE: u64 = 1 << 4;
 const SLOTS: u64 = 3;
 
 /// The voters other than the wiped one, split by whether they voted for the last write.
-struct Sides {
+struct VoterGroups {
     /// The voters that voted for the write. The first of them is the leader.
     voted: Vec<usize>,
     missed: Vec<usize>,
 }
 
-impl Sides {
-    fn of(voters: usize, wiped: usize) -> Sides {
+impl VoterGroups {
+    fn of(voters: usize, wiped: usize) -> VoterGroups {
         let mut voted: Vec<usize> = (0..voters).filter(|node| *node != wiped).collect();
         let missed = voted.split_off(voters / 2);
-        Sides { voted, missed }
+        VoterGroups { voted, missed }
     }
 }
 
@@ -56,7 +56,7 @@ fn scripted<M: Specified>(bounds: Bounds) -> Result<ScopeOf<M>, String> {
 
 /// Builds a scope in which a wiped learner rejoins under its old number, and then serves a read of
 /// data that it has lost.
-pub(super) fn of_learner<M: Specified>(bounds: &Bounds, node: usize) -> Result<ScopeOf<M>, String> {
+pub(super) fn wiped_learner<M: Specified>(bounds: &Bounds, node: usize) -> Result<ScopeOf<M>, String> {
     let mut scope = scripted(Bounds { ballots: bounds.ballots.clone().or(Some(Ballots(vec![0]))), ..bounds.clone() })?;
     let client = scope.replicas + scope.clients.len();
     let write = |number| item(WantOf::Command(command::<M>(number)), 0);
@@ -70,8 +70,9 @@ pub(super) fn of_learner<M: Specified>(bounds: &Bounds, node: usize) -> Result<S
         Play::ReplaceDisk(node, NEW_STORE),
     ];
     scope.witnesses = vec![Witness::ReadAnswered];
-    scope.description =
-        described(format!("Learner {node} loses its disk after a write, and a client writes again and reads there."));
+    scope.description = leak_description(format!(
+        "Learner {node} loses its disk after a write, and a client writes again and reads there."
+    ));
     Ok(scope)
 }
 
@@ -85,7 +86,7 @@ pub(super) fn unchecked<M: Specified>(bounds: &Bounds, node: usize) -> Result<Sc
              of voters"
         ));
     }
-    let Sides { voted, missed } = Sides::of(voters, node);
+    let VoterGroups { voted, missed } = VoterGroups::of(voters, node);
     let leader = voted[0];
     let rival = missed[0];
     if bounds.ballots.is_none() {
@@ -108,7 +109,7 @@ pub(super) fn unchecked<M: Specified>(bounds: &Bounds, node: usize) -> Result<Sc
         Play::AdmitWithout(client, missed),
         Play::ReplaceDisk(node, NEW_STORE),
     ];
-    scope.description = described(format!(
+    scope.description = leak_description(format!(
         "Node {node} votes for a write that node {rival} misses, loses its disk, and votes again under its number. \
          Deployed nodes refuse such a node."
     ));
@@ -117,7 +118,7 @@ pub(super) fn unchecked<M: Specified>(bounds: &Bounds, node: usize) -> Result<Sc
 
 /// Builds a scope with a wiped voter in which the hosts verify each other in handshakes, as
 /// deployed nodes do.
-pub(super) fn of_voter(bounds: &Bounds, node: usize, rejoin: Rejoin) -> Result<IdentityScope, String> {
+pub(super) fn wiped_voter(bounds: &Bounds, node: usize, rejoin: Rejoin) -> Result<IdentityScope, String> {
     let hosts = bounds.replicas.unwrap_or(3);
     let crashes = bounds.crashes;
     if *bounds != (Bounds { replicas: bounds.replicas, crashes, ..Bounds::default() }) {
@@ -128,7 +129,7 @@ pub(super) fn of_voter(bounds: &Bounds, node: usize, rejoin: Rejoin) -> Result<I
     let Crashes(Some(crashes)) = crashes.unwrap_or(Crashes(Some(0))) else {
         return Err("with a wiped voter, `crashes` must be a number".into());
     };
-    let Sides { voted, missed } = Sides::of(hosts, node);
+    let VoterGroups { voted, missed } = VoterGroups::of(hosts, node);
     let all: Vec<usize> = (0..hosts).collect();
     let others = [&missed[..], &voted].concat();
     let forgetful = [&missed[..], &[node]].concat();
@@ -167,7 +168,7 @@ pub(super) fn of_voter(bounds: &Bounds, node: usize, rejoin: Rejoin) -> Result<I
     }
     // Start from the built-in scope for this way of rejoining, because it has the right witness.
     let mut scope = identity::find(listed).ok_or_else(|| format!("there is no scope `{listed}`"))?;
-    scope.description = described(format!(
+    scope.description = leak_description(format!(
         "Node {node} votes for a write that node {} misses, loses its disk, and starts again {how}.",
         missed[0]
     ));

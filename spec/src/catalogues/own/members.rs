@@ -3,7 +3,7 @@
 //! The scope's script elects node 0, opens a session and raises the feature level. The request for
 //! the change is then in flight, so the search covers every step of the change.
 
-use super::{described, exists, item, source};
+use super::{ensure_node_exists, item, leak_description, source};
 use crate::cli::{Ballots, Bounds, Events};
 use paxos_model::replica::Timer;
 use paxos_model::replica::configuration::{Configuration, Role};
@@ -60,14 +60,14 @@ pub(super) fn scope<M: Specified>(bounds: &Bounds, events: &Events) -> Result<Sc
     }
     // Four fully connected nodes have millions of states, so cut off node 2 if no quorum needs it.
     let is_node_2_cut_off =
-        bounds.lose.is_none() && scope.replicas > 3 && [&before, &after].into_iter().all(spares_third);
+        bounds.lose.is_none() && scope.replicas > 3 && [&before, &after].into_iter().all(has_quorum_without_node_2);
     if is_node_2_cut_off {
         scope.losses = Losses::Third;
     }
     ask_for_change(&mut scope, horizon, before, after);
     scope.witnesses = vec![Witness::NamedRule];
     let note = if is_node_2_cut_off { " Node 2 is cut off, for fewer states; `--lose none` connects it." } else { "" };
-    scope.description = described(format!("Node 0 leads, and is asked to {}.{note}", in_words(events)));
+    scope.description = leak_description(format!("Node 0 leads, and is asked to {}.{note}", in_words(events)));
     Ok(scope)
 }
 
@@ -91,7 +91,7 @@ pub(crate) fn ask_for_change<M: Specified>(scope: &mut ScopeOf<M>, horizon: u64,
 }
 
 /// Whether the voters are a majority without node 2.
-fn spares_third(members: &Members) -> bool {
+fn has_quorum_without_node_2(members: &Members) -> bool {
     let voters = members.values().filter(|role| **role == Role::Voter).count();
     voters >= 3 || members.get(&Id::from(2)) != Some(&Role::Voter)
 }
@@ -124,7 +124,7 @@ fn changed(before: &Members, events: &Events) -> Result<Members, String> {
             return Err(format!("the change of members names node {node} twice"));
         }
         if option != "add" {
-            exists(option, node, replicas)?;
+            ensure_node_exists(option, node, replicas)?;
         }
         match (option, before.get(&id)) {
             ("add", None) if node < replicas + events.add.len() => after.insert(id, Role::Learner),

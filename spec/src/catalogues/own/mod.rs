@@ -16,15 +16,15 @@ use paxos_rules::scopes::identity::IdentityScope;
 
 /// A user-defined scope. Only identity scopes model the handshakes, which decide whether a node may
 /// vote after it has lost its disk.
-pub(super) enum Own<M: Specified> {
+pub(super) enum CustomScope<M: Specified> {
     Replicas(Box<ScopeOf<M>>),
     Identity(IdentityScope),
 }
 
 /// Builds the scope with these bounds and events. If the options conflict, returns a one-line
 /// error.
-pub(super) fn scope<M: Specified>(bounds: &Bounds, events: &Events) -> Result<Own<M>, String> {
-    let of_replicas = |scope| Own::Replicas(Box::new(ScopeOf { default: false, ..scope }));
+pub(super) fn scope<M: Specified>(bounds: &Bounds, events: &Events) -> Result<CustomScope<M>, String> {
+    let of_replicas = |scope| CustomScope::Replicas(Box::new(ScopeOf { default: false, ..scope }));
     let Some(node) = events.wipe else {
         return match (events.rejoin, events.changes_members()) {
             (Some(_), _) => Err("`rejoin` says how a wiped node comes back: name that node with `wipe`".into()),
@@ -38,21 +38,21 @@ pub(super) fn scope<M: Specified>(bounds: &Bounds, events: &Events) -> Result<Ow
         );
     }
     let plain = ScopeOf::<M>::own(bounds)?;
-    exists("wipe", node, plain.replicas)?;
+    ensure_node_exists("wipe", node, plain.replicas)?;
     match (plain.learners.contains(&node), events.rejoin.unwrap_or(Rejoin::Refused)) {
         (true, _) if events.rejoin.is_some() => {
             Err(format!("`rejoin` is for voters: node {node} is a learner, and has no votes to forget"))
         }
-        (true, _) => disks::of_learner(bounds, node).map(of_replicas),
+        (true, _) => disks::wiped_learner(bounds, node).map(of_replicas),
         (false, _) if plain.replicas - plain.learners.len() < 3 => {
             Err("a wiped voter needs at least 3 voters, so that the others are a majority".into())
         }
         (false, Rejoin::Unchecked) => disks::unchecked(bounds, node).map(of_replicas),
-        (false, rejoin) => disks::of_voter(bounds, node, rejoin).map(Own::Identity),
+        (false, rejoin) => disks::wiped_voter(bounds, node, rejoin).map(CustomScope::Identity),
     }
 }
 
-fn exists(option: &str, node: usize, replicas: usize) -> Result<(), String> {
+fn ensure_node_exists(option: &str, node: usize, replicas: usize) -> Result<(), String> {
     if node < replicas {
         return Ok(());
     }
@@ -71,6 +71,6 @@ pub(crate) fn item<M: Specified>(want: WantOf<M>, node: usize) -> ItemOf<M> {
 
 /// Leaks `text`, because a scope's description must be `'static`. A process builds only one such
 /// scope.
-fn described(text: String) -> &'static str {
+fn leak_description(text: String) -> &'static str {
     text.leak()
 }

@@ -21,7 +21,7 @@ const GRACE_SECONDS: u64 = 60;
 const SHORTENING_SECONDS: u64 = 2;
 
 /// The copy of the workspace in which mutants are built, and the directory for their executables.
-pub(super) struct Workshop {
+pub(super) struct BuildDirectory {
     root: PathBuf,
     sources: mutant_patch::Workshop,
     checks: PathBuf,
@@ -35,13 +35,13 @@ pub(super) struct Program {
     pub(super) number: usize,
 }
 
-impl Workshop {
+impl BuildDirectory {
     /// Creates or updates the copy of the workspace in which mutants are built. Removes the
     /// programs and reports of the previous run.
-    pub(super) fn open(root: &Path) -> Result<Workshop, String> {
+    pub(super) fn open(root: &Path) -> Result<BuildDirectory, String> {
         let sources = mutant_patch::Workshop::open(root)?;
         let checks = empty(&root.join(CHECKS)).map_err(|error| format!("cannot empty {CHECKS}: {error}"))?;
-        Ok(Workshop { root: root.to_path_buf(), sources, checks })
+        Ok(BuildDirectory { root: root.to_path_buf(), sources, checks })
     }
 
     /// Restores the copy to the contents of the workspace, without any mutant.
