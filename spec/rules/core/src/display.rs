@@ -95,10 +95,10 @@ fn join(next: &mut dyn FnMut() -> Option<String>) -> String {
 /// of its `Debug` output around the first difference.
 #[doc(hidden)]
 pub fn contrast<T: Debug>(values: [&T; 2], brief: impl Fn(&T) -> String) -> [String; 2] {
-    tell_apart([values[0], values[1]], brief(values[0]), brief(values[1]))
+    disambiguate([values[0], values[1]], brief(values[0]), brief(values[1]))
 }
 
-fn tell_apart(values: [&dyn Debug; 2], one: String, other: String) -> [String; 2] {
+fn disambiguate(values: [&dyn Debug; 2], one: String, other: String) -> [String; 2] {
     const CONTEXT: usize = 40;
     if one != other {
         return [one, other];

@@ -140,7 +140,7 @@ pub fn in_modes() -> Vec<ScopeInMode> {
     for scope in all.iter_mut().filter(|scope| LONG.contains(&scope.name)) {
         scope.default = false;
     }
-    short::beside(all).into_iter().map(modes::pair).chain(measured).collect()
+    short::with_short_versions(all).into_iter().map(modes::assign_mode).chain(measured).collect()
 }
 
 #[doc(hidden)]

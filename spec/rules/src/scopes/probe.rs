@@ -233,12 +233,12 @@ pub(super) fn configuration(voters: &[usize], learners: &[usize]) -> Configurati
 }
 
 /// Returns the operation that changes the membership to that of `configuration`.
-pub(crate) fn naming(based_on: Slot, configuration: &Configuration) -> Act<Tagged> {
+pub(crate) fn change_members(based_on: Slot, configuration: &Configuration) -> Act<Tagged> {
     Act::ChangeMembers { based_on, members: configuration.members.iter().map(|(node, role)| (*node, *role)).collect() }
 }
 
 /// Returns the operations that open `count` sessions, for nodes outside the cluster.
-pub(super) fn openings(count: usize) -> impl Iterator<Item = Operation<Tagged>> {
+pub(super) fn session_openings(count: usize) -> impl Iterator<Item = Operation<Tagged>> {
     (100..).take(count).map(|node: usize| Operation::Open { node: node.into(), incarnation: 1 })
 }
 
@@ -253,7 +253,7 @@ pub(super) fn operation(slot: Slot, act: Act<Tagged>) -> Operation<Tagged> {
 pub(crate) fn applied(settings: &Settings, act: Option<Act<Tagged>>, slots: Slot) -> Executor<Audit> {
     let raise = operation(0, Act::RaiseLevel(settings.clone().into()));
     let second = act.map(|act| Entry::Batch([operation(1, act)].into()));
-    let entries = [Entry::Batch(openings(2).chain([raise]).collect())].into_iter().chain(second);
+    let entries = [Entry::Batch(session_openings(2).chain([raise]).collect())].into_iter().chain(second);
     let mut executor = Executor::default();
     for (slot, entry) in (0..slots).zip(entries.chain(std::iter::repeat(Entry::Noop))) {
         executor.apply(slot, &entry, settings.latest());

@@ -216,13 +216,13 @@ impl<V: Clone + Ord> Protocol<V> {
                 guard(*slot >= self.marked(*ballot), "the leader of the ballot has said that the slot is decided")?;
                 let quorums = domain.quorums_at(*slot);
                 guard(!quorums.is_empty(), "the members of the slot are not known")?;
-                let has_reported = |quorum: &&BTreeSet<Id>| self.speaks(quorum, *ballot, *slot);
+                let has_reported = |quorum: &&BTreeSet<Id>| self.all_reported(quorum, *ballot, *slot);
                 guard(
                     quorums.iter().any(|quorum| has_reported(&quorum)),
                     "no quorum has promised the ballot and reported its votes in the slot",
                 )?;
                 let is_allowed =
-                    quorums.iter().filter(has_reported).any(|quorum| self.heeds(quorum, *ballot, *slot, value));
+                    quorums.iter().filter(has_reported).any(|quorum| self.allows_value(quorum, *ballot, *slot, value));
                 guard(is_allowed, "another value was reported there with the highest ballot")?;
                 self.proposals.insert((*ballot, *slot, value.clone()));
             }
@@ -262,7 +262,7 @@ impl<V: Clone + Ord> Protocol<V> {
     }
 
     /// Whether every node of a quorum has promised the ballot and reported on the slot.
-    fn speaks(&self, quorum: &BTreeSet<Id>, ballot: Ballot, slot: Slot) -> bool {
+    fn all_reported(&self, quorum: &BTreeSet<Id>, ballot: Ballot, slot: Slot) -> bool {
         quorum.iter().all(|node| self.reports.contains_key(&(*node, ballot, slot)))
     }
 
@@ -271,7 +271,7 @@ impl<V: Clone + Ord> Protocol<V> {
     /// If the quorum reported no vote in the slot, any value is allowed. Otherwise, take the
     /// highest ballot among the quorum's reported votes. Some node must have reported a vote for
     /// `value` in that ballot or a higher one. That node need not be in the quorum.
-    fn heeds(&self, quorum: &BTreeSet<Id>, ballot: Ballot, slot: Slot, value: &V) -> bool {
+    fn allows_value(&self, quorum: &BTreeSet<Id>, ballot: Ballot, slot: Slot, value: &V) -> bool {
         let reported = self.reports.iter().filter(|((_, b, s), _)| (*b, *s) == (ballot, slot));
         let reported = reported.filter_map(|((node, ..), vote)| Some((node, vote.as_ref()?)));
         let highest = reported.clone().filter(|(node, _)| quorum.contains(node)).map(|(_, vote)| vote.0).max();

@@ -50,15 +50,15 @@ const fn with_clients<const INDEX: usize>() -> Alone {
 }
 
 fn explore(bounds: Bounds) -> Found {
-    found(Arc::new(move |address| serve(bounds, address)), &|options| search(bounds, options))
+    run_search(Arc::new(move |address| serve(bounds, address)), &|options| search(bounds, options))
 }
 
 fn explore_with_clients(bounds: linearizable::Bounds) -> Found {
     let ui = Arc::new(move |address| drop(linearizable::model(bounds).checker().serve(address)));
-    found(ui, &|options| search_with_clients(bounds, options))
+    run_search(ui, &|options| search_with_clients(bounds, options))
 }
 
-fn found(ui: Ui, search: &dyn Fn(&Options) -> Outcome) -> Found {
+fn run_search(ui: Ui, search: &dyn Fn(&Options) -> Outcome) -> Found {
     if is_only_shown(ui, None) {
         return Found::default();
     }

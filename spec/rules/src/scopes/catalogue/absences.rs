@@ -3,7 +3,10 @@
 //!
 //! They start from the same state as the scopes in [`super::members`].
 
-use super::members::{Additions, Nodes, RAISED, begun, change_members, named, narrow, polling, promoting};
+use super::members::{
+    Nodes, RAISED_SINCE, ScopeBuilder, change_members, level_1_scope, membership, narrow_horizon, promotion_steps,
+    with_pre_votes,
+};
 use super::{options, put};
 use crate::properties::participants::{Client, Want};
 use crate::properties::progress::Links;
@@ -20,37 +23,42 @@ const CLIENT: usize = 4;
 /// Builds a scope with the voters 0, 1 and 2, in which node 2 is cut off while node 3 joins and the
 /// membership changes to `voters` and `learners`. Then only nodes 2 and 3 stay up. A restart takes
 /// node 2 back to feature level 0.
-fn left_with_a_stranger(voters: &[usize], learners: &[usize]) -> Scope {
+fn only_unknown_peer_survives(voters: &[usize], learners: &[usize]) -> Scope {
     Scope {
         elections: vec![0, 0, 0, 1],
         slots: 9,
         losses: Losses::Sides,
         progress: vec![Links::among(&[2, 3])],
-        ..begun(polling(), Nodes { voters: &[0, 1, 2], learners: &[], joining: &[3] })
-            .after(Want::Members(RAISED, named(&[0, 1, 2], &[3])), vec![Play::AdmitWithout(CLIENT, vec![2])])
-            .after(Want::Members(RAISED + 1, named(voters, learners)), promoting(CLIENT, &[2]))
+        ..level_1_scope(with_pre_votes(), Nodes { voters: &[0, 1, 2], learners: &[], joining: &[3] })
+            .after_request(
+                Want::Members(RAISED_SINCE, membership(&[0, 1, 2], &[3])),
+                vec![Play::AdmitWithout(CLIENT, vec![2])],
+            )
+            .after_request(Want::Members(RAISED_SINCE + 1, membership(voters, learners)), promotion_steps(CLIENT, &[2]))
             .with_restart(&[2, 3])
     }
 }
 
 /// Builds a scope in which node 2 is cut off while node 3, a learner in the configuration file,
 /// replaces node 0.
-fn left_with_a_learner() -> Scope {
+fn only_learner_survives() -> Scope {
     Scope {
         slots: 6,
         progress: vec![Links::among(&[2, 3])],
-        ..begun(polling(), Nodes { voters: &[0, 1, 2], learners: &[3], joining: &[] })
-            .after(Want::Members(RAISED, named(&[1, 2, 3], &[])), vec![Play::AdmitWithout(CLIENT, vec![2])])
+        ..level_1_scope(with_pre_votes(), Nodes { voters: &[0, 1, 2], learners: &[3], joining: &[] }).after_request(
+            Want::Members(RAISED_SINCE, membership(&[1, 2, 3], &[])),
+            vec![Play::AdmitWithout(CLIENT, vec![2])],
+        )
     }
 }
 
-fn at_level_0() -> Vec<Scope> {
+fn level_0_scopes() -> Vec<Scope> {
     let mut never_raised = Scope {
         name: "voter-never-raised",
         description: "A voter with an empty log receives a snapshot in chunks from a candidate that is not in its configuration file.",
-        differing: vec![(3, Options { bytes_max: 200, ..narrow() })],
+        differing: vec![(3, Options { bytes_max: 200, ..narrow_horizon() })],
         restarting: vec![2],
-        ..left_with_a_stranger(&[1, 2, 3], &[])
+        ..only_unknown_peer_survives(&[1, 2, 3], &[])
     };
     // Node 2 receives only the message that asks which feature levels it supports.
     never_raised.prefix[0] = elect_without(0, &[2]);
@@ -60,7 +68,7 @@ fn at_level_0() -> Vec<Scope> {
         Scope {
             name: "voter-back-at-level-0",
             description: "A voter restarts at feature level 0, and the only other voter that is left is not in its file.",
-            ..left_with_a_stranger(&[1, 2, 3], &[])
+            ..only_unknown_peer_survives(&[1, 2, 3], &[])
         },
         never_raised,
         Scope {
@@ -68,18 +76,18 @@ fn at_level_0() -> Vec<Scope> {
             description: "A voter restarts at feature level 0, and its file has the only other voter that is left as a learner.",
             elections: vec![0, 0, 0, 1],
             losses: Losses::Sides,
-            ..left_with_a_learner().with_restart(&[2, 3])
+            ..only_learner_survives().with_restart(&[2, 3])
         },
         Scope {
             name: "leader-unknown",
             description: "A demoted node restarts at feature level 0, while a node that is not in its file leads alone.",
             restarting: vec![2],
-            ..left_with_a_stranger(&[3], &[2])
+            ..only_unknown_peer_survives(&[3], &[2])
         },
     ]
 }
 
-fn outbidding() -> Vec<Scope> {
+fn outbid_scopes() -> Vec<Scope> {
     // Node 3 already reported that it had caught up, when the level was raised.
     let promoted = vec![Play::AdmitWithout(CLIENT, vec![3])];
     let alone = || elect_without(2, &[0, 1]);
@@ -91,8 +99,8 @@ fn outbidding() -> Vec<Scope> {
         slots: 8,
         losses: Losses::Heartbeats,
         progress: vec![Links::among(&[0, 1, 2])],
-        ..begun(narrow(), Nodes { voters: &[0, 1, 2], learners: &[], joining: &[] })
-            .after(Want::Members(RAISED, named(&[0, 1], &[2])), demoted)
+        ..level_1_scope(narrow_horizon(), Nodes { voters: &[0, 1, 2], learners: &[], joining: &[] })
+            .after_request(Want::Members(RAISED_SINCE, membership(&[0, 1], &[2])), demoted)
     };
     // A request makes node 2 fetch the change.
     learns.clients.push(script([read_at(2)]));
@@ -100,8 +108,8 @@ fn outbidding() -> Vec<Scope> {
     let mut unknown = Scope {
         name: "leader-unknown-and-outbid",
         description: "A demoted node has promised a higher ballot than a leader that it never heard of.",
-        differing: vec![(1, narrow())],
-        ..left_with_a_stranger(&[3], &[2])
+        differing: vec![(1, narrow_horizon())],
+        ..only_unknown_peer_survives(&[3], &[2])
     };
     // Node 1 does not know that the new membership is in effect.
     unknown.prefix.extend(vec![elect_without(1, &[0, 3]); 2]);
@@ -112,21 +120,21 @@ fn outbidding() -> Vec<Scope> {
             name: "outbid-among-learners",
             description: "A voter has promised a higher ballot, and believes that it and a candidate are learners.",
             elections: vec![0, 0, 1, 0],
-            differing: vec![(2, narrow())],
+            differing: vec![(2, narrow_horizon())],
             slots: 6,
             losses: Losses::FirstApart,
             progress: vec![Links::among(&[1, 3])],
-            ..begun(polling(), Nodes { voters: &[0], learners: &[1, 2, 3], joining: &[] })
-                .after(Want::Members(RAISED, named(&[1, 2, 3], &[])), promoted)
+            ..level_1_scope(with_pre_votes(), Nodes { voters: &[0], learners: &[1, 2, 3], joining: &[] })
+                .after_request(Want::Members(RAISED_SINCE, membership(&[1, 2, 3], &[])), promoted)
         },
         // The ballot of node 1 must be two rounds ahead to outbid the next one of node 3.
         Scope {
             name: "outbid-as-a-learner",
             description: "A voter has promised a higher ballot, and believes that a candidate is a learner.",
             elections: vec![0, 2, 0, 0],
-            differing: vec![(1, narrow())],
+            differing: vec![(1, narrow_horizon())],
             losses: Losses::Heartbeats,
-            ..left_with_a_learner()
+            ..only_learner_survives()
         },
     ]
 }
@@ -139,7 +147,7 @@ fn promise_of_a_lost_disk(name: &'static str, description: &'static str, options
     let all = [0, 1, 2, 3, 4];
     let mut demoted = vec![elect_without(1, &[0, 3, 4]); 3];
     demoted.extend([Play::ReplaceDisk(2, 1 << 4), Play::AdmitWithout(client, vec![1, 2])]);
-    let promoted = [vec![Play::FireWithout(0, Timer::Resend, vec![1])], promoting(client, &[1])].concat();
+    let promoted = [vec![Play::FireWithout(0, Timer::Resend, vec![1])], promotion_steps(client, &[1])].concat();
     // The restart makes node 2 forget that the write is decided, so that it would vote again.
     let written = vec![
         Play::AdmitWithout(client, vec![1, 3]),
@@ -153,19 +161,20 @@ fn promise_of_a_lost_disk(name: &'static str, description: &'static str, options
         slots: 10,
         losses: Losses::Counting,
         witnesses: vec![Witness::Recovered],
-        ..begun(options, Nodes { voters: &all, learners: &[], joining: &[] })
-            .after(Want::Members(RAISED, named(&[0, 1, 3, 4], &[2])), demoted)
-            .after(Want::Members(RAISED + 1, named(&all, &[])), promoted)
-            .after(Want::Command(put(1, "k", "a", None)), written)
-            .sending(1, 5, vec![Act::Apply(put(2, "k", "b", None))])
+        ..level_1_scope(options, Nodes { voters: &all, learners: &[], joining: &[] })
+            .after_request(Want::Members(RAISED_SINCE, membership(&[0, 1, 3, 4], &[2])), demoted)
+            .after_request(Want::Members(RAISED_SINCE + 1, membership(&all, &[])), promoted)
+            .after_request(Want::Command(put(1, "k", "a", None)), written)
+            .with_forward(1, 5, vec![Act::Apply(put(2, "k", "b", None))])
     }
 }
 
 /// Builds a scope in which node 0 makes `voters` the only members, while node 2 receives nothing.
 /// Progress is checked for each group in `survivors`, which is a majority of both the old and the
 /// new voters.
-fn amid(nodes: Nodes<'_>, voters: &[usize], survivors: &[&[usize]]) -> Scope {
-    let mut scope = begun(polling(), nodes).sending(0, 2, vec![change_members(RAISED, voters, &[])]);
+fn during_membership_change(nodes: Nodes<'_>, voters: &[usize], survivors: &[&[usize]]) -> Scope {
+    let mut scope =
+        level_1_scope(with_pre_votes(), nodes).with_forward(0, 2, vec![change_members(RAISED_SINCE, voters, &[])]);
     scope.elections[0] = 1;
     Scope {
         slots: 6,
@@ -178,9 +187,9 @@ fn amid(nodes: Nodes<'_>, voters: &[usize], survivors: &[&[usize]]) -> Scope {
 /// Builds a scope in which node 1 joins node 0. The client has opened a second session in slot 2,
 /// at feature level 0. Under the session limit in the configuration file, that evicts its first
 /// session. Under the limit of a node without a file, it would not.
-fn joins(name: &'static str, description: &'static str) -> Scope {
-    let mut scope = begun(narrow(), Nodes { voters: &[0], learners: &[], joining: &[1] })
-        .after(Want::Members(RAISED + 1, named(&[0], &[1])), vec![]);
+fn join_after_level_0_entries(name: &'static str, description: &'static str) -> Scope {
+    let mut scope = level_1_scope(narrow_horizon(), Nodes { voters: &[0], learners: &[], joining: &[1] })
+        .after_request(Want::Members(RAISED_SINCE + 1, membership(&[0], &[1])), vec![]);
     if let Client::Script(script) = &mut scope.clients[0] {
         script.insert(0, session(0));
     }
@@ -197,44 +206,62 @@ fn joins(name: &'static str, description: &'static str) -> Scope {
 
 /// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
-    let always = |options| Options { snapshot_every: 1, ..options };
+    let snapshot_every_slot = |options| Options { snapshot_every: 1, ..options };
     let others = vec![
         promise_of_a_lost_disk(
             "promise-of-a-lost-disk",
             "A candidate learns from entries that a voter which promised its ballot was demoted and promoted again.",
-            narrow(),
+            narrow_horizon(),
         ),
         promise_of_a_lost_disk(
             "promise-of-a-lost-disk-in-a-snapshot",
             "The demotion and the promotion of a voter that lost its disk reach a candidate in one snapshot.",
-            always(narrow()),
+            snapshot_every_slot(narrow_horizon()),
         ),
-        joins("joins-with-other-limits", "A node joins that would apply the entries of feature level 0 differently."),
+        join_after_level_0_entries(
+            "joins-with-other-limits",
+            "A node joins that would apply the entries of feature level 0 differently.",
+        ),
         Scope {
-            differing: vec![(0, Options { snapshot_every: 2, ..narrow() })],
-            ..joins("joins-past-an-old-snapshot", "A node joins while the latest snapshot is one of feature level 0.")
+            differing: vec![(0, Options { snapshot_every: 2, ..narrow_horizon() })],
+            ..join_after_level_0_entries(
+                "joins-past-an-old-snapshot",
+                "A node joins while the latest snapshot is one of feature level 0.",
+            )
         },
         Scope {
             name: "restart-amid-a-promotion",
             description: "A node restarts and a minority fails for good, at each point of the promotion of two learners.",
-            ..amid(Nodes { voters: &[0], learners: &[1, 2], joining: &[] }, &[0, 1, 2], &[&[0, 1], &[0, 2]])
+            ..during_membership_change(
+                Nodes { voters: &[0], learners: &[1, 2], joining: &[] },
+                &[0, 1, 2],
+                &[&[0, 1], &[0, 2]],
+            )
         },
         Scope {
             name: "restart-amid-a-removal",
             description: "A node restarts at each point of the removal of a voter, which stays down or returns.",
-            ..amid(Nodes { voters: &[0, 1, 2], learners: &[], joining: &[] }, &[0, 1], &[&[0, 1], &[0, 1, 2]])
+            ..during_membership_change(
+                Nodes { voters: &[0, 1, 2], learners: &[], joining: &[] },
+                &[0, 1],
+                &[&[0, 1], &[0, 1, 2]],
+            )
         },
         Scope {
             name: "minority-down-amid-an-exchange",
             description: "A node restarts and a minority fails for good, at each point of the exchange of a voter.",
             restarting: vec![1, 3],
-            ..amid(Nodes { voters: &[0, 1, 2], learners: &[3], joining: &[] }, &[1, 2, 3], &[&[1, 2], &[0, 2, 3]])
+            ..during_membership_change(
+                Nodes { voters: &[0, 1, 2], learners: &[3], joining: &[] },
+                &[1, 2, 3],
+                &[&[1, 2], &[0, 2, 3]],
+            )
         },
         // Node 2 lacks both slots, which the others have truncated.
         Scope {
             slots: 2,
             rounds: 1,
-            options: always(options()),
+            options: snapshot_every_slot(options()),
             prefix: vec![elect_without(0, &[2]), Play::AdmitUnheard(3, vec![2])],
             clients: vec![writer(1, 0), script([read_at(2)])],
             progress: vec![Links::among(&[0, 2])],
@@ -242,5 +269,5 @@ pub(super) fn scopes() -> Vec<Scope> {
             ..trio("read-past-a-snapshot", "A read waits for slots that reach its node in a snapshot.")
         },
     ];
-    [at_level_0(), outbidding(), others].concat()
+    [level_0_scopes(), outbid_scopes(), others].concat()
 }

@@ -9,7 +9,7 @@ use crate::scopes::{Losses, Scope};
 use paxos_model::replica::{Options, Timer};
 
 /// One client for each of these nodes, which asks that node to open a session.
-fn openings(nodes: &[usize]) -> Vec<Client> {
+fn session_openings(nodes: &[usize]) -> Vec<Client> {
     nodes.iter().map(|node| Client::Script(vec![item(Want::Session, &[*node])])).collect()
 }
 
@@ -34,7 +34,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             Play::FireWithout(1, Timer::Election, vec![0]),
             Play::AdmitWithout(5, vec![0, 2]),
         ],
-        clients: openings(&[0, 0, 1]),
+        clients: session_openings(&[0, 0, 1]),
         witnesses: vec![Witness::Chosen, Witness::Recovered, Witness::ThirdBallot],
         ..two_slots(name, description)
     };

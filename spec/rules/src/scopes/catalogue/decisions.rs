@@ -10,7 +10,7 @@ use crate::scopes::{Losses, Scope};
 use paxos_model::replica::{Options, Timer};
 
 /// Node 0 was elected without node 2, and node 1 may follow it. Each has an operation to propose.
-pub(super) fn succession(name: &'static str, description: &'static str) -> Scope {
+pub(super) fn successive_leaders(name: &'static str, description: &'static str) -> Scope {
     Scope {
         elections: vec![0, 1, 0],
         overfull: false,
@@ -27,7 +27,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             witnesses: vec![Witness::Chosen, Witness::Recovered, Witness::AllApplied],
             restarts: None,
             restarting: vec![0, 1, 2],
-            ..succession(
+            ..successive_leaders(
                 "decided-mark",
                 "Two leaders follow each other in one slot, and heartbeats announce the decision to all nodes.",
             )
@@ -35,7 +35,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         Scope {
             progress: majorities(),
             witnesses: vec![Witness::Chosen, Witness::AllApplied],
-            ..succession(
+            ..successive_leaders(
                 "leader-behind",
                 "A leader learns that the others decided a slot without it, and the system makes progress.",
             )
@@ -47,7 +47,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             clients: vec![Client::Source(vec![for_leader(0, &[1, 2]), for_leader(1, &[3])])],
             progress: majorities(),
             witnesses: vec![Witness::Chosen, Witness::Recovered, Witness::HoleFilled],
-            ..succession("hole", "A new leader finds a hole in the log, and the system makes progress.")
+            ..successive_leaders("hole", "A new leader finds a hole in the log, and the system makes progress.")
         },
         // Node 0 asks node 3 for decisions, and then leads with the promises of nodes 1 and 3.
         // Nodes 2 to 4 elect another leader, and node 0 does not hear of it. Only then does node 3

@@ -1,7 +1,7 @@
 //! Scopes about a new leader: which votes it takes over from its predecessor, and what happens to
 //! requests that were forwarded to the predecessor.
 
-use super::decisions::succession;
+use super::decisions::successive_leaders;
 use super::{CORE, command, elect, for_leader, majorities, options};
 use crate::properties::participants::Client;
 use crate::properties::progress::Links;
@@ -18,7 +18,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         losses: Losses::Heartbeats,
         clients: vec![Client::Source(vec![for_leader(0, &[1, 2]), for_leader(1, &[3])])],
         witnesses: vec![Witness::Chosen, Witness::Recovered],
-        ..succession(name, description)
+        ..successive_leaders(name, description)
     };
     vec![
         handover("vote-beyond-window", "A new leader that is behind takes over a vote beyond its own window."),

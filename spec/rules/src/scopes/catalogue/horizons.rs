@@ -4,7 +4,7 @@
 //! They begin like those in `members.rs`. With a horizon of 2 slots, a change in slot 3 takes
 //! effect at slot 6, and is complete once 8 slots are decided.
 
-use super::members::{Additions, Nodes, RAISED, begun, change_members, named};
+use super::members::{Nodes, RAISED_SINCE, ScopeBuilder, change_members, level_1_scope, membership};
 use super::{CORE, options, put};
 use crate::properties::participants::Want;
 use crate::scopes::prefix::Play;
@@ -15,7 +15,7 @@ use paxos_model::replica::registration::{Promotion, Registration};
 use paxos_model::replica::settings::Change;
 use paxos_model::replica::{Options, Timer};
 
-fn wide() -> Options {
+fn wide_horizon() -> Options {
     Options { horizon: 2, ..options() }
 }
 
@@ -27,20 +27,20 @@ pub(super) fn scopes() -> Vec<Scope> {
         Act::Register { based_on, node: node.into(), registration: registration.into() }
     };
     let pending = vec![
-        register(RAISED, 1),
-        change_members(RAISED + 1, &[0], &[]),
+        register(RAISED_SINCE, 1),
+        change_members(RAISED_SINCE + 1, &[0], &[]),
         Act::ChangeSettings(vec![Change::Window(2), Change::RepliesMax(9)]),
-        register(RAISED + 3, 0),
-        change_members(RAISED + 4, &[0], &[2]),
-        register(RAISED + 4, 1),
+        register(RAISED_SINCE + 3, 0),
+        change_members(RAISED_SINCE + 4, &[0], &[2]),
+        register(RAISED_SINCE + 4, 1),
     ];
     let writes = (1..=3).map(|tag| Act::Apply(write(tag))).collect();
     let missed = || Play::AdmitWithout(2, vec![1]);
     // All three voters have voted to make node 0 the only voter. No node knows that this change is
     // chosen.
     let shrinking = |options| {
-        begun(options, Nodes { voters: &[0, 1, 2], learners: &[], joining: &[] })
-            .after(Want::Members(RAISED, named(&[0], &[])), vec![Play::AdmitUnheard(3, vec![0])])
+        level_1_scope(options, Nodes { voters: &[0, 1, 2], learners: &[], joining: &[] })
+            .after_request(Want::Members(RAISED_SINCE, membership(&[0], &[])), vec![Play::AdmitUnheard(3, vec![0])])
     };
     // Node 0 can propose in its first slot as the only voter while the slot before is undecided. In
     // that first slot, its own vote is a quorum. Node 1 needs a promise from node 0 to learn of
@@ -51,7 +51,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         elections: vec![0, 1, 0],
         losses: Losses::Heartbeats,
         witnesses: vec![Witness::Recovered],
-        ..shrinking(Options { window: 2, pipeline: 2, ..wide() }).sending(0, 3, writes)
+        ..shrinking(Options { window: 2, pipeline: 2, ..wide_horizon() }).with_forward(0, 3, writes)
     };
     vec![
         Scope {
@@ -60,8 +60,8 @@ pub(super) fn scopes() -> Vec<Scope> {
             elections: vec![1, 1],
             slots: 8,
             witnesses: vec![Witness::NamedRule, Witness::Left],
-            ..begun(wide(), Nodes { voters: &[0], learners: &[1], joining: &[] })
-                .sending(0, 2, vec![change_members(RAISED, &[1], &[])])
+            ..level_1_scope(wide_horizon(), Nodes { voters: &[0], learners: &[1], joining: &[] })
+                .with_forward(0, 2, vec![change_members(RAISED_SINCE, &[1], &[])])
                 .with_restart(&[0, 1])
         },
         // The leader takes the operations in their order, one for each slot. The second change of
@@ -73,11 +73,11 @@ pub(super) fn scopes() -> Vec<Scope> {
             losses: Losses::Heartbeats,
             slots: 9,
             witnesses: vec![Witness::NamedRule, Witness::Truncated],
-            ..begun(
+            ..level_1_scope(
                 Options { horizon: 3, snapshot_every: 2, requests_max: 6, ..options() },
                 Nodes { voters: &[0], learners: &[1], joining: &[] },
             )
-            .sending(0, 2, pending)
+            .with_forward(0, 2, pending)
             .with_restart(&[0])
         },
         // Node 1 has missed three slots, which is one more than the horizon. The leader's timer
@@ -88,11 +88,11 @@ pub(super) fn scopes() -> Vec<Scope> {
             elections: vec![1, 0],
             timers: Timers { resend: true, ..CORE },
             witnesses: vec![Witness::AllApplied],
-            ..begun(wide(), Nodes { voters: &[0], learners: &[1], joining: &[] })
-                .after(Want::Command(write(1)), vec![missed()])
-                .after(Want::Command(write(2)), vec![missed()])
-                .after(Want::Command(write(3)), vec![missed(), Play::Fire(0, Timer::Election)])
-                .sending(0, 5, vec![change_members(RAISED, &[0, 1], &[])])
+            ..level_1_scope(wide_horizon(), Nodes { voters: &[0], learners: &[1], joining: &[] })
+                .after_request(Want::Command(write(1)), vec![missed()])
+                .after_request(Want::Command(write(2)), vec![missed()])
+                .after_request(Want::Command(write(3)), vec![missed(), Play::Fire(0, Timer::Election)])
+                .with_forward(0, 5, vec![change_members(RAISED_SINCE, &[0, 1], &[])])
                 .with_restart(&[1])
         },
         Scope {
@@ -101,7 +101,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             elections: vec![0, 2, 0],
             losses: Losses::FirstApart,
             witnesses: vec![Witness::Recovered],
-            ..shrinking(wide())
+            ..shrinking(wide_horizon())
         },
         overtaken.clone(),
         Scope {

@@ -14,7 +14,7 @@ const INTRUDER: usize = 5;
 /// Builds a forged message of each kind that peers exchange, with contents that would harm node 0
 /// or 1 if the node accepted them. `Forward` is left out: nodes accept it from any sender, because
 /// its operations are validated when they are applied. Many other scopes send it from clients.
-fn lies() -> Vec<(Id, Msg)> {
+fn forged_messages() -> Vec<(Id, Msg)> {
     let high = Ballot { round: 9, node: INTRUDER.into() };
     let first = Ballot { round: 1, node: 0.into() };
     let second = Ballot { round: 2, node: 1.into() };
@@ -44,7 +44,11 @@ fn lies() -> Vec<(Id, Msg)> {
 pub(super) fn scopes() -> Vec<Scope> {
     vec![Scope {
         slots: 6,
-        clients: vec![script([session(0), command(1, "a", &[0])]), script([read_at(1)]), Client::Source(lies())],
+        clients: vec![
+            script([session(0), command(1, "a", &[0])]),
+            script([read_at(1)]),
+            Client::Source(forged_messages()),
+        ],
         ..takeover("intruders", "A sender that is no member sends every message that only members may send.")
             .with_restart(&[0, 1])
     }]

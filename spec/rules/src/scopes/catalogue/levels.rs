@@ -5,7 +5,7 @@
 //! open. The network may deliver these messages any number of times, so the scopes cover retries
 //! without needing a client timer.
 
-use super::snapshots::always;
+use super::snapshots::snapshot_every_slot;
 use super::{CORE, elect, item, put};
 use crate::properties::audit::Tagged;
 use crate::properties::participants::{Client, Msg, Want};
@@ -31,7 +31,7 @@ const SESSION: SessionId = SessionId { slot: 1, position: 0 };
 /// limits.
 fn settings() -> Arc<Settings> {
     let configuration = Configuration { sessions_max: 4, replies_max: 7, ..Configuration::of_voters(3) };
-    Arc::new(Settings::of_file(&configuration, &always()))
+    Arc::new(Settings::of_file(&configuration, &snapshot_every_slot()))
 }
 
 /// A `Forward` message that gives `node` the operations `acts` to propose, if it leads. They belong
@@ -49,7 +49,7 @@ pub(super) fn scopes() -> Vec<Scope> {
     // Node 0 leads, and a client has a session.
     let begun = || Scope {
         slots: 4,
-        options: always(),
+        options: snapshot_every_slot(),
         prefix: vec![elect(), Play::Admit(CLIENT)],
         witnesses: vec![Witness::AllApplied],
         ..trio("", "")
@@ -105,10 +105,10 @@ pub(super) fn scopes() -> Vec<Scope> {
             description: "A member registers, settings are changed in the log, wrong changes are refused, and the level is raised a second time.",
             slots: 9,
             losses: Losses::Third,
-            options: Options { window: 2, ..always() },
+            options: Options { window: 2, ..snapshot_every_slot() },
             differing: vec![
-                (1, Options { snapshot_every: 4, window: 3, ..always() }),
-                (2, Options { snapshot_every: 2, ..always() }),
+                (1, Options { snapshot_every: 4, window: 3, ..snapshot_every_slot() }),
+                (2, Options { snapshot_every: 2, ..snapshot_every_slot() }),
             ],
             prefix: raising(),
             clients: vec![raised(), Client::Source(vec![acts(0, 2, changes)])],
@@ -130,7 +130,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             description: "A node that was cut off while the feature level was raised learns of it from a snapshot, item by item.",
             slots: 5,
             elections: vec![0, 1, 0],
-            options: Options { bytes_max: 1, ..always() },
+            options: Options { bytes_max: 1, ..snapshot_every_slot() },
             // Node 2 has supported the level, and was then cut off.
             prefix: vec![
                 elect(),

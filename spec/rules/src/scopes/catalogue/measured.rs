@@ -17,7 +17,7 @@ use paxos_model::replica::message::{Message, operation_bytes};
 use std::time::Duration;
 
 /// A variant of the scope called `original`.
-struct Version {
+struct ScopeVariant {
     name: &'static str,
     original: &'static str,
     description: &'static str,
@@ -36,7 +36,7 @@ fn chunks(chunks: usize) -> Window {
     Window { chunks, chunk_bytes: 1, ..Window::default() }
 }
 
-fn fixed(flow: Flow, window: Window) -> Vec<Measurements> {
+fn fixed_measurements(flow: Flow, window: Window) -> Vec<Measurements> {
     vec![Measurements { flow: Some(flow), window: Some(window), ..Measurements::default() }]
 }
 
@@ -46,7 +46,7 @@ fn flows(all: &[Flow]) -> Vec<Measurements> {
 
 pub(super) fn any_route(node: usize, nodes: usize) -> Vec<Measurements> {
     let routes = Vec::from_iter((0..nodes).filter(|peer| *peer != node).map(via));
-    [or_none(&[]), flows(&routes)].concat()
+    [default_and_variants(&[]), flows(&routes)].concat()
 }
 
 fn windows(all: &[Window]) -> Vec<Measurements> {
@@ -55,7 +55,7 @@ fn windows(all: &[Window]) -> Vec<Measurements> {
 
 /// Returns the default measurements, which limit nothing, and one copy of them for each of
 /// `changes`.
-fn or_none(changes: &[fn(&mut Measurements)]) -> Vec<Measurements> {
+fn default_and_variants(changes: &[fn(&mut Measurements)]) -> Vec<Measurements> {
     let mut all = vec![Measurements::default(); 1 + changes.len()];
     all[1..].iter_mut().zip(changes).for_each(|(measured, change)| change(measured));
     all
@@ -82,39 +82,39 @@ fn three_values(scope: &mut Scope) {
     scope.clients = vec![Client::Source(vec![for_leader(0, &[1, 2, 3])])];
 }
 
-const VERSIONS: &[Version] = &[
-    Version {
+const VARIANTS: &[ScopeVariant] = &[
+    ScopeVariant {
         name: "flow-relayed",
         original: "forwarding",
         description: "A node forwards and repeats its requests through the one peer that its flow names.",
         change: |scope| scope.restarts = Some(0),
-        measured: |node| fixed(via(node / 2), chunks(1)),
+        measured: |node| fixed_measurements(via(node / 2), chunks(1)),
     },
-    Version {
+    ScopeVariant {
         name: "flow-direct",
         original: "two-replicas",
         description: "Requests go straight to the leader, and no tick finds them due again.",
         change: |scope| (scope.restarts, scope.elections, scope.timers.resend) = (Some(0), vec![0, 0], true),
-        measured: |node| fixed(Flow { requests_below: 0, ..via(1 - node) }, chunks(1)),
+        measured: |node| fixed_measurements(Flow { requests_below: 0, ..via(1 - node) }, chunks(1)),
     },
-    Version {
+    ScopeVariant {
         name: "flow-without-route",
         original: "refusals",
         description: "Requests at a follower have no route, and wait until their deadlines pass.",
         change: |scope| (scope.timers.resend, scope.witnesses) = (true, vec![Witness::Refused]),
-        measured: |_| fixed(Flow::default(), chunks(0)),
+        measured: |_| fixed_measurements(Flow::default(), chunks(0)),
     },
-    Version {
+    ScopeVariant {
         name: "flow-of-proposals",
         original: "sent-again",
         description: "Large batches do not wait for the pipeline, and a tick repeats all proposals that its flow names.",
         change: |scope| (scope.options.pipeline, scope.options.batch_max) = (1, 2),
         measured: |_| {
             let proposals = Some(Proposals { voter: 1.into(), from: 0, below: 2 });
-            fixed(Flow { proposals, batch_bytes: Some(1), ..Flow::default() }, chunks(1))
+            fixed_measurements(Flow { proposals, batch_bytes: Some(1), ..Flow::default() }, chunks(1))
         },
     },
-    Version {
+    ScopeVariant {
         name: "shortcuts-overlap",
         original: "shortcuts-read",
         description: "Two rounds of reads overlap at a leader whose follower takes over and answers a write.",
@@ -122,16 +122,18 @@ const VERSIONS: &[Version] = &[
             (scope.rounds, scope.options.window, scope.restarts) = (2, 2, Some(0));
             scope.clients = vec![script([session(0), put_at(1), read_at(0)]), script([read_at(0)])];
         },
-        measured: |node| fixed(Flow { next_round: Some(Duration::ZERO), ..via(usize::from(node == 0)) }, chunks(1)),
+        measured: |node| {
+            fixed_measurements(Flow { next_round: Some(Duration::ZERO), ..via(usize::from(node == 0)) }, chunks(1))
+        },
     },
-    Version {
+    ScopeVariant {
         name: "window-of-entries",
         original: "candidate-behind",
         description: "A candidate catches up from two nodes, two chunks at a time; one of them skips an entry as under way.",
         change: |scope| (scope.restarts, scope.progress) = (Some(0), vec![Links::among(&[0, 2])]),
-        measured: |node| fixed(via(0), Window { next: node as u64 % 2, ..chunks(2) }),
+        measured: |node| fixed_measurements(via(0), Window { next: node as u64 % 2, ..chunks(2) }),
     },
-    Version {
+    ScopeVariant {
         name: "window-of-items",
         original: "snapshot-other-sender",
         description: "Two leaders send a snapshot, two chunks at a time; one of them skips an item as under way.",
@@ -140,23 +142,25 @@ const VERSIONS: &[Version] = &[
             (scope.restarts, scope.restarting) = (Some(1), vec![2]);
             scope.progress = vec![Links::among(&[1, 2])];
         },
-        measured: |node| fixed(via(0), Window { snapshot: 3, items: node % 2, ..chunks(2) }),
+        measured: |node| fixed_measurements(via(0), Window { snapshot: 3, items: node % 2, ..chunks(2) }),
     },
-    Version {
+    ScopeVariant {
         name: "window-awaited",
         original: "snapshot-resent",
         description: "A snapshot is sent in larger chunks, and its sender's ticks do not count towards its timeout.",
         change: |_| {},
-        measured: |node| fixed(Flow { awaits_chunk: node == 0, ..via(0) }, Window { chunk_bytes: 150, ..chunks(2) }),
+        measured: |node| {
+            fixed_measurements(Flow { awaits_chunk: node == 0, ..via(0) }, Window { chunk_bytes: 150, ..chunks(2) })
+        },
     },
-    Version {
+    ScopeVariant {
         name: "flow-in-partitions",
         original: "partitions-of-three",
         description: "Requests take one route at a time, and must be answered over every set of links.",
         change: |scope| scope.elections = vec![0; 3],
-        measured: |_| fixed(Flow::default(), chunks(1)),
+        measured: |_| fixed_measurements(Flow::default(), chunks(1)),
     },
-    Version {
+    ScopeVariant {
         name: "slow-links",
         original: "partitions-of-three",
         description: "A leader must emerge and stay although a round trip takes longer than the first election timeout.",
@@ -164,9 +168,9 @@ const VERSIONS: &[Version] = &[
             let links = [Links::among(&[1, 2]), Links::among(&[0, 1, 2]), Links::chain(&[0, 2, 1])];
             scope.progress = links.map(Links::slow).to_vec();
         },
-        measured: |_| fixed(Flow::default(), chunks(1)),
+        measured: |_| fixed_measurements(Flow::default(), chunks(1)),
     },
-    Version {
+    ScopeVariant {
         name: "varied-routes",
         original: "forwarding",
         description: "In each step, requests take any route or none, and are due again or not.",
@@ -176,14 +180,14 @@ const VERSIONS: &[Version] = &[
             flows(&[next, last, Flow { requests_below: 0, ..last }, Flow::default()])
         },
     },
-    Version {
+    ScopeVariant {
         name: "varied-entry-windows",
         original: "candidate-behind",
         description: "Each fetch of a candidate is answered with up to three chunks, from any entry on.",
         change: |scope| (scope.restarts, scope.progress) = (Some(0), Vec::new()),
         measured: |_| windows(&[chunks(1), chunks(0), chunks(3), Window { next: 1, chunk_bytes: 1000, ..chunks(2) }]),
     },
-    Version {
+    ScopeVariant {
         name: "varied-item-windows",
         original: "snapshot-resent",
         description: "Each fetch of a snapshot is answered with up to three chunks, after any that are under way.",
@@ -193,7 +197,7 @@ const VERSIONS: &[Version] = &[
             windows(&[chunks(1), chunks(0), chunks(3), under_way(3), under_way(2), under_way(4)])
         },
     },
-    Version {
+    ScopeVariant {
         name: "varied-batches",
         original: "sent-again",
         description: "Up to three batches of any size overlap or wait, and each tick repeats any of them.",
@@ -212,7 +216,7 @@ const VERSIONS: &[Version] = &[
             )
         },
     },
-    Version {
+    ScopeVariant {
         name: "varied-rounds",
         original: "shortcuts-read",
         description: "Up to three rounds of reads overlap or wait, at a leader that may be deposed without knowing it.",
@@ -224,7 +228,7 @@ const VERSIONS: &[Version] = &[
         },
         measured: |_| flows(&WAITS.map(|next_round| Flow { next_round, ..Flow::default() })),
     },
-    Version {
+    ScopeVariant {
         name: "varied-credit",
         original: "sent-again",
         description: "In each step, a leader has credit for all, some or none of three values, or lacks memory.",
@@ -233,14 +237,14 @@ const VERSIONS: &[Version] = &[
             scope.options.batch_max = 1;
         },
         measured: |_| {
-            or_none(&[
+            default_and_variants(&[
                 |it| it.credit = Some(0),
                 |it| it.credit = Some(two_values() as u64),
                 |it| it.lacks_memory = true,
             ])
         },
     },
-    Version {
+    ScopeVariant {
         name: "varied-disks",
         original: "snapshot-resent",
         description: "In each step, a disk may be full or nearly so, while a node receives a snapshot and restarts.",
@@ -248,9 +252,9 @@ const VERSIONS: &[Version] = &[
             (scope.restarts, scope.restarting, scope.progress) = (Some(1), vec![2], Vec::new());
             scope.options.bytes_max = 150;
         },
-        measured: |_| or_none(&[|it| it.is_full = true, |it| it.saves_decisions = true]),
+        measured: |_| default_and_variants(&[|it| it.is_full = true, |it| it.saves_decisions = true]),
     },
-    Version {
+    ScopeVariant {
         name: "varied-memory",
         original: "snapshot-resent",
         description: "In each step, a node may free its log by a snapshot, or give up early on a member that is behind.",
@@ -259,23 +263,23 @@ const VERSIONS: &[Version] = &[
             scope.progress = Vec::new();
         },
         measured: |node| match node {
-            0 => or_none(&[
+            0 => default_and_variants(&[
                 |it| it.lacks_memory = true,
                 |it| it.takes_snapshot = true,
                 |it| (it.takes_snapshot, it.tail) = (true, Some(1)),
             ]),
-            _ => or_none(&[]),
+            _ => default_and_variants(&[]),
         },
     },
 ];
 
 /// Returns the variants of the scopes in `originals`.
 pub(super) fn scopes(originals: &[Scope]) -> Vec<ScopeInMode> {
-    let scope = |&Version { name, original, description, change, measured }: &Version| {
+    let scope = |&ScopeVariant { name, original, description, change, measured }: &ScopeVariant| {
         let original = originals.iter().find(|scope| scope.name == original).expect("the original exists");
         let mut scope = Scope { name, description, small: false, ..original.clone() };
         change(&mut scope);
         ScopeInMode { measured: (0..scope.replicas).map(measured).collect(), ..scope.in_mode(Mode::CURRENT) }
     };
-    VERSIONS.iter().map(scope).collect()
+    VARIANTS.iter().map(scope).collect()
 }

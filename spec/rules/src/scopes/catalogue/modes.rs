@@ -6,7 +6,7 @@ use crate::scopes::{Scope, ScopeInMode};
 use paxos_model::replica::Mode;
 
 /// Scopes about behaviour that only the mode of 0.3.0 has, such as resending to all members.
-const OLDER: &[&str] = &[
+const LEGACY_MODE: &[&str] = &[
     "forwarding",
     "handed-on-in-part",
     "partitions-of-three",
@@ -59,9 +59,9 @@ const RECOVERED: &[&str] = &[
     "snapshot-resent",
 ];
 
-pub(super) fn pair(scope: Scope) -> ScopeInMode {
+pub(super) fn assign_mode(scope: Scope) -> ScopeInMode {
     let name = scope.name;
-    let mode = if OLDER.contains(&name) || TOO_LARGE.contains(&name) { Mode::V0_3 } else { Mode::CURRENT };
+    let mode = if LEGACY_MODE.contains(&name) || TOO_LARGE.contains(&name) { Mode::V0_3 } else { Mode::CURRENT };
     let mut paired = ScopeInMode { recovers: RECOVERED.contains(&name), ..scope.in_mode(mode) };
     let mixed = MIXED.iter().filter(|(mixed, _)| *mixed == name).flat_map(|(_, nodes)| *nodes);
     for node in mixed {

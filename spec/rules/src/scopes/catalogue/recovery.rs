@@ -1,6 +1,6 @@
 //! Scopes in which a new cluster is recovered from each state that a node stores.
 
-use super::members::{Additions, Nodes, RAISED, begun, change_members, narrow};
+use super::members::{Nodes, RAISED_SINCE, ScopeBuilder, change_members, level_1_scope, narrow_horizon};
 use super::one_operation_each;
 use crate::scopes::blocks::quiet;
 use crate::scopes::witness::Witness;
@@ -26,10 +26,10 @@ pub(super) fn scopes() -> Vec<Scope> {
             description: "A cluster is recovered from a node that stays, leaves or is promoted, at each point of that change.",
             elections: vec![1, 0, 0],
             witnesses: vec![Witness::Left],
-            ..begun(narrow(), Nodes { voters: &[0, 1], learners: &[2], joining: &[] }).sending(
+            ..level_1_scope(narrow_horizon(), Nodes { voters: &[0, 1], learners: &[2], joining: &[] }).with_forward(
                 0,
                 2,
-                vec![change_members(RAISED, &[0, 2], &[])],
+                vec![change_members(RAISED_SINCE, &[0, 2], &[])],
             )
         },
     ]

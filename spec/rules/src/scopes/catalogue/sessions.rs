@@ -17,7 +17,7 @@ use stateright::actor::Id;
 /// A client that sends every kind of command once, and receives every kind of answer. Its script
 /// covers version conflicts, a delete, garbage collection of tombstones, the highest version
 /// number, and listing keys.
-fn commands() -> Client {
+fn every_command_client() -> Client {
     let put_ver = |tag, key: &str, val: &str, ver| Want::Command(put(tag, key, val, ver));
     let collect = |tag, keep| Want::Command(Tagged { tag, command: Command::Collect { keep } });
     let keys = |start: &str, limit| Want::Read(Query::Keys { prefix: "".into(), start: start.into(), limit });
@@ -58,7 +58,7 @@ fn commands() -> Client {
 /// `slot` identifies the client's session: it is the slot in which the session was opened.
 /// `sequence` numbers the put within that session. The client has received the answers for all
 /// sequence numbers below `acknowledged_below`.
-fn handed_on(slot: u64, sequence: u64, acknowledged_below: u64, tag: u8) -> (Id, Msg) {
+fn relayed_put(slot: u64, sequence: u64, acknowledged_below: u64, tag: u8) -> (Id, Msg) {
     let id = OperationId { session: SessionId { slot, position: 0 }, sequence };
     let act = Act::Apply(put(tag, &format!("k{tag}"), "v", None));
     let operation = Operation::InSession { id, by_node: false, acknowledged_below, act };
@@ -67,14 +67,14 @@ fn handed_on(slot: u64, sequence: u64, acknowledged_below: u64, tag: u8) -> (Id,
 
 /// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
-    let numbered = [(1, 1), (2, 1), (3, 2), (5, 3)].map(|(tag, below): (u8, _)| handed_on(1, tag.into(), below, tag));
+    let numbered = [(1, 1), (2, 1), (3, 2), (5, 3)].map(|(tag, below): (u8, _)| relayed_put(1, tag.into(), below, tag));
     // The opening of another session. If only one session may be open, it evicts that of node 1.
     let other = Operation::Open { node: Id::from(0), incarnation: 1 };
     vec![
         Scope {
             slots: 20,
             rounds: 9,
-            clients: vec![commands()],
+            clients: vec![every_command_client()],
             witnesses: vec![Witness::CommandDone, Witness::Conflict, Witness::ReadAnswered],
             small: true,
             ..solo("commands", "One replica carries out every kind of command and query.")
@@ -91,7 +91,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             slots: 5,
-            clients: vec![writer(1, 0), stranger(1, 2, 0), Client::Source(vec![handed_on(0, 1, 1, 3)])],
+            clients: vec![writer(1, 0), stranger(1, 2, 0), Client::Source(vec![relayed_put(0, 1, 1, 3)])],
             ..solo("strangers", "Clients name a node's own session in their operations.")
         },
         Scope {

@@ -33,7 +33,7 @@ const SHORT: &[Short] = &[
 ];
 
 /// The scopes, each followed by its smaller version if it has one.
-pub(super) fn beside(originals: Vec<Scope>) -> Vec<Scope> {
+pub(super) fn with_short_versions(originals: Vec<Scope>) -> Vec<Scope> {
     let mut all = Vec::new();
     for mut original in originals {
         let short = SHORT.iter().find(|(name, _)| name.strip_suffix("-short") == Some(original.name));

@@ -1,8 +1,8 @@
 //! Scopes about the two shortcuts that let a follower answer in one round trip: deciding on its own
 //! vote and the leader's, and vouching for the leader in a read.
 
-use super::decisions::succession;
-use super::members::{Additions, Nodes, RAISED, begun, change_members, named, narrow};
+use super::decisions::successive_leaders;
+use super::members::{Nodes, RAISED_SINCE, ScopeBuilder, change_members, level_1_scope, membership, narrow_horizon};
 use super::{CORE, elect, for_leader, one_operation_each, options, put};
 use crate::properties::participants::{Client, Want};
 use crate::properties::progress::Links;
@@ -15,7 +15,8 @@ use paxos_model::replica::message::Act;
 
 /// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
-    let rivals = |name, description| Scope { witnesses: vec![Witness::Chosen], ..succession(name, description) };
+    let rivals =
+        |name, description| Scope { witnesses: vec![Witness::Chosen], ..successive_leaders(name, description) };
     let moved_on = |cut: &[usize], client| {
         vec![elect(), Play::Admit(client), elect_without(2, cut), Play::AdmitWithout(client, cut.to_vec())]
     };
@@ -74,9 +75,9 @@ pub(super) fn scopes() -> Vec<Scope> {
             slots: 9,
             rounds: 1,
             losses: Losses::HeartbeatsToThird,
-            ..begun(narrow(), Nodes { voters: &[0, 1, 2], learners: &[], joining: &[] })
-                .after(Want::Members(RAISED, named(&[1, 2], &[0])), vec![Play::Admit(3)])
-                .sending(0, 3, vec![Act::Apply(put(2, "other", "b", None))])
+            ..level_1_scope(narrow_horizon(), Nodes { voters: &[0, 1, 2], learners: &[], joining: &[] })
+                .after_request(Want::Members(RAISED_SINCE, membership(&[1, 2], &[0])), vec![Play::Admit(3)])
+                .with_forward(0, 3, vec![Act::Apply(put(2, "other", "b", None))])
                 .with_client(read_at(1))
         },
         Scope {
@@ -127,8 +128,8 @@ pub(super) fn scopes() -> Vec<Scope> {
             description: "A follower reads while it is demoted.",
             elections: vec![1, 0],
             rounds: 1,
-            ..begun(narrow(), Nodes { voters: &[0, 1], learners: &[], joining: &[] })
-                .sending(0, 2, vec![change_members(RAISED, &[0], &[1])])
+            ..level_1_scope(narrow_horizon(), Nodes { voters: &[0, 1], learners: &[], joining: &[] })
+                .with_forward(0, 2, vec![change_members(RAISED_SINCE, &[0], &[1])])
                 .with_client(read_at(1))
         },
         Scope {
@@ -136,8 +137,11 @@ pub(super) fn scopes() -> Vec<Scope> {
             description: "A follower serves a read without knowing that it was demoted.",
             losses: Losses::Third,
             rounds: 1,
-            ..begun(narrow(), Nodes { voters: &[0, 1, 2], learners: &[], joining: &[] })
-                .after(Want::Members(RAISED, named(&[0, 2], &[1])), vec![Play::AdmitWithout(3, vec![1])])
+            ..level_1_scope(narrow_horizon(), Nodes { voters: &[0, 1, 2], learners: &[], joining: &[] })
+                .after_request(
+                    Want::Members(RAISED_SINCE, membership(&[0, 2], &[1])),
+                    vec![Play::AdmitWithout(3, vec![1])],
+                )
                 .with_client(read_at(1))
         },
     ]

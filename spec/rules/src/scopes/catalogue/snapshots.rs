@@ -5,7 +5,7 @@
 //!   and writes go on;
 //! - answering a client whose operation reaches its node in a snapshot, and not as a log entry.
 
-use super::decisions::succession;
+use super::decisions::successive_leaders;
 use super::{CORE, base, command, elect, for_leader, item, majorities, one_operation_each, options, put};
 use crate::properties::audit::Tagged;
 use crate::properties::participants::{Client, Want};
@@ -19,13 +19,13 @@ use paxos_model::replica::Options;
 
 /// Returns options with which a node takes a snapshot after each slot, and truncates all of the log
 /// before it.
-pub(super) fn always() -> Options {
+pub(super) fn snapshot_every_slot() -> Options {
     Options { snapshot_every: 1, ..options() }
 }
 
-/// Returns the options of [`always`], with one item in each chunk of a snapshot.
-fn piecemeal() -> Options {
-    Options { bytes_max: 1, ..always() }
+/// Returns the options of [`snapshot_every_slot`], with one item in each chunk of a snapshot.
+fn one_item_per_chunk() -> Options {
+    Options { bytes_max: 1, ..snapshot_every_slot() }
 }
 
 /// A command with two puts of long values. In the scope that uses it, both its log entry and its
@@ -46,7 +46,7 @@ pub(super) fn scopes() -> Vec<Scope> {
     // heartbeats reach node 2.
     let lagging = |name, description| Scope {
         slots: 3,
-        options: piecemeal(),
+        options: one_item_per_chunk(),
         prefix: vec![elect_without(0, &[2]), Play::AdmitWithout(3, vec![2]), Play::AdmitUnheard(3, vec![2])],
         clients: vec![in_session(0)],
         witnesses: vec![Witness::AllApplied, Witness::Installed],
@@ -62,20 +62,20 @@ pub(super) fn scopes() -> Vec<Scope> {
     let waits = |name, description| Scope {
         elections: vec![0, 0, 0],
         slots: 4,
-        options: always(),
+        options: snapshot_every_slot(),
         witnesses: vec![Witness::Installed],
         ..quiet(name, description)
     };
     let truncating = |name, description| Scope {
-        options: always(),
+        options: snapshot_every_slot(),
         witnesses: vec![Witness::Chosen, Witness::Truncated, Witness::Installed],
-        ..succession(name, description)
+        ..successive_leaders(name, description)
     };
     let tail = |name, description| Scope {
         slots: 3,
         losses: Losses::Third,
         witnesses: vec![Witness::Chosen, Witness::Truncated],
-        ..succession(name, description)
+        ..successive_leaders(name, description)
     };
     vec![
         truncating(
@@ -87,7 +87,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             default: false,
             elections: vec![1, 1, 0],
             overfull: false,
-            options: always(),
+            options: snapshot_every_slot(),
             clients: vec![one_operation_each(&[0, 1])],
             witnesses: vec![Witness::Chosen, Witness::Truncated, Witness::Installed],
             ..base(
@@ -123,7 +123,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             timers: Timers { resend: true, ..CORE },
             slots: 4,
             learners: vec![2],
-            options: Options { bytes_max: 150, ..always() },
+            options: Options { bytes_max: 150, ..snapshot_every_slot() },
             clients: vec![in_session(0), Client::Source(vec![for_leader(0, &[2])])],
             progress: vec![Links::among(&[0, 1, 2])],
             ..lagging(
@@ -137,7 +137,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             timers: Timers { resend: true, ..CORE },
-            options: Options { patience: 2, source_patience: 3, bytes_max: 150, ..always() },
+            options: Options { patience: 2, source_patience: 3, bytes_max: 150, ..snapshot_every_slot() },
             ..other_leader(
                 "snapshot-asked-again",
                 "The leader changes, and the receiver of a snapshot asks the old sender for the rest.",
@@ -147,7 +147,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         // number of states.
         Scope {
             timers: Timers { resend: true, ..CORE },
-            options: Options { patience: 3, source_patience: 3, bytes_max: 150, ..always() },
+            options: Options { patience: 3, source_patience: 3, bytes_max: 150, ..snapshot_every_slot() },
             default: false,
             ..other_leader(
                 "snapshot-asked-longer",
@@ -156,7 +156,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             slots: 4,
-            options: Options { bytes_max: 150, ..always() },
+            options: Options { bytes_max: 150, ..snapshot_every_slot() },
             clients: vec![in_session(0), Client::Source(vec![for_leader(1, &[2])])],
             progress: vec![Links::among(&[1, 2])],
             ..other_leader(
@@ -167,7 +167,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             elections: vec![0, 0, 1],
-            options: Options { pre_vote: true, ..piecemeal() },
+            options: Options { pre_vote: true, ..one_item_per_chunk() },
             progress: majorities(),
             ..lagging(
                 "snapshot-for-candidate",
@@ -181,7 +181,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             slots: 4,
-            options: Options { kept_bytes: 1, ..piecemeal() },
+            options: Options { kept_bytes: 1, ..one_item_per_chunk() },
             clients: vec![in_session(0), writer(2, 0)],
             ..lagging(
                 "snapshot-left-behind",
@@ -197,7 +197,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         Scope {
             elections: vec![0, 0, 1],
             clients: vec![script([session(0), command(1, "a", &[0, 2])])],
-            options: always(),
+            options: snapshot_every_slot(),
             prefix: vec![elect_without(0, &[2]), Play::AdmitWithout(3, vec![2]), Play::AdmitUnheard(3, vec![2, 3])],
             witnesses: vec![Witness::CommandDone, Witness::RetryAnswered, Witness::Installed],
             ..lagging(
@@ -212,12 +212,15 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             slots: 3,
-            options: piecemeal(),
+            options: one_item_per_chunk(),
             prefix: vec![elect_without(0, &[2]), Play::Admit(3)],
             clients: vec![script([session(0)]), one_operation_each(&[0])],
             progress: vec![Links::among(&[0, 1])],
             witnesses: vec![Witness::Chosen, Witness::Installed],
-            ..succession("leader-behind-in-chunks", "A leader receives a snapshot item by item, and an item is lost.")
+            ..successive_leaders(
+                "leader-behind-in-chunks",
+                "A leader receives a snapshot item by item, and an item is lost.",
+            )
         },
         Scope {
             slots: 2,
@@ -270,7 +273,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         // An operation takes 90 bytes.
         Scope {
-            options: Options { tail: 9, tail_bytes: 100, ..always() },
+            options: Options { tail: 9, tail_bytes: 100, ..snapshot_every_slot() },
             clients: vec![Client::Source(vec![for_leader(0, &[1, 2, 3])])],
             ..tail(
                 "tail-in-bytes",
@@ -293,8 +296,8 @@ pub(super) fn scopes() -> Vec<Scope> {
         Scope {
             slots: 3,
             learners: vec![1],
-            options: Options { tail: 1, ..always() },
-            differing: vec![(1, Options { snapshot_every: 4, ..always() })],
+            options: Options { tail: 1, ..snapshot_every_slot() },
+            differing: vec![(1, Options { snapshot_every: 4, ..snapshot_every_slot() })],
             clients: vec![Client::Source(vec![for_leader(0, &[1, 2, 3])])],
             witnesses: vec![Witness::Chosen, Witness::AllApplied, Witness::Installed],
             ..pair(

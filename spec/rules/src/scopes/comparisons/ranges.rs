@@ -39,7 +39,7 @@ enum Fault {
 }
 
 impl Fault {
-    fn strike(self, executor: &Executor<Audit>) -> Executor<Audit> {
+    fn inject(self, executor: &Executor<Audit>) -> Executor<Audit> {
         let key_of = |name: &str| SnapshotKey::Item(AuditKey::Kv(StoreKey::Key(name.into())));
         let mut corrupted = Executor { applied: executor.applied, ..Executor::default() };
         for (mut key, mut item) in executor.pieces(None) {
@@ -144,7 +144,7 @@ fn run(
     cluster.expect_stopped(&[])?;
     for node in faulty {
         let state = &mut cluster.nodes[*node].state;
-        state.executor = fault.strike(&state.executor);
+        state.executor = fault.inject(&state.executor);
     }
     (0..ranges).for_each(|_| cluster.round());
     cluster.expect_stopped(faulty)?;

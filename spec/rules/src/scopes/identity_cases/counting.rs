@@ -4,7 +4,7 @@
 use super::{Case, OWN, SINCE, Tables, registration};
 use crate::properties::audit::{Audit, Tagged};
 use crate::scopes::cluster::current_replica;
-use crate::scopes::probe::{configuration, naming, started};
+use crate::scopes::probe::{change_members, configuration, started};
 use crate::scopes::sequences::lists;
 use Member::{Learner, Removed, Returning, Unmet, Unstarted, Voter};
 use paxos_model::identity::succession::{Predecessor, Predecessors};
@@ -32,7 +32,7 @@ pub(super) fn cases(tables: &Tables<'_>) {
         for others in lists(&[Voter, Unmet, Learner, Returning, Unstarted, Removed], peers) {
             cluster(tables, &[&[Voter], &others[..]].concat());
         }
-        late_founder(tables, peers);
+        late_initial_member(tables, peers);
     }
 }
 
@@ -117,14 +117,14 @@ fn cluster(tables: &Tables<'_>, all: &[Member]) {
         tables.expect(&at, "whether the peer is repaired", step.is_some(), agrees);
         if agrees && all[peer] == Voter {
             let demoted = configuration(&voters, &[&learners[..], &[peer]].concat());
-            tables.expect(&at, "the demotion", step, Some(naming(SINCE, &demoted)));
+            tables.expect(&at, "the demotion", step, Some(change_members(SINCE, &demoted)));
         }
     }
 }
 
 /// Checks what the initial member with the highest number concludes when it starts late and asks
 /// its `peers`, for every combination of their answers.
-fn late_founder(tables: &Tables<'_>, peers: usize) {
+fn late_initial_member(tables: &Tables<'_>, peers: usize) {
     let late_member = Id::from(peers);
     let answer_kinds = ["unmet", "unmet, twice", "silent", "unknown", "taken", "another cluster", "one more member"];
     for given_answers in lists(&answer_kinds, peers) {

@@ -5,7 +5,7 @@ use super::{PEER, Tables, runs};
 use crate::properties::audit::Audit;
 use crate::properties::participants::Msg;
 use crate::scopes::cluster::current_replica;
-use crate::scopes::probe::{applied, configuration, naming, operation, started};
+use crate::scopes::probe::{applied, change_members, configuration, operation, started};
 use paxos_model::identity::Participation::{Excluded, From, Full, Listening};
 use paxos_model::identity::{Fence, History, Holder, Known, Origin, View, is_pair};
 use paxos_model::replica::ballot::Ballot;
@@ -104,7 +104,7 @@ fn views(tables: &Tables<'_>) {
     );
 
     let t = tables.ask("whether nodes 0 and 1 are a pair, asked at each of them", |c| {
-        let change = naming(1, &configuration(&[0, 1], &[2]));
+        let change = change_members(1, &configuration(&[0, 1], &[2]));
         let settings: &Settings = c.view.settings.as_ref().expect("the node has settings");
         let mut state = started(&replica(), 0, applied(settings, Some(change.clone()), c.view.applied));
         let act = if c.view.has_stored_vote { change } else { Act::OpenSession };

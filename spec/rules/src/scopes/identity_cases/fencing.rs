@@ -15,12 +15,12 @@ pub(super) fn cases(tables: &Tables<'_>) {
     verdicts(tables);
     own_log(tables);
     operator(tables);
-    lasting(tables);
+    fences_persist(tables);
 }
 
 /// Checks that further evidence does not lift a fence. Each case is also checked across a restart,
 /// so this covers every fence on every kind of disk.
-fn lasting(tables: &Tables<'_>) {
+fn fences_persist(tables: &Tables<'_>) {
     let t = tables.ask("the fence after further evidence", |c| c.record_after_handshake().fence);
     let last = [Fence::Removed, Fence::Succeeded { witness: 1.into() }, Fence::Damaged { successor: OTHER }].map(Some);
     for fence in [other_store(None), other_store(Some(Met(OTHER))), second_cluster(), copy()].into_iter().chain(last) {

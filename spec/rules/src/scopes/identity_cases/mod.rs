@@ -22,7 +22,7 @@ mod succession;
 
 use super::fields;
 use super::identity::restart::lost_in_restart;
-use super::probe::{Broken, Tally, applied, configuration, naming};
+use super::probe::{Broken, Tally, applied, change_members, configuration};
 use super::standalone::Alone;
 use paxos_model::identity::{
     Contact, Greeting, History, Holder, Identity, JoinAnswer, Known, Origin, Pin, Record, Refusal, Runs, StoreNumber,
@@ -137,7 +137,7 @@ impl Case {
     /// The log has changed the members to these.
     fn members(&mut self, voters: &[usize], learners: &[usize]) -> &mut Case {
         let first = Settings { level: 1, ..self.settings().clone() };
-        let changed = applied(&first, Some(naming(1, &configuration(voters, learners))), 2).settings;
+        let changed = applied(&first, Some(change_members(1, &configuration(voters, learners))), 2).settings;
         self.settings().configurations = changed.expect("the level is raised").configurations.clone();
         self
     }

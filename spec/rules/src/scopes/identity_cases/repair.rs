@@ -14,9 +14,9 @@ const DAMAGE: Damage =
     Damage { may_repair: true, has_files_aside: false, is_new_version: false, second_store_fits: true };
 
 pub(super) fn cases(tables: &Tables<'_>) {
-    asking(tables);
-    agreeing(tables);
-    setting_aside(tables);
+    repair_requests(tables);
+    repair_steps(tables);
+    successor_records(tables);
 }
 
 fn start(case: &Case, damage: Damage) -> Result<Option<StoreNumber>, NoRepair> {
@@ -25,13 +25,13 @@ fn start(case: &Case, damage: Damage) -> Result<Option<StoreNumber>, NoRepair> {
 }
 
 /// Records in the log that `node` will vote again, with the disk `store`.
-fn returns(case: &mut Case, node: usize, store: Option<StoreNumber>) {
+fn register_as_returning(case: &mut Case, node: usize, store: Option<StoreNumber>) {
     let known = store.map(registration).unwrap_or_default();
     case.settings().registered.retain(|(other, _)| *other != node.into());
     case.settings().registered.push((node.into(), Registration { promotion: Promotion::Votes, ..known }));
 }
 
-fn asking(tables: &Tables<'_>) {
+fn repair_requests(tables: &Tables<'_>) {
     let t = tables.ask("whether the store may ask for a repair later", |c| c.observed().is_repairable);
     t.case("it is not registered", |c| c.settings().level = 3, false);
     let t = t.given(|c| c.registers(0, OWN).settings().level = 3);
@@ -63,7 +63,7 @@ fn asking(tables: &Tables<'_>) {
     t.case("a damaged store was declared lost", |c| (c.pin().holder, c.peer.successor) = (Any, Some(NEXT)), Some(Any));
 }
 
-fn agreeing(tables: &Tables<'_>) {
+fn repair_steps(tables: &Tables<'_>) {
     let t = tables.ask("the next step of a repair", |c| {
         let is_at_its_address = c.contact.is_at_its_address;
         let original_answers = c.contact.rival_answers;
@@ -76,7 +76,7 @@ fn agreeing(tables: &Tables<'_>) {
     });
     let voter = t.given(|c| {
         (c.peer.successor, c.contact, c.settings().level) = (Some(NEXT), Contact::new(true, false), 3);
-        returns(c, 1, Some(PEER));
+        register_as_returning(c, 1, Some(PEER));
     });
     voter.is("a damaged voter answers", Some("demote"));
     voter.case("it is not damaged", |c| c.peer.successor = None, None);
@@ -101,7 +101,7 @@ fn agreeing(tables: &Tables<'_>) {
     learner.case("the demotion is not complete", |c| c.view.applied = COMPLETE - 1, None);
     let with_registered = |store: StoreNumber| {
         move |c: &mut Case| {
-            returns(c, 1, Some(store));
+            register_as_returning(c, 1, Some(store));
             (c.pin().holder, c.pin().runs) = (Registered(store, SINCE), Runs::default());
         }
     };
@@ -113,7 +113,7 @@ fn agreeing(tables: &Tables<'_>) {
     voter.case("that successor votes", with_registered(NEXT + 1), None);
 }
 
-fn setting_aside(tables: &Tables<'_>) {
+fn successor_records(tables: &Tables<'_>) {
     let t = tables.ask("the store, the floor and the mark of the successor", |c| {
         c.identity().successor(&c.greeting(), 60).map(|record| (record.store, record.floor, record.begins_at_level_1))
     });

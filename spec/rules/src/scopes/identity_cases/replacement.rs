@@ -2,7 +2,7 @@
 
 use super::{COMPLETE, Case, OTHER, OWN, PEER, SINCE, Tables, pin, registration, runs};
 use crate::properties::audit::Tagged;
-use crate::scopes::probe::{configuration, naming};
+use crate::scopes::probe::{change_members, configuration};
 use paxos_model::identity::Holder::{Admitted, Any, Expected, Forced, Met, Registered};
 use paxos_model::identity::{Fence, History, Origin, Record, Step};
 use paxos_model::replica::message::Act;
@@ -156,7 +156,7 @@ fn steps(tables: &Tables<'_>) {
     let t = t.given(|c| _ = c.registers(1, PEER));
     t.is("the log must first note that the node is to vote again", register(PEER));
     let t = t.given(|c| c.settings().registered[0].1.promotion = Promotion::Votes);
-    t.is("then the node is demoted", waits(Step::Submit(naming(SINCE, &configuration(&[0, 2], &[1])))));
+    t.is("then the node is demoted", waits(Step::Submit(change_members(SINCE, &configuration(&[0, 2], &[1])))));
     t.case("the demotion must complete", |c| c.members(&[0, 2], &[1]).view.applied = COMPLETE - 1, waits(Step::Wait));
     t.case("then the store is registered", |c| c.members(&[0, 2], &[1]).view.applied = COMPLETE, register(OTHER));
     t.case("the node was removed", |c| _ = c.members(&[0, 2], &[]), waits(Step::Done));

@@ -48,7 +48,7 @@ fn started(case: &Case, files: &[&str]) -> (Calling, bool) {
 }
 
 /// Returns those of the addresses `a`, `b` and `c` that the node dials.
-fn called(dialing: &Calling) -> String {
+fn dialed_addresses(dialing: &Calling) -> String {
     (0..).zip("abc".chars()).filter(|(node, at)| dialing.calls(*node, &at.to_string())).map(|(_, at)| at).collect()
 }
 
@@ -60,7 +60,7 @@ fn register(case: &mut Case, addresses: [&str; 3]) {
 fn moves(tables: &Tables<'_>) {
     let t = tables.ask("the old addresses that are dialed, and whether all nodes have moved", |c| {
         let (dialing, have_all_moved) = started(c, c.files);
-        (called(&dialing), have_all_moved)
+        (dialed_addresses(&dialing), have_all_moved)
     });
     let stays = || ("abc".to_string(), false);
     let files: [&[&str]; 5] = [&["xyz"], &["abc", "abc"], &["abc", "xbc"], &["abc", "ayz"], &["abc", "xyc"]];
@@ -100,7 +100,7 @@ fn peers(tables: &Tables<'_>) {
     let t = tables.ask("whether a peer's addresses are news, twice; whether a wait ends; what is then dialed", |c| {
         let mut dialing = started(c, c.files).0;
         let advertised = started(c, &["ab", "xy"]).0.told();
-        ([dialing.follow(&advertised), dialing.follow(&advertised)], dialing.listened(), called(&dialing))
+        ([dialing.follow(&advertised), dialing.follow(&advertised)], dialing.listened(), dialed_addresses(&dialing))
     });
     t.case("the node has not moved", |c| c.files = &["a"], ([false; 2], false, "abc".into()));
     t.case("it is new", |c| c.with_empty_store().files = &["x"], ([true, false], false, "c".into()));
@@ -139,7 +139,7 @@ fn peers(tables: &Tables<'_>) {
 
     let t = tables.ask("whether node 1 is met at an abandoned address; what is then dialed, and saved", |c| {
         let mut dialing = started(c, &["abc", "xyz"]).0;
-        (dialing.met_at(1, c.files[0]), called(&dialing), dialing.abandoned().len())
+        (dialing.met_at(1, c.files[0]), dialed_addresses(&dialing), dialing.abandoned().len())
     });
     t.case("it has moved back", |c| c.files = &["b"], (true, "b".into(), 2));
     t.case("it is where another node was", |c| c.files = &["c"], (false, String::new(), 3));

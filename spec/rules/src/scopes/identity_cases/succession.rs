@@ -17,7 +17,7 @@ fn fence(case: &Case, address: &str, old: Predecessor) -> Option<Fence> {
     identity.record().fence
 }
 
-fn own(case: &Case) -> Predecessor {
+fn own_predecessor(case: &Case) -> Predecessor {
     Predecessor { cluster: case.record.cluster, survivor: 1.into(), store: PEER }
 }
 
@@ -27,7 +27,7 @@ fn registers_at(case: &mut Case, rpc: &str) {
 
 pub(super) fn cases(tables: &Tables<'_>) {
     let fenced = Some(Fence::Succeeded { witness: 1.into() });
-    let t = tables.ask("the fence after its cluster's successor has answered", |c| fence(c, "a", own(c)));
+    let t = tables.ask("the fence after its cluster's successor has answered", |c| fence(c, "a", own_predecessor(c)));
     t.is("the log has no address of the member", fenced);
     t.case("the log has an empty address", |c| registers_at(c, ""), fenced);
     t.case("the log has that address", |c| registers_at(c, "a"), fenced);
@@ -40,12 +40,12 @@ pub(super) fn cases(tables: &Tables<'_>) {
     t.case("it is fenced already", |c| c.record.fence = Some(Fence::Removed), Some(Fence::Removed));
     t.case("clusters have no ID", |c| _ = c.at_level_0(), fenced);
     let t = tables.ask("the fence after the successor of another disk has answered", |c| {
-        fence(c, "a", Predecessor { store: OTHER, ..own(c) })
+        fence(c, "a", Predecessor { store: OTHER, ..own_predecessor(c) })
     });
     t.is("the ID is that of its cluster", fenced);
     t.case("clusters have no ID", |c| _ = c.at_level_0(), None);
     let t = tables.ask("the fence after the successor of an unknown node has answered", |c| {
-        fence(c, "a", Predecessor { survivor: 7.into(), ..own(c) })
+        fence(c, "a", Predecessor { survivor: 7.into(), ..own_predecessor(c) })
     });
     t.case("clusters have no ID", |c| _ = c.at_level_0(), None);
     let t = tables.ask("at which addresses a survivor is retired", |_| {
@@ -53,12 +53,13 @@ pub(super) fn cases(tables: &Tables<'_>) {
     });
     t.is("it has run at a, b and c", [true, true, true, false]);
     let t = tables.ask("the fence after the successor of another cluster has answered", |c| {
-        fence(c, "a", Predecessor { cluster: Some(u64::MAX - 1), ..own(c) })
+        fence(c, "a", Predecessor { cluster: Some(u64::MAX - 1), ..own_predecessor(c) })
     });
     t.is("the disk is that of its peer", None);
     let t = tables.ask("which predecessors a node takes over", |c| {
-        let one = Predecessors::default().after(own(c));
-        let [seven, eight, nine] = [6, 7, 8].map(|more| (0..more).fold(one.clone(), |all, _| all.after(own(c))));
+        let one = Predecessors::default().after(own_predecessor(c));
+        let [seven, eight, nine] =
+            [6, 7, 8].map(|more| (0..more).fold(one.clone(), |all, _| all.after(own_predecessor(c))));
         let mut known = Predecessors::default();
         let none = Predecessors::default();
         [known.adopt(&none), known.adopt(&one), known.adopt(&eight), known == one, seven == eight, eight == nine]
@@ -68,14 +69,17 @@ pub(super) fn cases(tables: &Tables<'_>) {
         .ask("at which levels writes may be given up", |_| [1, 2].map(may_accept_lost_writes))
         .is("1 and 2", [true, false]);
     let t = tables.ask("from which disks a cluster descends", |c| {
-        Predecessors::default().after(own(c)).after(Predecessor { store: OTHER, ..own(c) }).disks()
+        Predecessors::default()
+            .after(own_predecessor(c))
+            .after(Predecessor { store: OTHER, ..own_predecessor(c) })
+            .disks()
     });
     t.is("it was recovered twice", vec![OTHER, PEER]);
-    lone_founders(tables);
+    lone_initial_members(tables);
     super::lineage::cases(tables);
 }
 
-fn lone_founders(tables: &Tables<'_>) {
+fn lone_initial_members(tables: &Tables<'_>) {
     let restored =
         |c: &mut Case| (c.view.history, c.view.is_restored, c.record.origin) = (History::Blank, true, Origin::Implicit);
     // Each answer consists of a node and the number of initial members that it reports. Only node 3

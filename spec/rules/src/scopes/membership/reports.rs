@@ -5,7 +5,7 @@
 use crate::properties::audit::{Audit, Tagged};
 use crate::scopes::cluster::current_replica;
 use crate::scopes::probe::{Broken, Nodes, Probe, Sends, Tally};
-use crate::scopes::probe::{applied, configuration, naming, openings, operation, proposes, subsets};
+use crate::scopes::probe::{applied, change_members, configuration, operation, proposes, session_openings, subsets};
 use crate::scopes::standalone::Alone;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::Configuration;
@@ -116,11 +116,11 @@ fn promotions(tally: &Tally) -> Result<(), Broken> {
             for promoted in subsets(&[1, 2]) {
                 let (voters, learners): (Vec<_>, Vec<_>) =
                     (0..3).partition(|node| *node == 0 || promoted.contains(node));
-                let change = operation(next + 1, naming(1, &configuration(&voters, &learners)));
+                let change = operation(next + 1, change_members(1, &configuration(&voters, &learners)));
                 let mut leader = leader.clone();
                 let questions = leader.forward(&change);
                 leader.expect("whether it proposes the change", proposes(&questions, &change), promoted.is_empty())?;
-                for (answering, timing) in courses(&[1, 2]).filter(|_| !promoted.is_empty()) {
+                for (answering, timing) in answer_patterns(&[1, 2]).filter(|_| !promoted.is_empty()) {
                     tally.situation();
                     let mut leader = leader.clone();
                     let members = answering.iter().map(|n| Reporter {
@@ -141,7 +141,7 @@ fn promotions(tally: &Tally) -> Result<(), Broken> {
 }
 
 /// Returns every subset of `members` that may answer, combined with every timing.
-fn courses(members: &[usize]) -> impl Iterator<Item = (Nodes, Course)> {
+fn answer_patterns(members: &[usize]) -> impl Iterator<Item = (Nodes, Course)> {
     subsets(members).flat_map(|answering| Course::ALL.map(|timing| (answering.clone(), timing)))
 }
 
@@ -163,7 +163,7 @@ fn upgrades(tally: &Tally) -> Result<(), Broken> {
             let mut leader = elected(start(0, upgraded.contains(&0)));
             let questions = leader.forward(&raise);
             leader.expect("whether it proposes to raise the level", proposes(&questions, &raise), false)?;
-            for (answering, timing) in courses(&[1, 2, 3]) {
+            for (answering, timing) in answer_patterns(&[1, 2, 3]) {
                 tally.situation();
                 let mut leader = leader.clone();
                 let member = |n: &usize| Reporter {
@@ -179,7 +179,7 @@ fn upgrades(tally: &Tally) -> Result<(), Broken> {
         }
     }
     acts_wait_for_their_level(tally, &replicas[1], &settings)?;
-    replicas.iter().try_for_each(|replica| heeds_known_levels(tally, replica, &settings))
+    replicas.iter().try_for_each(|replica| ignores_unknown_levels(tally, replica, &settings))
 }
 
 /// Checks that a leader proposes the operations of level 1 at that level, and not before.
@@ -187,7 +187,7 @@ fn acts_wait_for_their_level(tally: &Tally, replica: &Replica<Audit>, settings: 
     let acts: [Act<Tagged>; 4] = [
         Act::RaiseLevel(settings.clone().into()),
         Act::ChangeSettings(vec![Change::Window(1)]),
-        naming(1, &configuration(&[0, 1], &[])),
+        change_members(1, &configuration(&[0, 1], &[])),
         Act::Register { based_on: 1, node: 0.into(), registration: Registration::default().into() },
     ];
     for (level, act) in [0, 1].into_iter().flat_map(|level| acts.clone().map(|act| (level, act))) {
@@ -203,12 +203,12 @@ fn acts_wait_for_their_level(tally: &Tally, replica: &Replica<Audit>, settings: 
 
 /// Checks that a candidate handles a message that contains level 1, in any position, only if it
 /// supports that level.
-fn heeds_known_levels(tally: &Tally, replica: &Replica<Audit>, settings: &Settings) -> Result<(), Broken> {
+fn ignores_unknown_levels(tally: &Tally, replica: &Replica<Audit>, settings: &Settings) -> Result<(), Broken> {
     let situation_text = format!("node 0 supports feature level {}", replica.level);
     let mut candidate = Probe::start(tally, replica, 0, Executor::default(), &situation_text);
     candidate.fire(Timer::Election);
     let raise = operation(0, Act::RaiseLevel(settings.clone().into()));
-    let entry = Entry::Batch(openings(1).chain([raise]).collect());
+    let entry = Entry::Batch(session_openings(1).chain([raise]).collect());
     let ballot = candidate.ballot();
     let vote = |(slot, entry)| Vote { slot, ballot: Ballot { round: 0, node: 1.into() }, entry };
     let entries = vec![Entry::Noop, entry.clone()];

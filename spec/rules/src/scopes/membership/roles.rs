@@ -10,7 +10,7 @@ use crate::properties::audit::Audit;
 use crate::properties::participants::Msg;
 use crate::scopes::cluster::current_replica;
 use crate::scopes::probe::{Broken, Nodes, Probe, Sends, Tally};
-use crate::scopes::probe::{applied, configuration, naming, operation, receivers, subsets};
+use crate::scopes::probe::{applied, change_members, configuration, operation, receivers, subsets};
 use crate::scopes::standalone::Alone;
 use paxos_model::mvcc::NEWEST_LEVEL;
 use paxos_model::replica::backoff::Backoff;
@@ -38,9 +38,9 @@ pub(super) const SCOPE: Alone = Alone {
 const WINDOW: Slot = 2;
 const HORIZON: Slot = 3;
 /// The slot that holds the change.
-const NAMED: Slot = 1;
+const CHANGE_SLOT: Slot = 1;
 /// The first slot of the new members.
-const IN_EFFECT: Slot = NAMED + HORIZON + 1;
+const IN_EFFECT: Slot = CHANGE_SLOT + HORIZON + 1;
 /// The number of decided slots with which the change is complete.
 const COMPLETE: Slot = IN_EFFECT + HORIZON;
 const OTHERS: [usize; 3] = [1, 2, 3];
@@ -147,7 +147,7 @@ impl Situation<'_> {
             node.expect("to whom it hands over", self.successors(&node, &sends), successor.into_iter().collect())?;
         }
         // In the first phase, one vote decides nothing.
-        let voting = if self.decided == NAMED + 1 { &[None, Some(1), Some(2)][..] } else { &[None] };
+        let voting = if self.decided == CHANGE_SLOT + 1 { &[None, Some(1), Some(2)][..] } else { &[None] };
         for (voted, heard) in voting.iter().flat_map(|voted| subsets(&OTHERS).map(move |heard| (*voted, heard))) {
             let ballot = node.ballot();
             let mut node = node.clone();
@@ -321,8 +321,8 @@ impl Situation<'_> {
             let first = node.ballot();
             let mut node = node.clone();
             node.promise(&promising);
-            node.deliver(3, Message::KnownLevel { ballot: first, level: NEWEST_LEVEL, decided: Some(NAMED) });
-            let change = operation(NAMED, naming(NAMED, &self.new.configuration()));
+            node.deliver(3, Message::KnownLevel { ballot: first, level: NEWEST_LEVEL, decided: Some(CHANGE_SLOT) });
+            let change = operation(CHANGE_SLOT, change_members(CHANGE_SLOT, &self.new.configuration()));
             let mut pending = VecDeque::from(node.forward(&change));
             while let Some((dst, message)) = pending.pop_front() {
                 let Message::Accept { ballot, slot, .. } = message else { continue };
@@ -336,7 +336,7 @@ impl Situation<'_> {
                 pending.extend(node.deliver(dst, Message::Accepted { ballot, slot }));
                 pending.extend(node.flush());
             }
-            node.expect("whether it has decided the change", node.state.durable.decided > NAMED, true)?;
+            node.expect("whether it has decided the change", node.state.durable.decided > CHANGE_SLOT, true)?;
         }
         Ok(())
     }
@@ -370,10 +370,10 @@ fn explore(tally: &Tally) -> Result<(), Broken> {
         let settings =
             Settings { window: WINDOW, horizon: HORIZON, ..Settings::of_file(&old.configuration(), &options) };
         for new in &changes {
-            let change = naming(NAMED, &new.configuration());
-            for decided in [NAMED, NAMED + 1, IN_EFFECT - 1, IN_EFFECT, COMPLETE - 1, COMPLETE] {
+            let change = change_members(CHANGE_SLOT, &new.configuration());
+            for decided in [CHANGE_SLOT, CHANGE_SLOT + 1, IN_EFFECT - 1, IN_EFFECT, COMPLETE - 1, COMPLETE] {
                 let situation_text = format!(
-                    "at level {level}, of nodes 0 to 3, {:?} vote; slot {NAMED} is to {}; node 0 has decided {decided} slots",
+                    "at level {level}, of nodes 0 to 3, {:?} vote; slot {CHANGE_SLOT} is to {}; node 0 has decided {decided} slots",
                     old.voters,
                     display::act::<Audit>(&change)
                 );
@@ -381,7 +381,7 @@ fn explore(tally: &Tally) -> Result<(), Broken> {
                 snapshot.settings.iter_mut().for_each(|settings| Arc::make_mut(settings).level = level);
                 let node = Probe::start(tally, &replica, 0, snapshot, &situation_text);
                 let situation = Situation { old, new, decided };
-                if decided > NAMED {
+                if decided > CHANGE_SLOT {
                     tally.situation();
                     situation.campaigns(node.clone())?;
                     situation.takes_shortcut(&node)?;

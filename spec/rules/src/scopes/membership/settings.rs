@@ -12,7 +12,7 @@ use crate::properties::sessions::{self, ReferenceModel};
 use crate::scopes::cluster::current_replica;
 use crate::scopes::fields;
 use crate::scopes::identity::Findings;
-use crate::scopes::probe::{configuration, naming, openings, operation, started, subsets};
+use crate::scopes::probe::{change_members, configuration, operation, session_openings, started, subsets};
 use crate::scopes::space::{Check, Next, Space, SpaceModel, salted};
 use crate::scopes::standalone::{Alone, Found};
 use paxos_model::replica::ballot::Slot;
@@ -36,17 +36,17 @@ pub(super) const SCOPE: Alone = Alone {
 };
 
 /// The members of the configuration file.
-fn file() -> Configuration {
+fn file_members() -> Configuration {
     configuration(&[0], &[1])
 }
 
 /// Valid settings. No two of their numbers are equal, so that none can stand in for another.
-fn valid() -> Settings {
+fn valid_settings() -> Settings {
     Settings {
         level: 1,
         cluster_id: 77,
         since: 99,
-        configurations: Configurations::new(Configuration { replies_max: 6, ..file() }),
+        configurations: Configurations::new(Configuration { replies_max: 6, ..file_members() }),
         next_number: 2,
         registered: Vec::new(),
         window: 2,
@@ -55,20 +55,20 @@ fn valid() -> Settings {
     }
 }
 
-fn raisings() -> Vec<Act<Tagged>> {
-    let with = |configuration| Settings { configurations: Configurations::new(configuration), ..valid() };
+fn level_raises() -> Vec<Act<Tagged>> {
+    let with = |configuration| Settings { configurations: Configurations::new(configuration), ..valid_settings() };
     let limits = [0, 1, 1 << 16, (1 << 16) + 1];
     let mut all = vec![with(configuration(&[], &[0, 1])), with(configuration(&[0], &[2]))];
-    all.extend([0, 1, 2, 3].map(|level| Settings { level, ..valid() }));
+    all.extend([0, 1, 2, 3].map(|level| Settings { level, ..valid_settings() }));
     let widths = [(0, 5), (1, 1), (5, 5), (6, 5), (32, 64), (33, 64), (1, 1 << 16), (1, (1 << 16) + 1)];
-    all.extend(widths.map(|(window, horizon)| Settings { window, horizon, ..valid() }));
-    all.extend([0, 1 << 20, (1 << 20) + 1].map(|snapshot_every| Settings { snapshot_every, ..valid() }));
-    all.extend(limits.map(|sessions_max| with(Configuration { sessions_max, ..file() })));
-    all.extend(limits.map(|count| with(Configuration { replies_max: count as u64, ..file() })));
+    all.extend(widths.map(|(window, horizon)| Settings { window, horizon, ..valid_settings() }));
+    all.extend([0, 1 << 20, (1 << 20) + 1].map(|snapshot_every| Settings { snapshot_every, ..valid_settings() }));
+    all.extend(limits.map(|sessions_max| with(Configuration { sessions_max, ..file_members() })));
+    all.extend(limits.map(|count| with(Configuration { replies_max: count as u64, ..file_members() })));
     all.into_iter().map(|settings| Act::RaiseLevel(settings.into())).collect()
 }
 
-fn changes() -> Vec<Act<Tagged>> {
+fn setting_changes() -> Vec<Act<Tagged>> {
     use Change::{RepliesMax, SessionsMax, SnapshotEvery, Window};
     let single = [0, 1, 5, 6, 32, 33].map(Window).into_iter();
     let single = single.chain([0, 1 << 20, (1 << 20) + 1].map(SnapshotEvery));
@@ -98,16 +98,16 @@ fn register(based_on: Slot, node: usize, [rpc, http, store]: [usize; 3]) -> Act<
 }
 
 /// Returns the operations that carry a `based_on` slot. The valid value for that slot is `since`.
-fn based(since: Slot) -> Vec<Act<Tagged>> {
+fn conditional_acts(since: Slot) -> Vec<Act<Tagged>> {
     let mut all = Vec::new();
     for members in subsets(&[0, 1, 2]).map(Vec::from_iter) {
         for voters in subsets(&members).map(Vec::from_iter) {
             let learners: Vec<usize> = members.iter().copied().filter(|node| !voters.contains(node)).collect();
-            all.push(naming(since, &configuration(&voters, &learners)));
+            all.push(change_members(since, &configuration(&voters, &learners)));
         }
     }
-    all.extend([3, 4, (1 << 16) - 1, 1 << 16].map(|node| naming(since, &configuration(&[0], &[node]))));
-    all.push(naming(since, &configuration(&[0, 3], &[])));
+    all.extend([3, 4, (1 << 16) - 1, 1 << 16].map(|node| change_members(since, &configuration(&[0], &[node]))));
+    all.push(change_members(since, &configuration(&[0, 3], &[])));
     let [first, second] = [0, 1].map(Id::from);
     let unusual = [
         vec![(second, Role::Learner), (first, Role::Voter)],
@@ -119,18 +119,18 @@ fn based(since: Slot) -> Vec<Act<Tagged>> {
     all.extend((0..4).map(|node| register(since, node, [1, 2, 3])));
     all.extend([[260; 3], [261, 0, 0], [0, 261, 0], [0, 0, 261]].map(|lengths| register(since, 0, lengths)));
     for wrong in [since.saturating_sub(1), since + 1] {
-        all.extend([naming(wrong, &file()), register(wrong, 0, [1, 1, 1])]);
+        all.extend([change_members(wrong, &file_members()), register(wrong, 0, [1, 1, 1])]);
     }
     all
 }
 
 /// Returns the operations after which the search continues, if they are accepted.
-fn followed(since: Slot) -> [Act<Tagged>; 7] {
+fn continuing_acts(since: Slot) -> [Act<Tagged>; 7] {
     [
-        naming(since, &configuration(&[0, 1], &[])),
-        naming(since, &configuration(&[1], &[])),
-        naming(since, &configuration(&[0], &[])),
-        naming(since, &configuration(&[0], &[1, 3])),
+        change_members(since, &configuration(&[0, 1], &[])),
+        change_members(since, &configuration(&[1], &[])),
+        change_members(since, &configuration(&[0], &[])),
+        change_members(since, &configuration(&[0], &[1, 3])),
         register(since, 0, [260, 200, 100]),
         register(since, 1, [3, 2, 1]),
         Act::ChangeSettings(vec![Change::Window(3), Change::SessionsMax(3), Change::RepliesMax(7)]),
@@ -150,8 +150,8 @@ struct Pair {
 impl Pair {
     fn apply(&mut self, entry: &Entry<Tagged>) -> Option<Verdict<Audit>> {
         let slot = self.executor.applied;
-        self.reference.apply(slot, entry, &file());
-        self.executor.apply(slot, entry, &file()).pop().map(|(_, verdict)| verdict)
+        self.reference.apply(slot, entry, &file_members());
+        self.executor.apply(slot, entry, &file_members()).pop().map(|(_, verdict)| verdict)
     }
 
     fn broken(&self, why: &str) -> String {
@@ -185,15 +185,15 @@ impl Space for Operations {
         let (since, in_effect, complete) = logged.map_or((0, 0, 0), |it| (it.since(), it.latest().0, it.complete_at()));
         // The slot matters to the unconditional ones only by whether a change is pending.
         let is_edge = slot == pair.first || slot == complete;
-        let tried = based(since).into_iter().chain(self.unconditional.iter().filter(|_| is_edge).cloned());
+        let tried = conditional_acts(since).into_iter().chain(self.unconditional.iter().filter(|_| is_edge).cloned());
         let mut steps = Vec::from_iter(tried.map(|act| Step::Act { act, depth: None }));
         if logged.is_none() {
-            let raises = [(Settings { window: 32, horizon: 64, ..valid() }, 1), (valid(), 3)];
+            let raises = [(Settings { window: 32, horizon: 64, ..valid_settings() }, 1), (valid_settings(), 3)];
             steps.extend(
                 raises.map(|(settings, depth)| Step::Act { act: Act::RaiseLevel(settings.into()), depth: Some(depth) }),
             );
         } else if is_edge && pair.depth > 0 {
-            steps.extend(followed(since).map(|act| Step::Act { act, depth: Some(pair.depth - 1) }));
+            steps.extend(continuing_acts(since).map(|act| Step::Act { act, depth: Some(pair.depth - 1) }));
         }
         let later = [in_effect, complete].into_iter().flat_map(|slot| [slot.saturating_sub(1), slot]);
         steps.extend(later.filter(|later| *later > slot).min().map(Step::NoopsUntil));
@@ -226,7 +226,7 @@ impl Space for Operations {
     }
 
     fn inspect(&self, _: &Pair, pair: &Pair, _: &mut Findings) -> Check {
-        let why = pair.reference.settings.as_ref().and_then(|logged| self.shows_otherwise(&pair.executor, logged));
+        let why = pair.reference.settings.as_ref().and_then(|logged| self.check_derived_values(&pair.executor, logged));
         why.map_or(Ok(()), |why| Err(pair.broken(&why)))
     }
 
@@ -249,7 +249,7 @@ impl Space for Operations {
 
 impl Operations {
     /// Checks what nodes and operators derive from the settings, and how the settings are sent.
-    fn shows_otherwise(&self, executor: &Executor<Audit>, logged: &LoggedSettings) -> Option<String> {
+    fn check_derived_values(&self, executor: &Executor<Audit>, logged: &LoggedSettings) -> Option<String> {
         let state = started(&self.replica, 0, executor.clone());
         let settings = executor.settings.as_ref()?;
         let is_wrong = |node: &Id| state.has_left(*node) != logged.has_left(*node, executor.applied);
@@ -274,9 +274,9 @@ impl Operations {
 }
 
 fn explore() -> Found {
-    let replica = current_replica(file(), Options::default());
+    let replica = current_replica(file_members(), Options::default());
     let mut pair = Pair { first: 1, ..Pair::default() };
-    pair.apply(&Entry::Batch(openings(3).collect()));
-    let operations = Operations { replica, unconditional: [raisings(), changes()].concat() };
+    pair.apply(&Entry::Batch(session_openings(3).collect()));
+    let operations = Operations { replica, unconditional: [level_raises(), setting_changes()].concat() };
     SpaceModel::new(operations, SCOPE.property, vec![(vec!["slot 0 opens 3 sessions".into()], Ok(pair))]).found()
 }

@@ -2,7 +2,7 @@
 
 use super::{COMPLETE, Case, Cluster, HORIZON, ballot, elected, fetches, heartbeat, read, receivers_and_kinds};
 use crate::properties::participants::Msg;
-use crate::scopes::probe::{Broken, Nodes, Probe, openings};
+use crate::scopes::probe::{Broken, Nodes, Probe, session_openings};
 use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::{Entry, Message, Vote};
@@ -10,9 +10,10 @@ use paxos_model::replica::{NUMBER_MAX, Options, Timer};
 use stateright::actor::Id;
 use std::sync::Arc;
 
-pub(super) const CASES: &[Case] = &[polls, pre_votes, acceptors, candidates, contacts, handovers, forgeries];
+pub(super) const CASES: &[Case] =
+    &[pre_vote_requests, pre_vote_answers, acceptors, candidates, quorum_contact, handovers, forgeries];
 
-fn polls(cluster: &Cluster<'_>) -> Result<(), Broken> {
+fn pre_vote_requests(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let replica = cluster.with(Options { pre_vote: true, ..cluster.options() });
     let mut node = cluster.empty(&replica, 0, "pre-votes are on");
     node.deliver(1, heartbeat(1, 0));
@@ -22,7 +23,7 @@ fn polls(cluster: &Cluster<'_>) -> Result<(), Broken> {
     }
     node.expect("the leader that it follows", node.state.following, None)?;
     let granted = Message::PreVoted { ballot: Ballot::default().next(0.into()) };
-    node.expect("whether it counts a learner's pre-vote", heeds(&node, 3, granted.clone()), false)?;
+    node.expect("whether it counts a learner's pre-vote", has_effect(&node, 3, granted.clone()), false)?;
     for sends in [node.deliver(1, granted), node.fire(Timer::Resend)] {
         node.expect("what it asks for", receivers_and_kinds(&sends), vec![(1, "Prepare"), (2, "Prepare")])?;
     }
@@ -32,7 +33,7 @@ fn polls(cluster: &Cluster<'_>) -> Result<(), Broken> {
     learner.expect("the leader that it follows", learner.state.following, None)
 }
 
-fn pre_votes(cluster: &Cluster<'_>) -> Result<(), Broken> {
+fn pre_vote_answers(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let asks = |src: usize, round, promised| Message::PreVote { ballot: Ballot { round, node: src.into() }, promised };
     for (number, src, round, follows, expected) in [
         (0, 1, 6, false, vec![(1, "PreVoted")]),
@@ -115,7 +116,7 @@ fn candidates(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let mut node = cluster.empty(&cluster.listed, 0, "node 0 has decided nothing");
     node.fire(Timer::Election);
     let promise = |first, votes| Message::Promise { ballot: Ballot::default().next(0.into()), first, votes };
-    node.expect("whether it counts a learner's promise", heeds(&node, 3, promise(0, Vec::new())), false)?;
+    node.expect("whether it counts a learner's promise", has_effect(&node, 3, promise(0, Vec::new())), false)?;
     node.deliver(1, promise(1, Vec::new()));
     let sends = node.fire(Timer::Resend);
     node.expect(
@@ -137,7 +138,7 @@ fn candidates(cluster: &Cluster<'_>) -> Result<(), Broken> {
 
 /// Checks that a leader keeps leading while it hears from a quorum of each configuration in which
 /// it proposes.
-fn contacts(cluster: &Cluster<'_>) -> Result<(), Broken> {
+fn quorum_contact(cluster: &Cluster<'_>) -> Result<(), Broken> {
     for (slots, heard, by_vote, stays) in [
         (2, &[][..], false, false),
         (2, &[1], false, true),
@@ -176,7 +177,7 @@ fn handovers(cluster: &Cluster<'_>) -> Result<(), Broken> {
     later.fire(Timer::Election);
     later.deliver(2, Message::HeartbeatAck { ballot: leader.ballot(), round: 0 });
     later.expect("whom it prefers", successors(&later, None), [2].into())?;
-    leader.deliver(1, Message::Forward { operations: openings(3).skip(2).collect(), relayed: true });
+    leader.deliver(1, Message::Forward { operations: session_openings(3).skip(2).collect(), relayed: true });
     leader.flush();
     leader.deliver(2, Message::Accepted { ballot: leader.ballot(), slot: 1 });
     leader.expect("whom it prefers", successors(&leader, None), [2].into())?;
@@ -186,7 +187,7 @@ fn handovers(cluster: &Cluster<'_>) -> Result<(), Broken> {
     {
         let mut node = cluster.start(number, cluster.raised(1), "slot 0 is decided; node 3 is a learner");
         node.deliver(1, heartbeat(1, 1));
-        let takes_over = heeds(&node, src, Message::TakeOver { ballot: ballot(src), decided });
+        let takes_over = has_effect(&node, src, Message::TakeOver { ballot: ballot(src), decided });
         node.expect("whether it takes over", takes_over, expected)?;
     }
     Ok(())
@@ -194,7 +195,7 @@ fn handovers(cluster: &Cluster<'_>) -> Result<(), Broken> {
 
 /// Returns whether a message has an effect: it changes the node's state, or causes a reply other
 /// than a `Fetch`.
-fn heeds(node: &Probe<'_>, src: usize, message: Msg) -> bool {
+fn has_effect(node: &Probe<'_>, src: usize, message: Msg) -> bool {
     let mut after = node.clone();
     !after.deliver(src, message).iter().all(|(_, sent)| fetches(sent)) || after.state != node.state
 }
@@ -214,7 +215,7 @@ fn forgeries(cluster: &Cluster<'_>) -> Result<(), Broken> {
     for (message, of_any_member) in kinds {
         let sent: [(usize, usize, u64); 4] = [(1, 1, NUMBER_MAX - 1), (1, 1, NUMBER_MAX), (1, 2, 5), (3, 3, 5)];
         let handled =
-            sent.map(|(src, owner, round)| heeds(&node, src, message(Ballot { round, node: Id::from(owner) })));
+            sent.map(|(src, owner, round)| has_effect(&node, src, message(Ballot { round, node: Id::from(owner) })));
         let what = format!(
             "whether it handles `{}` in its own, a too high, a foreign and a learner's ballot",
             message(ballot(1)).properties().name
@@ -225,10 +226,10 @@ fn forgeries(cluster: &Cluster<'_>) -> Result<(), Broken> {
     for (number, expected) in [(NUMBER_MAX - 1, true), (NUMBER_MAX, false)] {
         let pre_vote = Message::PreVote { ballot: ballot(1), promised: Ballot { round: number, node: 2.into() } };
         let chunk = Message::Part { slot: number, after: None, pieces: pieces.clone(), last: false };
-        let handled = [pre_vote, chunk].map(|message| heeds(&node, 1, message));
+        let handled = [pre_vote, chunk].map(|message| has_effect(&node, 1, message));
         node.expect("whether it handles a high promise, and a chunk of a high slot", handled, [expected; 2])?;
     }
     node.deliver(1, heartbeat(1, 0));
     let forged = Message::TakeOver { ballot: ballot(1), decided: 0 };
-    node.expect("whether it takes over when another node than its leader asks", heeds(&node, 2, forged), false)
+    node.expect("whether it takes over when another node than its leader asks", has_effect(&node, 2, forged), false)
 }

@@ -5,7 +5,7 @@ use super::requests::{CLIENT, follower, forwarded, named_write};
 use super::transfers::{chunk, decide, fetch, options, sender};
 use super::{Case, Cluster, ballot, elected, heartbeat, read, receivers_and_kinds};
 use crate::properties::audit::Audit;
-use crate::scopes::probe::{Broken, Probe, Sends, naming, openings, proposes};
+use crate::scopes::probe::{Broken, Probe, Sends, change_members, proposes, session_openings};
 use crate::scopes::sequences::lists;
 use paxos_model::replica::backoff::Backoff;
 use paxos_model::replica::inputs::{Flow, Proposals, Successor, Window};
@@ -14,7 +14,7 @@ use paxos_model::replica::{Options, Timer};
 use std::time::Duration;
 
 pub(super) const CASES: &[Case] =
-    &[routes, repeats, proposals, windows, transfer_timeouts, backoff, backoff_in_turns, traced];
+    &[routes, repeats, proposals, windows, transfer_timeouts, backoff, backoff_in_turns, flow_in_traces];
 
 fn fire(node: &mut Probe<'_>, timer: Timer, flow: Flow) -> Sends {
     node.measured.flow = Some(flow);
@@ -60,7 +60,9 @@ fn repeats(cluster: &Cluster<'_>) -> Result<(), Broken> {
         Message::Request { number, timeout_ms: 1000, request: Request::Write { session: Some((id, 1)), act } }
     };
     let raise = polling(8, Act::RaiseLevel(cluster.settings.clone().into()));
-    for request in [named_write(5), read(6), named_write(7), raise, polling(9, naming(1, cluster.settings.latest()))] {
+    for request in
+        [named_write(5), read(6), named_write(7), raise, polling(9, change_members(1, cluster.settings.latest()))]
+    {
         node.deliver(CLIENT, request);
     }
     node.flush();
@@ -76,7 +78,7 @@ fn repeats(cluster: &Cluster<'_>) -> Result<(), Broken> {
 
 fn proposals(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let mut node = elected(cluster.empty(&cluster.listed, 0, "node 0 has decided nothing, and has a pipeline of 1"));
-    for (operation, lacking) in openings(5).zip([1, 0, 0, 0, 1]) {
+    for (operation, lacking) in session_openings(5).zip([1, 0, 0, 0, 1]) {
         let batch_bytes = Some(operation_bytes::<Audit>(&operation) + lacking);
         let is_first = node.measured.flow.replace(Flow { batch_bytes, ..Flow::default() }).is_none();
         let actual = proposes(&node.forward(&operation), &operation);
@@ -216,7 +218,7 @@ fn backoff_in_turns(cluster: &Cluster<'_>) -> Result<(), Broken> {
 
 /// Checks that traces record the successor that the node has picked, which a replay needs. Traces
 /// of earlier releases have no such field.
-fn traced(cluster: &Cluster<'_>) -> Result<(), Broken> {
+fn flow_in_traces(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let node = cluster.empty(&cluster.listed, 0, "a flow is written to a trace");
     let is_written = [Successor::Unmeasured, Successor::Nobody].map(|successor| {
         serde_json::to_string(&Flow { successor, ..Flow::default() }).is_ok_and(|line| line.contains("successor"))

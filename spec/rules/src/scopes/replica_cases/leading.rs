@@ -2,7 +2,7 @@
 
 use super::{Case, Cluster, ballot, elected, heartbeat, read, receivers_and_kinds};
 use crate::properties::participants::Msg;
-use crate::scopes::probe::{Broken, Sends, applied, configuration, naming, openings, operation};
+use crate::scopes::probe::{Broken, Sends, applied, change_members, configuration, operation, session_openings};
 use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::message::{Entry, Message, ReadId, Vote};
 use paxos_model::replica::settings::Settings;
@@ -14,7 +14,7 @@ const HEARTBEATS: [(usize, &str); 3] = [(1, "Heartbeat"), (2, "Heartbeat"), (3, 
 
 /// Forwards `count` operations of 64 bytes each.
 fn forward(count: usize) -> Msg {
-    Message::Forward { operations: openings(count).collect(), relayed: true }
+    Message::Forward { operations: session_openings(count).collect(), relayed: true }
 }
 
 fn batches(cluster: &Cluster<'_>) -> Result<(), Broken> {
@@ -70,7 +70,7 @@ fn votes(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let mut node = cluster.empty(&cluster.listed, 0, "node 0 has decided nothing");
     node.deliver(2, Message::Prepare { ballot: ballot(2) });
     node.fire(Timer::Election);
-    let votes = vec![Vote { slot: 0, ballot: ballot(2), entry: Entry::Batch(openings(2).collect()) }];
+    let votes = vec![Vote { slot: 0, ballot: ballot(2), entry: Entry::Batch(session_openings(2).collect()) }];
     node.deliver(1, Message::Promise { ballot: node.ballot(), first: 0, votes });
     node.deliver(1, forward(2));
     node.expect("whether it leads, and queues what it has taken over", (node.leads(), node.will_flush), (true, false))
@@ -152,7 +152,7 @@ fn decisions(cluster: &Cluster<'_>) -> Result<(), Broken> {
     for (src, from, expected) in [(1, 0, vec![(1, decided(0, 2))]), (1, 2, Sends::new()), (0, 0, Sends::new())] {
         node.expect_sends("its answer", src, Message::Fetch { from, arriving: None }, expected)?;
     }
-    let [other, proposed] = [1, 2].map(|count| Entry::Batch(openings(count).collect()));
+    let [other, proposed] = [1, 2].map(|count| Entry::Batch(session_openings(count).collect()));
     for (entry, next_is_chosen, leads) in
         [(&proposed, true, true), (&proposed, false, true), (&other, true, false), (&Entry::Noop, true, false)]
     {
@@ -173,7 +173,7 @@ fn decisions(cluster: &Cluster<'_>) -> Result<(), Broken> {
 
     let settings = Settings::of_file(&configuration(&[0], &[]), &cluster.listed.options);
     let mut alone = elected(cluster.start(0, applied(&settings, None, 1), "node 0 is the only member"));
-    alone.forward(&operation(1, naming(1, &configuration(&[0], &[1]))));
+    alone.forward(&operation(1, change_members(1, &configuration(&[0], &[1]))));
     let sends = alone.deliver(0, Message::Accepted { ballot: alone.ballot(), slot: 1 });
     alone.expect(
         "what it sends, now that it leads in a new ballot",

@@ -13,11 +13,11 @@ use paxos_model::replica::operation::{OperationId, SessionId};
 use paxos_model::replica::settings::Settings;
 use std::sync::Arc;
 
-pub(super) const CASES: &[Case] = &[founders, members_asked, machine_told];
+pub(super) const CASES: &[Case] = &[bootstrap_level, members_asked, machine_is_notified];
 
 /// Checks that a cluster is bootstrapped at the lowest level that an initial member requests. An
 /// ordinary vote does not count as such a request.
-fn founders(cluster: &Cluster<'_>) -> Result<(), Broken> {
+fn bootstrap_level(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let mut replica = cluster.listed.clone();
     replica.level = 3;
     let earlier = Ballot { round: 1, node: 1.into() };
@@ -74,7 +74,7 @@ fn members_asked(cluster: &Cluster<'_>) -> Result<(), Broken> {
 
 /// Checks that the state machine is notified of each raise. The store ignores level 1, but a user's
 /// machine may not.
-fn machine_told(cluster: &Cluster<'_>) -> Result<(), Broken> {
+fn machine_is_notified(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let node = cluster.start(0, Executor::default(), "raises to the levels 1, 1, 3 and 2 are applied");
     let raise = |(sequence, level): (u64, u32)| {
         let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence };

@@ -5,7 +5,7 @@ use super::{Case, Cluster, ballot, elected};
 use crate::properties::audit::Audit;
 use crate::properties::participants::Msg;
 use crate::scopes::fields;
-use crate::scopes::probe::{Broken, Probe, Sends, openings, operation};
+use crate::scopes::probe::{Broken, Probe, Sends, operation, session_openings};
 use paxos_model::kv::Query;
 use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::message::{Act, Entry, Message, Operation, Request};
@@ -15,7 +15,7 @@ use paxos_model::trace::{Input, step};
 use stateright::actor::Command as Output;
 
 pub(super) const CASES: &[Case] = &[highest_numbers, incarnations, deadlines, sizes];
-pub(super) const WITHOUT_FLOW: &[Case] = &[pauses];
+pub(super) const WITHOUT_FLOW: &[Case] = &[chunk_resend_intervals];
 
 fn with_options(cluster: &Cluster<'_>, change: impl FnOnce(&mut Options)) -> Replica<Audit> {
     cluster.tally.situation();
@@ -79,7 +79,7 @@ fn deadlines(cluster: &Cluster<'_>) -> Result<(), Broken> {
     Ok(())
 }
 
-fn pauses(cluster: &Cluster<'_>) -> Result<(), Broken> {
+fn chunk_resend_intervals(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let replica = with_options(cluster, |options| options.patience = 50);
     let situation = "node 1 asks for the first chunk of a snapshot in each resend tick";
     let mut node = Probe::start(cluster.tally, &replica, 0, cluster.raised(1), situation);
@@ -97,7 +97,7 @@ fn sizes(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let situation = "two operations or sessions take just the bytes that a message may have, or one more";
     let change = operation(1, Act::ChangeSettings(vec![Change::Window(1)]));
     for (missing, fitting) in [(0, 2), (1, 1)] {
-        let two = Vec::from_iter(openings(4).skip(2));
+        let two = Vec::from_iter(session_openings(4).skip(2));
         for (operations, bytes) in [(vec![two[0].clone(), change.clone()], 144), (two, 128)] {
             let replica = with_options(cluster, |options| options.bytes_max = bytes - missing);
             let mut leader = elected(Probe::start(cluster.tally, &replica, 0, cluster.raised(1), situation));

@@ -1,7 +1,7 @@
 //! Cases of membership changes, and of nodes that join.
 
 use super::{COMPLETE, Case, Cluster, ballot, elected, fetches, has};
-use crate::scopes::probe::{Broken, Probe, configuration, naming, openings, operation, proposes};
+use crate::scopes::probe::{Broken, Probe, change_members, configuration, operation, proposes, session_openings};
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::{Act, Entry, Message};
 use paxos_model::replica::{Role, Timer};
@@ -57,7 +57,7 @@ fn candidates(cluster: &Cluster<'_>) -> Result<(), Broken> {
     // A leader that learns of the change has begun its new ballot already.
     let mut leader = elected(cluster.start(0, cluster.raised(1), "slot 0 has raised the level"));
     let before = leader.ballot();
-    let change = operation(1, naming(1, &configuration(&[0, 1], &[])));
+    let change = operation(1, change_members(1, &configuration(&[0, 1], &[])));
     leader.forward(&change);
     leader.deliver(1, Message::Decided { from: 1, entries: vec![Entry::Batch([change].into())] });
     leader.expect("its ballot", leader.ballot(), before.next(0.into()))
@@ -72,7 +72,7 @@ fn leaders(cluster: &Cluster<'_>) -> Result<(), Broken> {
         node.expect("whether it has slots to fill", node.will_flush, false)?;
     }
     let mut leader = elected(cluster.start(0, cluster.changed(&[0, 1], &[], 2), "slot 1 has changed the members"));
-    leader.deliver(1, Message::Forward { operations: openings(5).skip(2).collect(), relayed: true });
+    leader.deliver(1, Message::Forward { operations: session_openings(5).skip(2).collect(), relayed: true });
     let sends = leader.flush();
     let fills = has(&sends, |message| matches!(message, Message::Accept { entry: Entry::Noop, .. }));
     leader.expect("whether it proposes a no-op while operations wait", fills, false)?;
@@ -81,14 +81,14 @@ fn leaders(cluster: &Cluster<'_>) -> Result<(), Broken> {
     leader.deliver(3, Message::KnownLevel { ballot: leader.ballot(), level: 1, decided: None });
     for (voters, expected) in [([1, 2, 0], true), ([1, 2, 3], false)] {
         let mut leader = leader.clone();
-        let change = operation(2, naming(2, &configuration(&voters, &[])));
+        let change = operation(2, change_members(2, &configuration(&voters, &[])));
         let sends = leader.forward(&change);
         leader.expect("whether it promotes a node that has reported no slot", proposes(&sends, &change), expected)?;
     }
     // A learner of a lower level cannot apply the log, however near it is.
     for level in [0, 1] {
         let mut leader = leader.clone();
-        let change = operation(2, naming(2, &configuration(&[1, 2, 3], &[])));
+        let change = operation(2, change_members(2, &configuration(&[1, 2, 3], &[])));
         leader.deliver(3, Message::KnownLevel { ballot: leader.ballot(), level, decided: Some(COMPLETE) });
         let sends = leader.forward(&change);
         leader.expect("whether it promotes a learner that is up to date", proposes(&sends, &change), level == 1)?;

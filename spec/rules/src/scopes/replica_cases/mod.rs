@@ -19,7 +19,7 @@ mod stores;
 mod threes;
 mod transfers;
 
-use super::probe::{Broken, Probe, Sends, Tally, applied, configuration, naming, openings, receivers};
+use super::probe::{Broken, Probe, Sends, Tally, applied, change_members, configuration, receivers, session_openings};
 use super::standalone::Alone;
 use crate::properties::audit::Audit;
 use crate::properties::participants::Msg;
@@ -80,7 +80,7 @@ impl Cluster<'_> {
     /// The state at level 0 after a slot that opens `count` sessions.
     fn with_sessions(&self, count: usize) -> Executor<Audit> {
         let mut executor = Executor::default();
-        executor.apply(0, &Entry::Batch(openings(count).collect()), self.settings.latest());
+        executor.apply(0, &Entry::Batch(session_openings(count).collect()), self.settings.latest());
         executor
     }
 
@@ -91,7 +91,7 @@ impl Cluster<'_> {
 
     /// Like [`Self::raised`], but slot 1 changes the membership to `voters` and `learners`.
     fn changed(&self, voters: &[usize], learners: &[usize], slots: Slot) -> Executor<Audit> {
-        applied(&self.settings, Some(naming(1, &configuration(voters, learners))), slots)
+        applied(&self.settings, Some(change_members(1, &configuration(voters, learners))), slots)
     }
 }
 

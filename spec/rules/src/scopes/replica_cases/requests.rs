@@ -4,7 +4,7 @@ use super::{Case, Cluster, elected, heartbeat, read, receivers_and_kinds};
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::participants::Msg;
 use crate::scopes::cluster::current_replica;
-use crate::scopes::probe::{Broken, Probe, Sends, configuration, openings, operation};
+use crate::scopes::probe::{Broken, Probe, Sends, configuration, operation, session_openings};
 use paxos_model::kv::Query;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::{
@@ -14,7 +14,7 @@ use paxos_model::replica::{Options, Replica, Timer};
 use std::sync::Arc;
 
 pub(super) const CASES: &[Case] = &[writes, reads, relays, incarnations, own_sessions];
-pub(super) const WITHOUT_FLOW: &[Case] = &[resends, passed_over];
+pub(super) const WITHOUT_FLOW: &[Case] = &[resends, writes_skipped_by_snapshot];
 
 pub(super) const CLIENT: usize = 9;
 
@@ -222,7 +222,7 @@ fn incarnations(cluster: &Cluster<'_>) -> Result<(), Broken> {
 }
 
 /// The operation of node 0 with this number in the session that slot 0 has opened.
-fn own(sequence: u64, acknowledged_below: u64) -> Operation<Tagged> {
+fn own_operation(sequence: u64, acknowledged_below: u64) -> Operation<Tagged> {
     let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence };
     Operation::InSession { id, by_node: true, acknowledged_below, act: Act::OpenSession }
 }
@@ -237,28 +237,28 @@ fn own_sessions(cluster: &Cluster<'_>) -> Result<(), Broken> {
     node.flush();
 
     let mut beside = node.clone();
-    beside.deliver(1, decided(1, vec![own(1, 1)]));
+    beside.deliver(1, decided(1, vec![own_operation(1, 1)]));
     let session = Some((OperationId { session: SessionId { slot: 0, position: 0 }, sequence: 1 }, 1));
     let request = Request::Write { session, act: Act::OpenSession };
     beside.deliver(CLIENT, Message::Request { number: 3, timeout_ms: 1000, request });
     beside.flush();
     beside.deliver(CLIENT, write(4));
     let sends = beside.flush();
-    let operations = [own(3, 2)].into();
+    let operations = [own_operation(3, 2)].into();
     let expected = vec![(1, Message::Forward { operations, relayed: false })];
     beside.expect("what it forwards, while a client names its session", sends, expected)?;
 
     for request in [read(3), write(3)] {
         let mut node = node.clone();
         node.deliver(CLIENT, request);
-        node.deliver(1, decided(1, openings(4).chain([own(1, 1)]).collect()));
+        node.deliver(1, decided(1, session_openings(4).chain([own_operation(1, 1)]).collect()));
         node.flush();
         node.expect("its incarnation", node.state.gateway.incarnation, Some(2))?;
         node.fire(Timer::Deadline(3));
         node.deliver(CLIENT, named_write(4));
         let sends = node.flush();
         node.expect("what it forwards, after its session was evicted", forwarded(&sends), vec![4])?;
-        node.deliver(1, decided(2, vec![own(2, 1)]));
+        node.deliver(1, decided(2, vec![own_operation(2, 1)]));
         node.expect("its incarnation", node.state.gateway.incarnation, Some(2))?;
     }
     Ok(())
@@ -266,7 +266,7 @@ fn own_sessions(cluster: &Cluster<'_>) -> Result<(), Broken> {
 
 /// Checks which writes get an unknown outcome when a snapshot is installed: only those that were
 /// forwarded in a session of the node that the snapshot lacks.
-fn passed_over(cluster: &Cluster<'_>) -> Result<(), Broken> {
+fn writes_skipped_by_snapshot(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let installs = |node: &mut Probe<'_>, first: Entry<Tagged>| {
         let mut snapshot = Executor::<Audit>::default();
         snapshot.apply(0, &first, cluster.settings.latest());

@@ -58,7 +58,7 @@ fn value() -> Entry<Command> {
 }
 
 /// Returns the size in bytes of the entry that [`value`] returns.
-fn one() -> u64 {
+fn value_bytes() -> u64 {
     entry_bytes::<Kv>(&value()) as u64
 }
 
@@ -99,7 +99,7 @@ struct Node {
 
 impl Node {
     fn start(stored: Durable<Kv>) -> Node {
-        let bytes_max = 3 * one() as usize;
+        let bytes_max = 3 * value_bytes() as usize;
         let options = Options {
             pre_vote: false,
             window: 2,
@@ -171,18 +171,23 @@ fn grants(c: &Cases<'_>) -> Result<(), Broken> {
     let covers = |bytes, slot| Credit { from: 2, bytes }.covers(&stored(0, 5), slot);
     c.expect(
         "a credit covers entries up to its size",
-        [covers(2 * one(), 3), covers(2 * one() - 1, 3)],
+        [covers(2 * value_bytes(), 3), covers(2 * value_bytes() - 1, 3)],
         [true, false],
     )?;
     c.expect(
         "a credit covers its first slot, and none before",
-        [covers(one(), 2), covers(9 * one(), 1)],
+        [covers(value_bytes(), 2), covers(9 * value_bytes(), 1)],
         [true, false],
     )?;
-    let space = |held| Room { held, held_max: 5 * one(), free: held + 7, ..Room::default() };
-    let started = Grant::at_start(&stored(0, 2), space(one()));
-    let granted = Report { credit: Credit { from: 2, bytes: one() }, free: one() + 7, free_at_quorum: 0 };
-    c.expect("the grant at a start", (started.report, started.owed), (granted, Credit { from: 2, bytes: 5 * one() }))?;
+    let space = |held| Room { held, held_max: 5 * value_bytes(), free: held + 7, ..Room::default() };
+    let started = Grant::at_start(&stored(0, 2), space(value_bytes()));
+    let granted =
+        Report { credit: Credit { from: 2, bytes: value_bytes() }, free: value_bytes() + 7, free_at_quorum: 0 };
+    c.expect(
+        "the grant at a start",
+        (started.report, started.owed),
+        (granted, Credit { from: 2, bytes: 5 * value_bytes() }),
+    )?;
     let earlier = Ballot { round: 1, ..Ballot::default() };
     let promised = Ballot { round: 2, ..earlier };
     let accepted = (2..).zip([promised, earlier, promised]).collect::<Vec<(Slot, Ballot)>>().into();
@@ -193,12 +198,12 @@ fn grants(c: &Cases<'_>) -> Result<(), Broken> {
         (grant.owed.bytes, grant.owed.from, grant.report.credit)
     };
     for (what, stored, held, left) in [
-        ("two entries use up a part", stored(2, 4), 0, 3 * one()),
-        ("a higher credit counts instead", stored(2, 4), 4 * one(), 4 * one()),
+        ("two entries use up a part", stored(2, 4), 0, 3 * value_bytes()),
+        ("a higher credit counts instead", stored(2, 4), 4 * value_bytes(), 4 * value_bytes()),
         ("more entries use it all up", stored(2, 8), 1, 1),
-        ("a snapshot has replaced the first of two entries", stored(3, 4), 1, 3 * one()),
-        ("a snapshot has replaced a vote of an earlier ballot", stored(4, 4), 1, 4 * one()),
-        ("a snapshot has replaced slots without a vote", stored(9, 9), 1, 3 * one()),
+        ("a snapshot has replaced the first of two entries", stored(3, 4), 1, 3 * value_bytes()),
+        ("a snapshot has replaced a vote of an earlier ballot", stored(4, 4), 1, 4 * value_bytes()),
+        ("a snapshot has replaced slots without a vote", stored(9, 9), 1, 3 * value_bytes()),
     ] {
         let from = stored.decided;
         c.expect(&format!("what is owed: {what}"), owed(stored, held), (left, from, Credit { from, bytes: held }))?;
@@ -227,21 +232,21 @@ fn reports(c: &Cases<'_>) -> Result<(), Broken> {
     let mut leader = Node::leading(stored(0, 9));
     let horizon = leader.state.executor.horizon(&leader.replica.options);
     let credit = |node: &Node, all: &[Report]| collect(all).credit(&node.replica, &node.state);
-    let ample = report(9, 99 * one());
-    let most = 50 * one();
+    let ample = report(9, 99 * value_bytes());
+    let most = 50 * value_bytes();
     c.expect("the credit of a majority", credit(&leader, &[report(9, 1), ample, report(9, 5)]), Some(5))?;
     c.expect("the credit of a minority", credit(&leader, &[ample]), Some(0))?;
-    c.expect("a late credit", credit(&leader, &[ample, report(7, most)]), Some(most - 2 * one()))?;
+    c.expect("a late credit", credit(&leader, &[ample, report(7, most)]), Some(most - 2 * value_bytes()))?;
     let [near, far] = [0, 1].map(|further| credit(&leader, &[ample, report(9 - horizon - further, most)]));
-    c.expect("the credit of a node that lags", [near, far], [Some(most - horizon * one()), Some(0)])?;
+    c.expect("the credit of a node that lags", [near, far], [Some(most - horizon * value_bytes()), Some(0)])?;
     c.expect(
         "a credit from truncated slots",
         credit(&Node::leading(stored(8, 9)), &[ample, report(7, most)]),
         Some(0),
     )?;
     c.expect("the credit at a follower", credit(&Node::start(stored(0, 9)), &[ample, ample]), None)?;
-    leader.flush(&["v"], one());
-    c.expect("a credit less a proposal", credit(&leader, &[ample, report(8, most)]), Some(most - 2 * one()))?;
+    leader.flush(&["v"], value_bytes());
+    c.expect("a credit less a proposal", credit(&leader, &[ample, report(8, most)]), Some(most - 2 * value_bytes()))?;
     let mut reports = collect(&[ample, report(9, most)]);
     reports.credit(&leader.replica, &leader.state);
     reports.note_proposals(&leader.state);
@@ -255,7 +260,7 @@ fn reports(c: &Cases<'_>) -> Result<(), Broken> {
     c.expect(
         "a credit less a truncated proposal, in its ballot and the next",
         truncated,
-        [Some(most - one()), Some(0)],
+        [Some(most - value_bytes()), Some(0)],
     )?;
     let mut reports = collect(&[report(9, 8), report(9, 0), report(9, 5)]);
     let free = [[0, 1].as_slice(), &[0], &[]].map(|heard| {
@@ -294,33 +299,33 @@ fn proposals(c: &Cases<'_>) -> Result<(), Broken> {
     let flush = |vals: &[&str], credit| Node::leading(stored(0, 2)).flush(vals, credit);
     c.expect(
         "values within the credit",
-        flush(&["v"; 3], 3 * one()),
+        flush(&["v"; 3], 3 * value_bytes()),
         Backlog { batches: vec![3], queued: 0, known: 3 },
     )?;
     c.expect(
         "values beyond the credit",
-        flush(&["v"; 3], 3 * one() - 1),
+        flush(&["v"; 3], 3 * value_bytes() - 1),
         Backlog { batches: vec![2], queued: 1, known: 3 },
     )?;
     c.expect(
         "a second batch uses the rest",
-        flush(&["v"; 6], 4 * one()),
+        flush(&["v"; 6], 4 * value_bytes()),
         Backlog { batches: vec![3, 1], queued: 2, known: 6 },
     )?;
     c.expect(
         "one value above the size of a batch",
-        flush(&[&"v".repeat(999)], 3 * one()),
+        flush(&[&"v".repeat(999)], 3 * value_bytes()),
         Backlog { batches: vec![0], queued: 1, known: 1 },
     )?;
     c.expect("a delete needs no credit", flush(&["", "v"], 0), Backlog { batches: vec![1], queued: 1, known: 2 })?;
     c.expect(
         "a delete behind a value counts",
-        flush(&["v", ""], one()),
+        flush(&["v", ""], value_bytes()),
         Backlog { batches: vec![1, 1], queued: 0, known: 2 },
     )?;
     c.expect(
         "a value without credit asks for some",
-        flush(&["v", ""], one() - 1),
+        flush(&["v", ""], value_bytes() - 1),
         Backlog { batches: vec![0], queued: 2, known: 2 },
     )?;
     let asked = Durable { log: stored(0, 2).log.update(1, Entry::Noop), ..stored(0, 2) };
@@ -354,9 +359,9 @@ fn proposals(c: &Cases<'_>) -> Result<(), Broken> {
 
 /// Checks the limits on the size of a promise, and the rules that free the memory of the log.
 fn memory(c: &Cases<'_>) -> Result<(), Broken> {
-    let of_size = |bytes: usize| Entry::Batch([write(1, &"v".repeat(bytes + 1 - one() as usize))].into());
+    let of_size = |bytes: usize| Entry::Batch([write(1, &"v".repeat(bytes + 1 - value_bytes() as usize))].into());
     let half = of_size(12 << 20);
-    let batch = 3 * one() as usize;
+    let batch = 3 * value_bytes() as usize;
     let votes = |entries: Vec<(Slot, Entry<Command>)>| {
         let mut node = Node::start(stored(0, 2));
         let ballot = Ballot { round: 1, node: 1.into() };

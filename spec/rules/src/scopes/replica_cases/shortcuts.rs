@@ -4,7 +4,7 @@ use super::requests::CLIENT;
 use super::{COMPLETE, Case, Cluster, ballot, elected, heartbeat, read, receivers_and_kinds};
 use crate::properties::participants::Msg;
 use crate::scopes::cluster::current_replica;
-use crate::scopes::probe::{Broken, configuration, naming, openings, operation};
+use crate::scopes::probe::{Broken, change_members, configuration, operation, session_openings};
 use paxos_model::replica::Timer;
 use paxos_model::replica::inputs::Flow;
 use paxos_model::replica::message::{Act, Entry, Message, ReadId};
@@ -12,12 +12,12 @@ use std::time::Duration;
 
 pub(super) const CASES: &[Case] = &[leading, exceptions, following, overlap];
 
-fn asks(origin: usize, number: u64, relayed: bool) -> Msg {
+fn read_index(origin: usize, number: u64, relayed: bool) -> Msg {
     Message::ReadIndex { read: ReadId { origin: origin.into(), incarnation: 1, number }, relayed }
 }
 
 fn leading(cluster: &Cluster<'_>) -> Result<(), Broken> {
-    let change = naming(1, cluster.settings.latest());
+    let change = change_members(1, cluster.settings.latest());
     for (situation, snapshot, act, expected) in [
         ("the members are steady", cluster.changed(&[0, 1, 2], &[3], COMPLETE), Act::OpenSession, true),
         ("a change is incomplete", cluster.changed(&[0, 1, 2], &[3], COMPLETE - 1), Act::OpenSession, false),
@@ -32,9 +32,9 @@ fn leading(cluster: &Cluster<'_>) -> Result<(), Broken> {
         node.clone().expect_kinds("what another's vote makes it send", 1, vote.clone(), vec![])?;
         node.expect_kinds("who gets its vote", 0, vote.clone(), only(&[(1, "Accepted"), (2, "Accepted")]))?;
         node.expect_kinds("who gets it again", 0, vote, vec![])?;
-        node.expect_kinds("its answer to a follower", 1, asks(1, 1, true), only(&[(1, "ReadSlot")]))?;
+        node.expect_kinds("its answer to a follower", 1, read_index(1, 1, true), only(&[(1, "ReadSlot")]))?;
         node.expect("whether it also begins a round", node.will_flush, !expected)?;
-        for (src, request) in [(1, asks(1, 2, false)), (1, asks(2, 1, true)), (3, asks(3, 1, true))] {
+        for (src, request) in [(1, read_index(1, 2, false)), (1, read_index(2, 1, true)), (3, read_index(3, 1, true))] {
             node.expect_kinds("its answer to a read that needs a round", src, request, vec![])?;
         }
     }
@@ -45,9 +45,9 @@ fn leading(cluster: &Cluster<'_>) -> Result<(), Broken> {
 fn exceptions(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let mut node = elected(cluster.start(0, cluster.raised(1), "nothing is proposed"));
     node.mode.takes_shortcuts = false;
-    node.expect_kinds("its answer to a follower without shortcuts", 1, asks(1, 1, true), vec![])?;
+    node.expect_kinds("its answer to a follower without shortcuts", 1, read_index(1, 1, true), vec![])?;
     node.mode.takes_shortcuts = true;
-    node.expect_kinds("its answer with them", 1, asks(1, 2, true), vec![(1, "ReadSlot")])
+    node.expect_kinds("its answer with them", 1, read_index(1, 2, true), vec![(1, "ReadSlot")])
 }
 
 fn following(cluster: &Cluster<'_>) -> Result<(), Broken> {
@@ -71,7 +71,7 @@ fn following(cluster: &Cluster<'_>) -> Result<(), Broken> {
         }
         node.deliver(CLIENT, read(1));
         let sends = node.flush();
-        node.expect("how it asks for a read", sends, vec![(leader, asks(0, 1, is_allowed))])?;
+        node.expect("how it asks for a read", sends, vec![(leader, read_index(0, 1, is_allowed))])?;
     }
     Ok(())
 }
@@ -89,9 +89,9 @@ fn overlap(cluster: &Cluster<'_>) -> Result<(), Broken> {
         writes.measured.flow = Some(Flow { next_batch: wait, ..Flow::default() });
         reads.measured.flow = Some(Flow { next_round: wait, ..Flow::default() });
         for (expected, (number, open)) in
-            [(true, false)].into_iter().chain(expected).zip((1..).zip(openings(5).skip(2)))
+            [(true, false)].into_iter().chain(expected).zip((1..).zip(session_openings(5).skip(2)))
         {
-            reads.deliver(1, asks(1, number, false));
+            reads.deliver(1, read_index(1, number, false));
             let actual = (!reads.fire(Timer::Flush).is_empty(), reads.timers.contains(&Timer::Flush));
             reads.expect(&format!("a round that may overlap after {wait:?}"), actual, expected)?;
             // The third write would fill a batch.

@@ -5,7 +5,7 @@ use super::levels::LevelsTold;
 use super::{Case, Cluster, ballot};
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::participants::Msg;
-use crate::scopes::probe::{Broken, configuration, naming, openings, operation};
+use crate::scopes::probe::{Broken, change_members, configuration, operation, session_openings};
 use paxos_model::kv::{Command, Kv, Put};
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::Options;
@@ -28,7 +28,8 @@ fn levels(cluster: &Cluster<'_>) -> Result<(), Broken> {
         [&open, &change, &raise(2)].map(|one| entry_level::<Audit>(&Entry::Batch([open.clone(), one.clone()].into())));
     node.expect("the levels of a new session, of a change of settings and of a raise to 2", levels, [0, 1, 2])?;
     let forward = |operations| Msg::Forward { operations, relayed: false };
-    let sent = [forward(openings(1).collect()), forward([change].into()), Message::AskLevel { ballot: ballot(1) }];
+    let sent =
+        [forward(session_openings(1).collect()), forward([change].into()), Message::AskLevel { ballot: ballot(1) }];
     let levels = sent.map(|message| (message.level(), message.is_of_first_release()));
     node.expect("the levels of three messages", levels, [(0, true), (1, false), (1, false)])?;
     let default_levels =
@@ -58,7 +59,7 @@ fn sizes(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let [rpc, http, store] = [(); 3].map(|()| "x".repeat(TEXT_MAX).into());
     let registration = Registration { rpc, http, store, promotion: Promotion::Votes }.into();
     let register = Act::Register { based_on: 1, node: 1.into(), registration };
-    for act in applies.chain([register, naming(1, &many), Act::ChangeSettings(vec![Change::Window(1); 100])]) {
+    for act in applies.chain([register, change_members(1, &many), Act::ChangeSettings(vec![Change::Window(1); 100])]) {
         let operation = operation(1, act);
         node.expect(
             "whether it counts an operation's bytes",

@@ -2,7 +2,7 @@
 
 use super::{COMPLETE, Case, Cluster, ballot, elected, has};
 use crate::properties::audit::{Audit, Tagged};
-use crate::scopes::probe::{Broken, Nodes, configuration, openings, operation, receivers};
+use crate::scopes::probe::{Broken, Nodes, configuration, operation, receivers, session_openings};
 use paxos_model::kv::{Command, Put};
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::Timer;
@@ -19,9 +19,9 @@ use paxos_model::replica::snapshot_items::SnapshotKey;
 use stateright::actor::Id;
 use std::sync::Arc;
 
-pub(super) const CASES: &[Case] = &[founders, learners, comparisons, verdicts, ranges, recovery, settings];
+pub(super) const CASES: &[Case] = &[bootstrap, learners, comparisons, verdicts, ranges, recovery, settings];
 
-fn founders(cluster: &Cluster<'_>) -> Result<(), Broken> {
+fn bootstrap(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let mut initial_member = cluster.start(0, Executor::default(), "node 0 has a store for a new cluster");
     initial_member.state.durable = Arc::new(Durable::of_founder(77));
     let mut voter = initial_member.clone();
@@ -48,7 +48,7 @@ fn founders(cluster: &Cluster<'_>) -> Result<(), Broken> {
         true,
     )?;
 
-    let entry = Entry::Batch(openings(1).collect());
+    let entry = Entry::Batch(session_openings(1).collect());
     voter.deliver(2, Message::Accept { ballot: ballot(2), slot: 0, entry: entry.clone() });
     voter.fire(Timer::Election);
     let ballot = voter.ballot();

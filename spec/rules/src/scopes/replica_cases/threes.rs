@@ -2,7 +2,7 @@
 //! never exercise an element in the middle of a list.
 
 use super::{Case, Cluster, ballot};
-use crate::scopes::probe::{Broken, openings, operation};
+use crate::scopes::probe::{Broken, operation, session_openings};
 use paxos_model::replica::Timer;
 use paxos_model::replica::message::{Act, Entry, Message, SessionId, Vote};
 use paxos_model::replica::settings::Change;
@@ -11,7 +11,7 @@ pub(super) const CASES: &[Case] = &[entries, sessions];
 
 fn entries(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let node = cluster.start(0, cluster.raised(1), "node 1 has proposed three entries, in the slots 1 to 3");
-    let entries = Vec::from_iter(openings(5).skip(2).map(|open| Entry::Batch([open].into())));
+    let entries = Vec::from_iter(session_openings(5).skip(2).map(|open| Entry::Batch([open].into())));
     let votes = Vec::from_iter((1..).zip(entries.clone()).map(|(slot, entry)| Vote { slot, ballot: ballot(1), entry }));
 
     let mut voter = node.clone();

@@ -3,7 +3,7 @@
 use super::{Case, Cluster, ballot, elected, fetches, has, heartbeat};
 use crate::properties::audit::{Audit, LARGE, Tagged, UNSTORABLE};
 use crate::properties::participants::Msg;
-use crate::scopes::probe::{Broken, Probe, Sends, openings, operation, receivers};
+use crate::scopes::probe::{Broken, Probe, Sends, operation, receivers, session_openings};
 use paxos_model::kv::Command;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
@@ -12,8 +12,9 @@ use paxos_model::replica::settings::Settings;
 use paxos_model::replica::snapshot_items::{SnapshotKey, SnapshotKeyOf};
 use paxos_model::replica::{Options, Replica, Timer};
 
-pub(super) const CASES: &[Case] = &[progress, kept, later_snapshots, chunks, installs, skipped_snapshots];
-pub(super) const WITHOUT_FLOW: &[Case] = &[pauses];
+pub(super) const CASES: &[Case] =
+    &[transfer_progress, log_retention, later_snapshots, chunks, installs, skipped_snapshots];
+pub(super) const WITHOUT_FLOW: &[Case] = &[chunk_resend_intervals];
 
 /// A snapshot of four sessions, each an item of 64 bytes.
 fn snapshot(cluster: &Cluster<'_>, slot: Slot) -> Executor<Audit> {
@@ -47,11 +48,11 @@ pub(super) fn fetch(from: Slot, has_half: Option<Slot>) -> Msg {
 
 /// Lets the node decide `count` more slots, of 64 bytes each.
 pub(super) fn decide(node: &mut Probe<'_>, count: usize) {
-    let entries = vec![Entry::Batch(openings(1).collect()); count];
+    let entries = vec![Entry::Batch(session_openings(1).collect()); count];
     node.deliver(3, Message::Decided { from: node.state.durable.decided, entries });
 }
 
-fn pauses(cluster: &Cluster<'_>) -> Result<(), Broken> {
+fn chunk_resend_intervals(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let replica = cluster.with(options(cluster));
     let mut node = sender(cluster, &replica);
     node.expect_sends("its answer", 1, fetch(0, None), vec![(1, chunk(cluster, 3, false))])?;
@@ -63,7 +64,7 @@ fn pauses(cluster: &Cluster<'_>) -> Result<(), Broken> {
     node.expect("the resend ticks after which it sends the chunk again", ticks, vec![1, 2, 4, 8, 16, 32, 48])
 }
 
-fn progress(cluster: &Cluster<'_>) -> Result<(), Broken> {
+fn transfer_progress(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let replica = cluster.with(options(cluster));
     let mut node = sender(cluster, &replica);
     decide(&mut node, 2);
@@ -77,7 +78,7 @@ fn progress(cluster: &Cluster<'_>) -> Result<(), Broken> {
 }
 
 /// Checks which part of the log a node keeps after its next snapshot.
-fn kept(cluster: &Cluster<'_>) -> Result<(), Broken> {
+fn log_retention(cluster: &Cluster<'_>) -> Result<(), Broken> {
     // Node 1 has 128 bytes of the snapshot, and node 2 has none. Both need 192 bytes of the log.
     for (kept_bytes, expected) in [(192, vec![1, 2]), (191, vec![1]), (64, vec![1]), (63, vec![])] {
         let replica = cluster.with(Options { kept_bytes, ..options(cluster) });

@@ -5,7 +5,7 @@ use crate::properties::audit::{Audit, Tagged};
 use crate::properties::participants::{Msg, Stored};
 use crate::properties::specified::Specified;
 use crate::scopes::cluster::current_replica;
-use crate::scopes::probe::{Broken, Tally, configuration, naming, tell};
+use crate::scopes::probe::{Broken, Tally, change_members, configuration, tell};
 use crate::scopes::{cluster, fields};
 use paxos_model::kv::Kv;
 use paxos_model::replica::ballot::Ballot;
@@ -147,7 +147,10 @@ impl Cluster {
             (0..3, _) if executor.settings.is_none() => Act::RaiseLevel(self.settings.clone().into()),
             (0, _) => Act::ChangeSettings(vec![Change::Window(1 + draw.below(3))]),
             (1, _) => Act::Register { based_on, node: node.into(), registration: Default::default() },
-            (2, _) => naming(based_on, &draw.pick(&[configuration(&[0, 1, 3], &[2]), configuration(&[0, 1, 2], &[3])])),
+            (2, _) => change_members(
+                based_on,
+                &draw.pick(&[configuration(&[0, 1, 3], &[2]), configuration(&[0, 1, 2], &[3])]),
+            ),
             (3, _) => Act::ExpireUnused(executor.applied - draw.below(4)),
             (4, Some((id, _))) => Act::ExpireSession(id.session),
             (4..8, _) => Act::OpenSession,

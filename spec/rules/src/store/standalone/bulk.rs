@@ -13,7 +13,7 @@ use paxos_model::mvcc::{
 use paxos_rules_core::{ensure, same};
 
 pub(super) const CASES: [Case; 4] = [
-    ("one element of a list at its limit decides the request", one_decides),
+    ("one element of a list at its limit decides the request", single_element_decides),
     ("thousands of revisions are watched, read and saved", revisions),
     ("thousands of leases are renewed within one tick", renewals),
     ("a sweep has as many records as it may visit, or one more", sweep),
@@ -32,7 +32,7 @@ fn with_one<T: Clone>(length: usize, usual: T, odd: T) -> impl Iterator<Item = V
     [0, 3, length / 2, length - 2, length - 1].into_iter().map(list)
 }
 
-fn one_decides() -> Check {
+fn single_element_decides() -> Check {
     let mut commands = Vec::from_iter([1, 2].map(|id| call(Request::Grant { id, ttl: 5 })));
     commands.extend([txn([put_leased("a", "x", 1), put_leased("b", "x", 2)]), first_token("one", true)]);
     for permissions in with_one(PERMISSIONS_MAX, "write:z", "write:a") {

@@ -22,13 +22,13 @@ use paxos_rules_core::{ensure, same};
 
 /// The quick ones come first, since the first violation ends the scope.
 pub(super) const CASES: [Case; 23] = [
-    ("a restore begins at the clock, unless that is wrong", jumps),
-    ("the short clock keeps revisions to 14 digits", short_jumps),
+    ("a restore begins at the clock, unless that is wrong", revision_jumps),
+    ("the short clock keeps revisions to 14 digits", short_revision_jumps),
     ("a compaction leaves the history of its own revision", compacted_revision),
-    ("commands with values need credit", values),
-    ("a backup disagrees with the store", disagreements),
-    ("the limits are those of feature level 2", the_limits),
-    ("replies reach the size that is remembered", remembered),
+    ("commands with values need credit", commands_that_add_data),
+    ("a backup disagrees with the store", backup_conflicts),
+    ("the limits are those of feature level 2", limit_values),
+    ("replies reach the size that is remembered", remembered_replies),
     ("the history reaches its limit", history),
     ("a watch of a quiet key has a small budget", quiet_watch),
     ("one transaction puts a key and deletes it", put_and_deleted),
@@ -36,7 +36,7 @@ pub(super) const CASES: [Case; 23] = [
     ("a lease waits for a sign of a quorum", super::timers::silences),
     ("a node misses time, reports, and answers reports", super::ages::thresholds),
     ("clients have taken the IDs that the store would choose", taken_ids),
-    ("requests are built and encoded", forms),
+    ("requests are built and encoded", request_constructors),
     ("a lease has keys of several prefixes", leased_prefixes),
     ("prefixes end in the lowest and the highest byte", prefixes),
     ("permissions are read and written", permissions),
@@ -49,7 +49,7 @@ pub(super) const CASES: [Case; 23] = [
 
 /// Checks the values of the limits. Nodes that differed in one of them would apply an entry
 /// differently.
-fn the_limits() -> Check {
+fn limit_values() -> Check {
     same!([KEY_BYTES_MAX, REQUEST_BYTES_MAX], [128 << 10, 1536 << 10], "the bytes of a key and a request");
     same!([limits::REPLY_BYTES_MAX, limits::ANSWER_BYTES_MAX], [4 << 20, 2 << 30], "the bytes of replies");
     same!([OPERATIONS_MAX, OPERATIONS_IN_ALL_MAX, DEPTH_MAX], [128, 2048, 16], "the limits of a transaction");
@@ -217,7 +217,7 @@ fn restores() -> Check {
     script(&commands, &Questions::default()).map(drop)
 }
 
-fn jumps() -> Check {
+fn revision_jumps() -> Check {
     let set = 1 << 50;
     let gap = 1 << 30;
     for (level, revision, clock, wanted) in [
@@ -243,7 +243,7 @@ fn jumps() -> Check {
     Ok(())
 }
 
-fn short_jumps() -> Check {
+fn short_revision_jumps() -> Check {
     let now = 6_000_000_000_000;
     let gap = 1 << 30;
     let end = 10_i64.pow(14);
@@ -296,7 +296,7 @@ fn compacted_revision() -> Check {
     Ok(())
 }
 
-fn values() -> Check {
+fn commands_that_add_data() -> Check {
     let legacy = |vals: &[&str]| {
         let puts = vals.iter().map(|val| paxos_model::kv::Put { key: "k".into(), val: (*val).into(), ver: None });
         Command::Write { puts: puts.collect(), atomic: false }
@@ -322,7 +322,7 @@ fn restore_before_the_raise() -> Check {
     if is_right { Ok(()) } else { Err(format!("clients are served before and after a restore begins: {served:?}")) }
 }
 
-fn disagreements() -> Check {
+fn backup_conflicts() -> Check {
     restore_before_the_raise()?;
     let records = |record| part(Restore::Records(vec![record]));
     let healthy = Account { permissions: vec![Permission::Health], ..account("u", vec![text(1)]) };
@@ -386,7 +386,7 @@ fn keyed(number: u64, request: Request) -> Command {
     Call { idempotency_key, attempt: u64::MAX, ..Call::new(Caller::Token("r".into()), request) }.into()
 }
 
-fn remembered() -> Check {
+fn remembered_replies() -> Check {
     for beyond in [0, 1] {
         // A response has 24 bytes, that of an operation 80, and a record 56 beside its texts.
         let value = text(REMEMBERED_BYTES_MAX - 24 - 80 - 56 - 1 + beyond);
@@ -442,7 +442,7 @@ fn taken_ids() -> Check {
 
 /// Checks the constructors of requests, and the JSON of bytes. Both stores receive the same
 /// requests, so comparing them would not reveal a wrongly built request.
-fn forms() -> Check {
+fn request_constructors() -> Check {
     same!(Range::of(keys("a", "b")).keys, keys("a", "b"), "the keys of a range");
     same!(Txn::of(vec![put("a", "x")]).success, [put("a", "x")], "the operations of a transaction");
     let json = serde_json::to_string(&[Bytes::from("é"), Bytes::from(vec![255])]).unwrap_or_default();

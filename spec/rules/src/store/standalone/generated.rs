@@ -16,7 +16,7 @@ use std::sync::Arc;
 pub(super) const CASES: [Case; 5] = [
     ("logins are aged by any four barriers, quick or slow", logins),
     ("a recovery has any floor, clock and new members", recoveries),
-    ("the history is trimmed to its share of any quota", shares),
+    ("the history is trimmed to its share of any quota", history_shares),
     ("samples of the history are forgotten at any pace", samples),
     ("a directory of etcd has any members and indexes", directories),
 ];
@@ -79,7 +79,7 @@ fn recoveries() -> Check {
     Ok(())
 }
 
-fn shares() -> Check {
+fn history_shares() -> Check {
     let mut store = raised();
     for key in (0..12).cycle().take(48) {
         store.apply(&txn([put(&key.to_string(), "x")]));

@@ -3,7 +3,7 @@
 use super::quotas::declare;
 use super::requests::{put, txn};
 use super::{Case, Check, at_level_2, raised};
-use crate::scopes::probe::{applied, naming};
+use crate::scopes::probe::{applied, change_members};
 use crate::scopes::sequences::lists;
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{LoginAges, LoginLifetime, Mvcc, NEWEST_LEVEL, TimedBarrier};
@@ -33,7 +33,8 @@ fn quotas(mut store: Mvcc) -> Check {
         former
             .members
             .extend((1..6).filter(|_| voters > 2).map(|node| (stateright::actor::Id::from(node), Role::Learner)));
-        let settings = applied(&Settings::of_file(&former, &Options::default()), Some(naming(1, &members)), 2).settings;
+        let settings =
+            applied(&Settings::of_file(&former, &Options::default()), Some(change_members(1, &members)), 2).settings;
         let mut state = Executor { machine: store.clone(), settings, ..Executor::default() };
         for declared in lists(&choices, voters + 1) {
             (0..).zip(&declared).for_each(|(node, quota)| drop(state.machine.apply(&declare(node, *quota, None))));

@@ -25,11 +25,11 @@ use std::sync::Arc;
 
 pub(super) const CASES: [Case; 9] = [
     ("requests reach the limits of a node, and the ceiling", requests),
-    ("a put meets any three deletions", duplicates),
+    ("a put meets any three deletions", puts_among_deletions),
     ("a store that was in use is raised", upgrades),
     ("nodes declare their limits", declarations),
-    ("a write is larger than the history", spared),
-    ("a reply is too large for a session", abridged),
+    ("a write is larger than the history", large_write_survives_trim),
+    ("a reply is too large for a session", abridged_replies),
     ("a revision and a range have many pages", pages),
     ("time passes between writes and trims", retention),
     ("a write visits all keys of a large store", visits),
@@ -89,7 +89,7 @@ fn requests() -> Check {
 }
 
 /// The machine keeps deletions in a tree without overlaps, and the reference in a list.
-fn duplicates() -> Check {
+fn puts_among_deletions() -> Check {
     let names = ["a", "b", "c", "d"];
     let mut pair = Pair::raised(&Kv::default())?;
     let ranges = Vec::from_iter(names[..3].iter().flat_map(|key| ["", "b", "c", "d"].map(|end| delete(key, end))));
@@ -191,7 +191,7 @@ fn declarations() -> Check {
     Ok(())
 }
 
-fn spared() -> Check {
+fn large_write_survives_trim() -> Check {
     // Replacing a value of this many bytes adds half of the limit to the history.
     for (bytes, survives) in [(1000 - 185, false), (1000 - 184, true), (5000, true)] {
         let begin =
@@ -210,7 +210,7 @@ fn spared() -> Check {
     Ok(())
 }
 
-fn abridged() -> Check {
+fn abridged_replies() -> Check {
     // Each record has 1 MiB.
     let mut store = raised();
     let value = Bytes::from(vec![0; (1 << 20) - 57]);

@@ -1,7 +1,7 @@
 //! Checks the rules for disk space and memory on generated inputs: every short list of a few
 //! values.
 
-use super::{Broken, Cases, Node, one, report, stored, value, write};
+use super::{Broken, Cases, Node, report, stored, value, value_bytes, write};
 use crate::scopes::sequences::lists;
 use paxos_model::kv::Kv;
 use paxos_model::replica::Timer;
@@ -30,16 +30,16 @@ fn spending(c: &Cases<'_>) -> Result<(), Broken> {
     for proposed in 0..=4 {
         for mut lags in lists(&[0, 1, 3], 3) {
             let mut reports = Reports::default();
-            (0..).zip(&lags).for_each(|(node, lag)| reports.note(Id::from(node), report(9 - lag, 6 * one())));
+            (0..).zip(&lags).for_each(|(node, lag)| reports.note(Id::from(node), report(9 - lag, 6 * value_bytes())));
             let what = format!("the credit with {proposed} proposals, if the reports lag by {lags:?} slots");
             lags.sort_unstable();
             c.expect(
                 &what,
                 reports.credit(&leader.replica, &leader.state),
-                Some(6u64.saturating_sub(proposed + lags[1]) * one()),
+                Some(6u64.saturating_sub(proposed + lags[1]) * value_bytes()),
             )?;
         }
-        leader.flush(&["v"], one());
+        leader.flush(&["v"], value_bytes());
     }
     Ok(())
 }
@@ -50,17 +50,17 @@ fn noted_sizes(c: &Cases<'_>) -> Result<(), Broken> {
     (leader.replica.options.window, leader.replica.options.pipeline) = (4, 4);
     for proposed in 1..=4 {
         let mut reports = Reports::default();
-        (0..2).for_each(|node| reports.note(node.into(), report(9, 6 * one())));
+        (0..2).for_each(|node| reports.note(node.into(), report(9, 6 * value_bytes())));
         reports.credit(&leader.replica, &leader.state);
         let before = reports.clone();
-        leader.flush(&["v"], one());
+        leader.flush(&["v"], value_bytes());
         reports.note_proposals(&leader.state);
         let credits =
             [9 + proposed, 99].map(|slot| reports.credit(&leader.replica, &Node::leading(stored(slot, slot)).state));
         c.expect(
             &format!("the credit after {proposed} truncated proposals"),
             credits,
-            [Some((6 - proposed) * one()), Some(0)],
+            [Some((6 - proposed) * value_bytes()), Some(0)],
         )?;
         c.expect("what is kept of them much later", reports, before)?;
     }
