@@ -11,7 +11,7 @@ use paxos_rules::scopes::{fields, standalone};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::path::Path;
-use values::{Layout, Seen};
+use values::{FieldValues, Layout};
 
 const PAGE: &str = "spec/tables/varied.md";
 /// This scope only compares a run with itself, so it counts only as evidence for the width of
@@ -42,7 +42,7 @@ type Notes = &'static [(&'static str, &'static str)];
 /// The values that each field has had in each scope, by the field's path.
 struct Fields {
     layout: &'static Layout,
-    all: BTreeMap<String, Vec<(&'static str, Seen)>>,
+    all: BTreeMap<String, Vec<(&'static str, FieldValues)>>,
 }
 
 impl Fields {
@@ -66,7 +66,7 @@ impl Fields {
         }
         for (path, mut seen) in values::fields(self.layout, &noted) {
             if scope == ONLY_WIDTH {
-                seen = Seen { bits: seen.bits, ..Seen::default() };
+                seen = FieldValues { bits: seen.bits, ..FieldValues::default() };
             }
             self.all.entry(path).or_default().push((scope, seen));
         }
@@ -88,7 +88,7 @@ impl Fields {
         let mut table = String::from("\n| field | values | length or width | note |\n|---|---|---|---|\n");
         for (path, scopes) in &self.all {
             // The first scope that has `enough`, or else the one with the most. Searches come first.
-            let best = |enough: usize, of: fn(&Seen) -> Option<usize>| {
+            let best = |enough: usize, of: fn(&FieldValues) -> Option<usize>| {
                 let counts = scopes.iter().rev().filter_map(|(name, seen)| Some((of(seen)?, *name)));
                 counts.max_by_key(|(count, _)| enough.min(*count)).map(|(count, name)| (count >= enough, count, name))
             };

@@ -24,14 +24,14 @@ const MIXTURES: u64 = 8;
 type FactsOnTopic = TopicFacts<Topic, Facts>;
 
 /// The nodes, messages and record of one state.
-struct State {
+struct SampledState {
     nodes: Vec<Local<Participant>>,
     messages: Vec<Vec<FactsOnTopic>>,
     record: Record,
 }
 
 /// Some of the states that random runs of a scope lead through.
-fn states(scope: &Scope) -> Vec<State> {
+fn states(scope: &Scope) -> Vec<SampledState> {
     let system = scope.system(Variation::default()).expect("it can begin");
     let referee = system.universe().ghost();
     let mut all = Vec::new();
@@ -40,7 +40,7 @@ fn states(scope: &Scope) -> Vec<State> {
         for state in states.iter().step_by(states.len() / STATES + 1) {
             let view = system.view(state);
             let of_message = |message: &Envelope<Msg>| referee.facts_of_message(message.src, &message.msg);
-            all.push(State {
+            all.push(SampledState {
                 nodes: view.locals().cloned().collect(),
                 messages: view.messages().map(of_message).collect(),
                 record: view.record().clone(),

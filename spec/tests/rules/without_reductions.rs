@@ -24,7 +24,7 @@ const ALSO_SMALL: [&str; 8] = [
 ];
 
 #[derive(Default)]
-struct Seen {
+struct Exploration {
     states: usize,
     nodes: BTreeSet<(usize, u64)>,
     records: BTreeSet<u64>,
@@ -33,11 +33,11 @@ struct Seen {
     witnessed: BTreeSet<&'static str>,
 }
 
-fn visit(scope: &ScopeInMode, reduce: bool) -> Seen {
+fn visit(scope: &ScopeInMode, reduce: bool) -> Exploration {
     let system =
         scope.system(Variation { reduce, ..Variation::default() }).unwrap_or_else(|broken| panic!("{}", broken.why()));
     let predicates = system.universe().ghost().predicates();
-    let mut seen = Seen::default();
+    let mut seen = Exploration::default();
     let mut known = BTreeSet::new();
     let mut digests = BTreeMap::new();
     let mut pending = system.init_states();

@@ -23,7 +23,7 @@ pub(super) struct Layout {
 
 /// The values that one field has had.
 #[derive(Default)]
-pub(super) struct Seen {
+pub(super) struct FieldValues {
     /// The hashes of its values. A list counts by its length, and an enum by its variant.
     pub(super) values: BTreeSet<u64>,
     /// The variants, if it is an enum.
@@ -35,7 +35,7 @@ pub(super) struct Seen {
 }
 
 /// The fields of `values`, by their paths.
-pub(super) fn fields(layout: &Layout, values: &[(&str, Value)]) -> BTreeMap<String, Seen> {
+pub(super) fn fields(layout: &Layout, values: &[(&str, Value)]) -> BTreeMap<String, FieldValues> {
     let mut visitor = Visitor { layout, fields: BTreeMap::new() };
     values.iter().for_each(|(name, value)| visitor.visit(name, value));
     visitor.fields
@@ -43,7 +43,7 @@ pub(super) fn fields(layout: &Layout, values: &[(&str, Value)]) -> BTreeMap<Stri
 
 struct Visitor<'a> {
     layout: &'a Layout,
-    fields: BTreeMap<String, Seen>,
+    fields: BTreeMap<String, FieldValues>,
 }
 
 fn is_variant(name: &str) -> bool {
@@ -55,7 +55,7 @@ fn is_among(path: &str, names: &[&str]) -> bool {
 }
 
 impl Visitor<'_> {
-    fn add(&mut self, path: &str, value: &str) -> &mut Seen {
+    fn add(&mut self, path: &str, value: &str) -> &mut FieldValues {
         let seen = self.fields.entry(path.into()).or_default();
         seen.values.insert(digest(&value));
         seen.variants.extend(is_variant(value).then(|| value.into()));

@@ -10,15 +10,15 @@ use paxos_model::replica::snapshot_items::{SnapshotItem, SnapshotKey};
 
 /// The classification of one message: its row in the table.
 pub(crate) struct Row<'a, C: Value, R: Value, P: Value, I: Value> {
-    pub(crate) stance: Stance,
+    pub(crate) ballot_relation: BallotRelation,
     slots: Slots,
-    pub(crate) load: Load<'a, C, R, P, I>,
-    pub(crate) fate: Fate,
+    pub(crate) payload: Payload<'a, C, R, P, I>,
+    pub(crate) removal: Removal,
 }
 
 /// How a message relates to a ballot.
 #[derive(Clone, Copy)]
-pub(crate) enum Stance {
+pub(crate) enum BallotRelation {
     /// The message contains no ballot.
     Neutral,
     /// The sender asks for pre-votes, and has promised this ballot.
@@ -45,7 +45,7 @@ enum Slots {
 }
 
 /// What a message carries between replicas.
-pub(crate) enum Load<'a, C: Value, R: Value, P: Value, I: Value> {
+pub(crate) enum Payload<'a, C: Value, R: Value, P: Value, I: Value> {
     Nothing,
     Forwarded(&'a [Operation<C>]),
     Proposed(&'a Entry<C>),
@@ -58,22 +58,22 @@ pub(crate) enum Load<'a, C: Value, R: Value, P: Value, I: Value> {
 /// would have no effect. The search removes a dead message only if it stays dead forever, which the
 /// property `dead-stays-dead` checks.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum Removal {
     /// The message travels over the connection of a client or an operator, so it is delivered at
     /// most once. Replies use a connection too, but a scope may repeat them: an over-approximation.
-    Once,
+    AfterDelivery,
     /// The message is never removed, since it may have an effect later even if it is dead now. For
     /// example, a forwarded request may reach a node that leads by then.
-    Stays,
+    Never,
     /// Once the message is dead, it stays dead.
-    Dies,
+    WhenDead,
     /// The message stays dead unless leaders may step down. Such a leader forgets which nodes it
     /// has heard from and which feature levels they reported, and a duplicate may restore that
     /// knowledge.
-    Contact,
+    UnlessStepDown,
     /// The message stays dead unless a replica may be too far behind to vote or to count a promise.
     /// Such a replica may handle the message once it has caught up.
-    Horizon,
+    UnlessLagging,
 }
 
 /// Returns the row of the table for `message`.
@@ -81,35 +81,35 @@ pub(crate) enum Fate {
 pub(crate) fn row<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
     message: &Message<C, R, Q, A, P, I>,
 ) -> Row<'_, C, R, P, I> {
-    use Fate::{Contact, Dies, Horizon, Once, Stays};
-    use Load::{Chunk, Decisions, Forwarded, Nothing, Proposed, Votes};
+    use BallotRelation::{Neutral, Owns, Polls, ToCandidate, ToLeader, ToPoller};
+    use Payload::{Chunk, Decisions, Forwarded, Nothing, Proposed, Votes};
+    use Removal::{AfterDelivery, Never, UnlessLagging, UnlessStepDown, WhenDead};
     use Slots::{At, Below, Nowhere, Since};
-    use Stance::{Neutral, Owns, Polls, ToCandidate, ToLeader, ToPoller};
-    let (stance, slots, load, fate) = match message {
-        Message::Request { .. } => (Neutral, Nowhere, Nothing, Once),
-        Message::Reply { .. } => (Neutral, Nowhere, Nothing, Dies),
-        Message::Forward { operations, .. } => (Neutral, Nowhere, Forwarded(operations), Stays),
-        Message::ReadIndex { .. } => (Neutral, Nowhere, Nothing, Stays),
-        Message::ReadSlot { .. } => (Neutral, Nowhere, Nothing, Dies),
-        Message::PreVote { promised, .. } => (Polls(*promised), Nowhere, Nothing, Stays),
-        Message::PreVoted { ballot } => (ToPoller(*ballot), Nowhere, Nothing, Stays),
-        Message::Prepare { ballot } => (Owns(*ballot), Nowhere, Nothing, Dies),
-        Message::Promise { ballot, first, votes } => (ToCandidate(*ballot), Since(*first), Votes(votes), Horizon),
-        Message::Accept { ballot, slot, entry } => (Owns(*ballot), At(*slot), Proposed(entry), Horizon),
-        Message::Accepted { ballot, slot } => (ToLeader(*ballot), At(*slot), Nothing, Contact),
-        Message::Heartbeat { ballot, decided, .. } => (Owns(*ballot), Since(*decided), Nothing, Stays),
-        Message::HeartbeatAck { ballot, .. } => (ToLeader(*ballot), Nowhere, Nothing, Contact),
-        Message::Fetch { .. } => (Neutral, Nowhere, Nothing, Stays),
-        Message::Decided { from, entries } => (Neutral, Since(*from), Decisions(entries), Stays),
-        Message::Part { slot, pieces, .. } => (Neutral, Below(*slot), Chunk(pieces), Stays),
-        Message::AskLevel { ballot } => (Owns(*ballot), Nowhere, Nothing, Stays),
-        Message::KnownLevel { ballot, .. } => (ToLeader(*ballot), Nowhere, Nothing, Contact),
-        Message::HandOver { .. } => (Neutral, Nowhere, Nothing, Once),
-        Message::TakeOver { ballot, .. } => (Owns(*ballot), Nowhere, Nothing, Stays),
-        Message::Compare { .. } => (Neutral, Nowhere, Nothing, Stays),
-        Message::Compared { .. } => (Neutral, Nowhere, Nothing, Stays),
+    let (ballot_relation, slots, payload, removal) = match message {
+        Message::Request { .. } => (Neutral, Nowhere, Nothing, AfterDelivery),
+        Message::Reply { .. } => (Neutral, Nowhere, Nothing, WhenDead),
+        Message::Forward { operations, .. } => (Neutral, Nowhere, Forwarded(operations), Never),
+        Message::ReadIndex { .. } => (Neutral, Nowhere, Nothing, Never),
+        Message::ReadSlot { .. } => (Neutral, Nowhere, Nothing, WhenDead),
+        Message::PreVote { promised, .. } => (Polls(*promised), Nowhere, Nothing, Never),
+        Message::PreVoted { ballot } => (ToPoller(*ballot), Nowhere, Nothing, Never),
+        Message::Prepare { ballot } => (Owns(*ballot), Nowhere, Nothing, WhenDead),
+        Message::Promise { ballot, first, votes } => (ToCandidate(*ballot), Since(*first), Votes(votes), UnlessLagging),
+        Message::Accept { ballot, slot, entry } => (Owns(*ballot), At(*slot), Proposed(entry), UnlessLagging),
+        Message::Accepted { ballot, slot } => (ToLeader(*ballot), At(*slot), Nothing, UnlessStepDown),
+        Message::Heartbeat { ballot, decided, .. } => (Owns(*ballot), Since(*decided), Nothing, Never),
+        Message::HeartbeatAck { ballot, .. } => (ToLeader(*ballot), Nowhere, Nothing, UnlessStepDown),
+        Message::Fetch { .. } => (Neutral, Nowhere, Nothing, Never),
+        Message::Decided { from, entries } => (Neutral, Since(*from), Decisions(entries), Never),
+        Message::Part { slot, pieces, .. } => (Neutral, Below(*slot), Chunk(pieces), Never),
+        Message::AskLevel { ballot } => (Owns(*ballot), Nowhere, Nothing, Never),
+        Message::KnownLevel { ballot, .. } => (ToLeader(*ballot), Nowhere, Nothing, UnlessStepDown),
+        Message::HandOver { .. } => (Neutral, Nowhere, Nothing, AfterDelivery),
+        Message::TakeOver { ballot, .. } => (Owns(*ballot), Nowhere, Nothing, Never),
+        Message::Compare { .. } => (Neutral, Nowhere, Nothing, Never),
+        Message::Compared { .. } => (Neutral, Nowhere, Nothing, Never),
     };
-    Row { stance, slots, load, fate }
+    Row { ballot_relation, slots, payload, removal }
 }
 
 impl<'a, C: Value, R: Value, P: Value, I: Value> Row<'a, C, R, P, I> {
@@ -124,17 +124,19 @@ impl<'a, C: Value, R: Value, P: Value, I: Value> Row<'a, C, R, P, I> {
 
     /// Returns the exclusive end of the slots that the message mentions.
     pub(crate) fn end(&self) -> Slot {
-        match (self.slots, &self.load) {
+        match (self.slots, &self.payload) {
             (Slots::Nowhere, _) => 0,
             (Slots::At(slot), _) => slot + 1,
-            (Slots::Since(first), Load::Votes(votes)) => votes.iter().map(|vote| vote.slot + 1).fold(first, Slot::max),
-            (Slots::Since(first), Load::Decisions(entries)) => first + entries.len() as Slot,
+            (Slots::Since(first), Payload::Votes(votes)) => {
+                votes.iter().map(|vote| vote.slot + 1).fold(first, Slot::max)
+            }
+            (Slots::Since(first), Payload::Decisions(entries)) => first + entries.len() as Slot,
             (Slots::Since(slot) | Slots::Below(slot), _) => slot,
         }
     }
 
     /// Returns the operations that the message forwards to a leader.
     pub(crate) fn forwarded(&self) -> &'a [Operation<C>] {
-        if let Load::Forwarded(operations) = self.load { operations } else { &[] }
+        if let Payload::Forwarded(operations) = self.payload { operations } else { &[] }
     }
 }

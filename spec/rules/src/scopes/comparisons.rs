@@ -43,7 +43,7 @@ pub const SCOPE: Alone = Alone {
 
 /// The applied state of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-enum Held {
+enum HeldState {
     One,
     Another,
     /// The replica has no snapshot yet, so that there is nothing to compare.
@@ -66,21 +66,21 @@ struct Delivery {
 
 /// The replicas, and the messages of the comparison that are in flight.
 #[derive(Clone, Debug, Hash)]
-struct Now {
-    held: Vec<Held>,
+struct ComparisonState {
+    held: Vec<HeldState>,
     states: Vec<State<Audit>>,
     network: Vec<Envelope>,
     /// Whether any message was lost on the path to this state.
     has_lost: bool,
 }
 
-fn snapshot(held: Held, settings: &Settings) -> Executor<Audit> {
-    if held == Held::Nothing {
+fn snapshot(held: HeldState, settings: &Settings) -> Executor<Audit> {
+    if held == HeldState::Nothing {
         return Executor::default();
     }
     let mut snapshot =
         Executor::<Audit> { applied: 1, settings: Some(Arc::new(settings.clone())), ..Executor::default() };
-    let val = if held == Held::Another { "b" } else { "a" };
+    let val = if held == HeldState::Another { "b" } else { "a" };
     let key = crate::properties::audit::AuditKey::Kv(StoreKey::Key("k".into()));
     snapshot.machine.put(key, crate::properties::audit::Item::Kv(Versioned { val: val.into(), ver: 1 }));
     snapshot
@@ -94,7 +94,7 @@ fn compares(message: &Msg) -> bool {
     matches!(message, Message::Compare { .. } | Message::Compared { .. })
 }
 
-impl Now {
+impl ComparisonState {
     /// Gives `node` an input, and puts the messages that satisfy `is_sent` into the network.
     fn take(&mut self, replica: &Replica<Audit>, node: usize, input: Input<Msg, Timer>, is_sent: fn(&Msg) -> bool) {
         let stepped = cluster::step(replica, node.into(), Cow::Borrowed(&self.states[node]), input);
@@ -105,16 +105,16 @@ impl Now {
 
     /// Returns the initial state in which the replicas hold the states in `held`, node 0 leads, and
     /// a comparison has begun.
-    fn begin(replica: &Replica<Audit>, held: &[Held]) -> Start<Now> {
+    fn begin(replica: &Replica<Audit>, held: &[HeldState]) -> Start<ComparisonState> {
         let settings = &Settings::of_file(replica.configurations.at(0), &replica.options);
-        let start = |(node, held): (usize, &Held)| started(replica, node, snapshot(*held, settings));
+        let start = |(node, held): (usize, &HeldState)| started(replica, node, snapshot(*held, settings));
         let states = held.iter().enumerate().map(start).collect();
         let holdings = display::listed(held.iter().enumerate(), |(node, held)| match held {
-            Held::One => format!("node {node} holds k=a"),
-            Held::Another => format!("node {node} holds k=b"),
-            Held::Nothing => format!("node {node} has no snapshot"),
+            HeldState::One => format!("node {node} holds k=a"),
+            HeldState::Another => format!("node {node} holds k=b"),
+            HeldState::Nothing => format!("node {node} has no snapshot"),
         });
-        let mut current = Now { states, network: Vec::new(), has_lost: false, held: held.into() };
+        let mut current = ComparisonState { states, network: Vec::new(), has_lost: false, held: held.into() };
         cluster::exchange(0, Input::Timeout(Timer::Election), |network, node, input| {
             current.take(replica, node, input, is_election_message);
             network
@@ -133,10 +133,10 @@ impl Now {
     fn broken(&self) -> Option<String> {
         let held = &self.held;
         let count = |state| held.iter().filter(|other| **other == state).count();
-        let agreed = [Held::One, Held::Another].into_iter().find(|state| 2 * count(*state) > held.len());
+        let agreed = [HeldState::One, HeldState::Another].into_iter().find(|state| 2 * count(*state) > held.len());
         let all_arrived = self.network.is_empty() && !self.has_lost;
         self.states.iter().zip(held).enumerate().find_map(|(node, (state, held))| {
-            let must_stop = *held != Held::Nothing && agreed.is_some_and(|agreed| agreed != *held);
+            let must_stop = *held != HeldState::Nothing && agreed.is_some_and(|agreed| agreed != *held);
             match (state.differs.is_some(), must_stop) {
                 (true, false) => Some(format!("node {node} stops although it does not differ from a majority")),
                 (false, true) if all_arrived && (node == 0 || self.states[0].differs.is_none()) => {
@@ -159,10 +159,10 @@ fn replica(nodes: usize) -> Replica<Audit> {
 struct Comparisons;
 
 impl Space for Comparisons {
-    type State = Now;
+    type State = ComparisonState;
     type Action = Delivery;
 
-    fn actions(&self, current: &Now) -> Vec<Self::Action> {
+    fn actions(&self, current: &ComparisonState) -> Vec<Self::Action> {
         current
             .network
             .iter()
@@ -170,8 +170,13 @@ impl Space for Comparisons {
             .collect()
     }
 
-    fn take(&self, current: &Now, Delivery { sent, is_lost }: &Delivery, _: &mut Findings) -> Check<Next<Now>> {
-        let mut next = Now { has_lost: current.has_lost || *is_lost, ..current.clone() };
+    fn take(
+        &self,
+        current: &ComparisonState,
+        Delivery { sent, is_lost }: &Delivery,
+        _: &mut Findings,
+    ) -> Check<Next<ComparisonState>> {
+        let mut next = ComparisonState { has_lost: current.has_lost || *is_lost, ..current.clone() };
         let Envelope { src, dst, msg } = sent.clone();
         next.network.remove(current.network.iter().position(|other| other == sent).expect("it is in flight"));
         if !is_lost {
@@ -182,11 +187,11 @@ impl Space for Comparisons {
         Ok(Next::To(next))
     }
 
-    fn inspect(&self, _: &Now, current: &Now, _: &mut Findings) -> Check {
+    fn inspect(&self, _: &ComparisonState, current: &ComparisonState, _: &mut Findings) -> Check {
         current.broken().map_or(Ok(()), Err)
     }
 
-    fn fingerprint(&self, current: &Now, salt: u64) -> u64 {
+    fn fingerprint(&self, current: &ComparisonState, salt: u64) -> u64 {
         salted(salt, current)
     }
 
@@ -195,7 +200,7 @@ impl Space for Comparisons {
         format!("{} from {} to {} {fate}", display::message::<Audit>(msg), display::node(*src), display::node(*dst))
     }
 
-    fn show(&self, current: &Now) -> String {
+    fn show(&self, current: &ComparisonState) -> String {
         format!("{current:#?}")
     }
 }
@@ -205,12 +210,13 @@ fn explore() -> Found {
     for nodes in [3, 5u32] {
         // The leader has a snapshot to compare.
         for number in 0..3usize.pow(nodes - 1) * 2 {
-            let kind = |node: u32| [Held::One, Held::Another, Held::Nothing][number / 2 / 3usize.pow(node) % 3];
-            let first = [Held::One, Held::Another][number % 2];
-            let held: Vec<Held> = [first].into_iter().chain((0..nodes - 1).map(kind)).collect();
+            let kind =
+                |node: u32| [HeldState::One, HeldState::Another, HeldState::Nothing][number / 2 / 3usize.pow(node) % 3];
+            let first = [HeldState::One, HeldState::Another][number % 2];
+            let held: Vec<HeldState> = [first].into_iter().chain((0..nodes - 1).map(kind)).collect();
             // Followers are interchangeable, so of five replicas one order of them is enough.
             if nodes == 3 || held[1..].is_sorted() {
-                starts.push(Now::begin(&replica(held.len()), &held));
+                starts.push(ComparisonState::begin(&replica(held.len()), &held));
             }
         }
     }

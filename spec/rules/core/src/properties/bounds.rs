@@ -16,7 +16,7 @@ use super::seen::Seen;
 use super::specified::Specified;
 use crate::collections::{VecMap, collect};
 use crate::display;
-use crate::messages::{Load, row};
+use crate::messages::{Payload, row};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::inputs::{Flow, Measurements, Window};
@@ -147,14 +147,14 @@ fn piece_bytes<S: Judged>((place, piece): &(SnapshotKeyOf<S>, SnapshotItemOf<S>)
 /// Reports a message that exceeds the byte limit. A message with a single item may exceed it.
 fn message_too_large<S: Judged>(options: &Options, window: Option<Window>, message: &MessageOf<S>) -> Option<String> {
     let size_of_batch = |operations: &[Operation<S::Command>]| operations.iter().map(bytes::<S>).sum::<usize>();
-    let (count, bytes) = match row(message).load {
-        Load::Proposed(entry) => (entry.operations().len(), size_of_batch(entry.operations())),
-        Load::Forwarded(operations) => (operations.len(), size_of_batch(operations)),
-        Load::Decisions(entries) => {
+    let (count, bytes) = match row(message).payload {
+        Payload::Proposed(entry) => (entry.operations().len(), size_of_batch(entry.operations())),
+        Payload::Forwarded(operations) => (operations.len(), size_of_batch(operations)),
+        Payload::Decisions(entries) => {
             (entries.len(), entries.iter().map(|entry| size_of_batch(entry.operations())).sum())
         }
-        Load::Chunk(pieces) => (pieces.len(), pieces.iter().map(piece_bytes::<S>).sum()),
-        Load::Nothing | Load::Votes(_) => return None,
+        Payload::Chunk(pieces) => (pieces.len(), pieces.iter().map(piece_bytes::<S>).sum()),
+        Payload::Nothing | Payload::Votes(_) => return None,
     };
     let window = window.filter(|_| matches!(message, Message::Decided { .. } | Message::Part { .. }));
     let max = window.map_or(options.bytes_max, |window| window.chunk_bytes);
@@ -176,10 +176,12 @@ fn resends_too_much<S: Judged>(options: &Options, flow: Option<Flow>, seen: &See
     let mut resent: VecMap<Id, (usize, usize)> = VecMap::new();
     let named = flow.map_or([None; 2], |flow| [flow.route, flow.proposals.map(|proposals| proposals.voter)]);
     for (dst, message) in seen.sends.iter().filter(|(dst, _)| !named.contains(&Some(*dst))) {
-        let operations: &[_] = match row(message).load {
-            Load::Proposed(entry) if led => entry.operations(),
-            Load::Forwarded(operations) => operations,
-            Load::Nothing | Load::Proposed(_) | Load::Votes(_) | Load::Decisions(_) | Load::Chunk(_) => continue,
+        let operations: &[_] = match row(message).payload {
+            Payload::Proposed(entry) if led => entry.operations(),
+            Payload::Forwarded(operations) => operations,
+            Payload::Nothing | Payload::Proposed(_) | Payload::Votes(_) | Payload::Decisions(_) | Payload::Chunk(_) => {
+                continue;
+            }
         };
         let (count, taken) = resent.get_or_insert_with(*dst, Default::default);
         *count += 1;

@@ -9,7 +9,7 @@ use super::judged::Judged;
 use super::participants::Stored;
 use super::seen::Seen;
 use crate::display;
-use crate::messages::{Stance, row};
+use crate::messages::{BallotRelation, row};
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::{Message, MessageOf, Operation};
@@ -51,15 +51,15 @@ pub(super) fn broken_with<S: Judged>(has_unsaved_chunks: bool, step: &ReplicaSte
 /// nothing and trigger no message.
 pub fn heeds_another_ballot<S: Judged>(seen: &Seen<'_, S>, before: &State<S>) -> Option<String> {
     let (_, message) = seen.delivered()?;
-    let wanted = match (&before.role, row(message).stance) {
-        (Role::Polling { ballot, .. }, Stance::ToPoller(answered)) => *ballot == answered,
-        (Role::Preparing(proposer), Stance::ToCandidate(answered)) => proposer.ballot == answered,
-        (Role::Leading(leader), Stance::ToLeader(answered)) => leader.ballot == answered,
-        (_, Stance::ToLeader(shared)) if matches!(message, Message::Accepted { .. }) => {
+    let wanted = match (&before.role, row(message).ballot_relation) {
+        (Role::Polling { ballot, .. }, BallotRelation::ToPoller(answered)) => *ballot == answered,
+        (Role::Preparing(proposer), BallotRelation::ToCandidate(answered)) => proposer.ballot == answered,
+        (Role::Leading(leader), BallotRelation::ToLeader(answered)) => leader.ballot == answered,
+        (_, BallotRelation::ToLeader(shared)) if matches!(message, Message::Accepted { .. }) => {
             before.following == Some(shared)
         }
-        (_, Stance::ToPoller(_) | Stance::ToCandidate(_) | Stance::ToLeader(_)) => false,
-        (_, Stance::Neutral | Stance::Polls(_) | Stance::Owns(_)) => true,
+        (_, BallotRelation::ToPoller(_) | BallotRelation::ToCandidate(_) | BallotRelation::ToLeader(_)) => false,
+        (_, BallotRelation::Neutral | BallotRelation::Polls(_) | BallotRelation::Owns(_)) => true,
     };
     let has_acted = !seen.sends.is_empty() || seen.before != seen.after;
     (!wanted && has_acted)

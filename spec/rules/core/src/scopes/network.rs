@@ -2,7 +2,7 @@
 //! always lost, and which the search may drop once they have no effect.
 
 use super::ScopeInMode;
-use crate::messages::{Fate, row};
+use crate::messages::{Removal, row};
 use crate::properties::audit::AuditOf;
 use crate::properties::participants::MsgOf;
 use crate::properties::specified::Specified;
@@ -16,7 +16,7 @@ use stateright::actor::Id;
 pub fn arrives_once<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
     message: &Message<C, R, Q, A, P, I>,
 ) -> bool {
-    row(message).fate == Fate::Once
+    row(message).removal == Removal::AfterDelivery
 }
 
 /// Returns a predicate for the kinds of message that the search may remove once they are dead.
@@ -31,11 +31,11 @@ pub(super) fn reducible<M: Specified>(
     hears_unlisted_candidate: bool,
 ) -> fn(&MsgOf<M>) -> bool {
     fn dies<M: Specified, const DOWN: bool, const BEHIND: bool, const UNLISTED: bool>(message: &MsgOf<M>) -> bool {
-        match row(message).fate {
-            Fate::Dies => !(UNLISTED && matches!(message, Message::Prepare { .. })),
-            Fate::Contact => !DOWN,
-            Fate::Horizon => !BEHIND,
-            Fate::Once | Fate::Stays => false,
+        match row(message).removal {
+            Removal::WhenDead => !(UNLISTED && matches!(message, Message::Prepare { .. })),
+            Removal::UnlessStepDown => !DOWN,
+            Removal::UnlessLagging => !BEHIND,
+            Removal::AfterDelivery | Removal::Never => false,
         }
     }
     match (steps_down, falls_behind, hears_unlisted_candidate) {

@@ -37,7 +37,7 @@ const HORIZON: Slot = 3;
 
 /// What happens between a leader's request for reports and its next attempt at the operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Course {
+enum ReportTiming {
     /// The reports arrive.
     Reported,
     /// The reports arrive after reports of earlier states, and replace them.
@@ -56,22 +56,23 @@ struct Reporter<'a> {
     present: Probe<'a>,
 }
 
-impl Course {
-    const ALL: [Course; 4] = [Course::Reported, Course::Renewed, Course::Expired, Course::Late];
+impl ReportTiming {
+    const ALL: [ReportTiming; 4] =
+        [ReportTiming::Reported, ReportTiming::Renewed, ReportTiming::Expired, ReportTiming::Late];
 
     fn are_recent(self) -> bool {
-        matches!(self, Course::Reported | Course::Renewed)
+        matches!(self, ReportTiming::Reported | ReportTiming::Renewed)
     }
 
     /// Makes `members` answer the `questions` of `leader` with this timing.
     fn play(self, leader: &mut Probe<'_>, questions: &Sends, members: Vec<Reporter<'_>>) {
-        if self == Course::Late {
+        if self == ReportTiming::Late {
             let promised = leader.ballot().next(1.into());
             leader.deliver(1, Message::PreVote { ballot: promised.next(1.into()), promised });
             leader.promise(&[1, 2].into());
         }
         for Reporter { number, earlier, present } in members {
-            for mut member in (self == Course::Renewed).then_some(earlier).into_iter().chain([present]) {
+            for mut member in (self == ReportTiming::Renewed).then_some(earlier).into_iter().chain([present]) {
                 for (_, question) in questions.iter().filter(|(dst, _)| *dst == number) {
                     for (_, answer) in member.deliver(0, question.clone()) {
                         leader.deliver(number, answer);
@@ -79,7 +80,7 @@ impl Course {
                 }
             }
         }
-        if self == Course::Expired {
+        if self == ReportTiming::Expired {
             leader.fire(Timer::Election);
         }
     }
@@ -141,8 +142,8 @@ fn promotions(tally: &Tally) -> Result<(), Broken> {
 }
 
 /// Returns every subset of `members` that may answer, combined with every timing.
-fn answer_patterns(members: &[usize]) -> impl Iterator<Item = (Nodes, Course)> {
-    subsets(members).flat_map(|answering| Course::ALL.map(|timing| (answering.clone(), timing)))
+fn answer_patterns(members: &[usize]) -> impl Iterator<Item = (Nodes, ReportTiming)> {
+    subsets(members).flat_map(|answering| ReportTiming::ALL.map(|timing| (answering.clone(), timing)))
 }
 
 fn upgrades(tally: &Tally) -> Result<(), Broken> {

@@ -139,7 +139,7 @@ fn continuing_acts(since: Slot) -> [Act<Tagged>; 7] {
 
 /// The applied state of a replica and of the reference, after the same log.
 #[derive(Clone, Default)]
-struct Pair {
+struct AppliedStates {
     executor: Executor<Audit>,
     reference: ReferenceModel,
     /// The slot after the last change, and how many more changes may follow.
@@ -147,7 +147,7 @@ struct Pair {
     depth: u8,
 }
 
-impl Pair {
+impl AppliedStates {
     fn apply(&mut self, entry: &Entry<Tagged>) -> Option<Verdict<Audit>> {
         let slot = self.executor.applied;
         self.reference.apply(slot, entry, &file_members());
@@ -159,7 +159,7 @@ impl Pair {
     }
 }
 
-enum Step {
+enum SettingsStep {
     /// Applies an operation. If it is accepted and `depth` is set, up to `depth` further changes
     /// follow.
     Act {
@@ -176,36 +176,37 @@ struct Operations {
 }
 
 impl Space for Operations {
-    type State = Pair;
-    type Action = Step;
+    type State = AppliedStates;
+    type Action = SettingsStep;
 
-    fn actions(&self, pair: &Pair) -> Vec<Step> {
+    fn actions(&self, pair: &AppliedStates) -> Vec<SettingsStep> {
         let slot = pair.executor.applied;
         let logged = pair.reference.settings.as_ref();
         let (since, in_effect, complete) = logged.map_or((0, 0, 0), |it| (it.since(), it.latest().0, it.complete_at()));
         // The slot matters to the unconditional ones only by whether a change is pending.
         let is_edge = slot == pair.first || slot == complete;
         let tried = conditional_acts(since).into_iter().chain(self.unconditional.iter().filter(|_| is_edge).cloned());
-        let mut steps = Vec::from_iter(tried.map(|act| Step::Act { act, depth: None }));
+        let mut steps = Vec::from_iter(tried.map(|act| SettingsStep::Act { act, depth: None }));
         if logged.is_none() {
             let raises = [(Settings { window: 32, horizon: 64, ..valid_settings() }, 1), (valid_settings(), 3)];
-            steps.extend(
-                raises.map(|(settings, depth)| Step::Act { act: Act::RaiseLevel(settings.into()), depth: Some(depth) }),
-            );
+            steps.extend(raises.map(|(settings, depth)| SettingsStep::Act {
+                act: Act::RaiseLevel(settings.into()),
+                depth: Some(depth),
+            }));
         } else if is_edge && pair.depth > 0 {
-            steps.extend(continuing_acts(since).map(|act| Step::Act { act, depth: Some(pair.depth - 1) }));
+            steps.extend(continuing_acts(since).map(|act| SettingsStep::Act { act, depth: Some(pair.depth - 1) }));
         }
         let later = [in_effect, complete].into_iter().flat_map(|slot| [slot.saturating_sub(1), slot]);
-        steps.extend(later.filter(|later| *later > slot).min().map(Step::NoopsUntil));
+        steps.extend(later.filter(|later| *later > slot).min().map(SettingsStep::NoopsUntil));
         steps
     }
 
-    fn take(&self, before: &Pair, step: &Step, _: &mut Findings) -> Check<Next<Pair>> {
+    fn take(&self, before: &AppliedStates, step: &SettingsStep, _: &mut Findings) -> Check<Next<AppliedStates>> {
         let slot = before.executor.applied;
         let mut pair = before.clone();
         let (act, depth) = match step {
-            Step::Act { act, depth } => (act, depth),
-            Step::NoopsUntil(end) => {
+            SettingsStep::Act { act, depth } => (act, depth),
+            SettingsStep::NoopsUntil(end) => {
                 (slot..*end).for_each(|_| drop(pair.apply(&Entry::Noop)));
                 return Ok(Next::To(pair));
             }
@@ -222,27 +223,27 @@ impl Space for Operations {
         fields::note("Registrations", || settings.as_ref().map(|it| &it.registered[..]).unwrap_or_default());
         let Some(depth) = *depth else { return Ok(Next::End) };
         fields::note("Done", || Done::<()>::Set { allowed, settings });
-        Ok(if allowed { Next::To(Pair { first: slot + 1, depth, ..pair }) } else { Next::End })
+        Ok(if allowed { Next::To(AppliedStates { first: slot + 1, depth, ..pair }) } else { Next::End })
     }
 
-    fn inspect(&self, _: &Pair, pair: &Pair, _: &mut Findings) -> Check {
+    fn inspect(&self, _: &AppliedStates, pair: &AppliedStates, _: &mut Findings) -> Check {
         let why = pair.reference.settings.as_ref().and_then(|logged| self.check_derived_values(&pair.executor, logged));
         why.map_or(Ok(()), |why| Err(pair.broken(&why)))
     }
 
     /// Leaves out the reference model, because each step has checked that it matches the executor.
-    fn fingerprint(&self, pair: &Pair, salt: u64) -> u64 {
+    fn fingerprint(&self, pair: &AppliedStates, salt: u64) -> u64 {
         salted(salt, &(&pair.executor, pair.first, pair.depth))
     }
 
-    fn tell(&self, step: &Step) -> String {
+    fn tell(&self, step: &SettingsStep) -> String {
         match step {
-            Step::Act { act, .. } => format!("{} ({act:?})", display::act::<Audit>(act)),
-            Step::NoopsUntil(end) => format!("no-ops up to slot {end}"),
+            SettingsStep::Act { act, .. } => format!("{} ({act:?})", display::act::<Audit>(act)),
+            SettingsStep::NoopsUntil(end) => format!("no-ops up to slot {end}"),
         }
     }
 
-    fn show(&self, pair: &Pair) -> String {
+    fn show(&self, pair: &AppliedStates) -> String {
         format!("{} slots are applied\n{:#?}", pair.executor.applied, pair.executor.settings)
     }
 }
@@ -275,7 +276,7 @@ impl Operations {
 
 fn explore() -> Found {
     let replica = current_replica(file_members(), Options::default());
-    let mut pair = Pair { first: 1, ..Pair::default() };
+    let mut pair = AppliedStates { first: 1, ..AppliedStates::default() };
     pair.apply(&Entry::Batch(session_openings(3).collect()));
     let operations = Operations { replica, unconditional: [level_raises(), setting_changes()].concat() };
     SpaceModel::new(operations, SCOPE.property, vec![(vec!["slot 0 opens 3 sessions".into()], Ok(pair))]).found()

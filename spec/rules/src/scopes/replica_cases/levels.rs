@@ -83,21 +83,21 @@ fn machine_is_notified(cluster: &Cluster<'_>) -> Result<(), Broken> {
     };
     let open = Operation::Open { node: 0.into(), incarnation: 0 };
     let entry = Entry::Batch([open].into_iter().chain((1..).zip([1, 1, 3, 2]).map(raise)).collect());
-    let mut executor = Executor::<LevelsTold>::default();
+    let mut executor = Executor::<RaiseRecorder>::default();
     executor.apply(0, &entry, cluster.settings.latest());
-    node.expect("whether a command needs credit by default", LevelsTold::adds_data(&String::new()), false)?;
+    node.expect("whether a command needs credit by default", RaiseRecorder::adds_data(&String::new()), false)?;
     node.expect("the levels of which its machine is notified", executor.machine.levels, vec![1, 2])?;
     node.expect("the cluster IDs with which it is seeded", executor.machine.seeds, vec![7])
 }
 
 /// A state machine that only records each raise and each seed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct LevelsTold {
+pub(super) struct RaiseRecorder {
     levels: Vec<u32>,
     seeds: Vec<u64>,
 }
 
-impl StateMachine for LevelsTold {
+impl StateMachine for RaiseRecorder {
     type Command = String;
     type Reply = String;
     type Query = ();

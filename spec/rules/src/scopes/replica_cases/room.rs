@@ -92,13 +92,13 @@ struct Backlog {
 }
 
 /// Node 0 of three.
-struct Node {
+struct KvNode {
     replica: Replica<Kv>,
     state: State<Kv>,
 }
 
-impl Node {
-    fn start(stored: Durable<Kv>) -> Node {
+impl KvNode {
+    fn start(stored: Durable<Kv>) -> KvNode {
         let bytes_max = 3 * value_bytes() as usize;
         let options = Options {
             pre_vote: false,
@@ -110,11 +110,11 @@ impl Node {
             ..Options::default()
         };
         let replica = current_replica(Configuration::of_voters(3), options);
-        Node { state: replica.on_start(0.into(), &Some(stored.into()), &mut Out::new()), replica }
+        KvNode { state: replica.on_start(0.into(), &Some(stored.into()), &mut Out::new()), replica }
     }
 
-    fn leading(stored: Durable<Kv>) -> Node {
-        let mut node = Node::start(stored);
+    fn leading(stored: Durable<Kv>) -> KvNode {
+        let mut node = KvNode::start(stored);
         node.fire(Timer::Election, Measurements::default());
         let ballot = node.state.durable.promised;
         let first = node.state.durable.decided;
@@ -229,9 +229,9 @@ fn reports(c: &Cases<'_>) -> Result<(), Broken> {
         (0..).zip(all).for_each(|(node, report)| reports.note(Id::from(node), *report));
         reports
     };
-    let mut leader = Node::leading(stored(0, 9));
+    let mut leader = KvNode::leading(stored(0, 9));
     let horizon = leader.state.executor.horizon(&leader.replica.options);
-    let credit = |node: &Node, all: &[Report]| collect(all).credit(&node.replica, &node.state);
+    let credit = |node: &KvNode, all: &[Report]| collect(all).credit(&node.replica, &node.state);
     let ample = report(9, 99 * value_bytes());
     let most = 50 * value_bytes();
     c.expect("the credit of a majority", credit(&leader, &[report(9, 1), ample, report(9, 5)]), Some(5))?;
@@ -241,16 +241,16 @@ fn reports(c: &Cases<'_>) -> Result<(), Broken> {
     c.expect("the credit of a node that lags", [near, far], [Some(most - horizon * value_bytes()), Some(0)])?;
     c.expect(
         "a credit from truncated slots",
-        credit(&Node::leading(stored(8, 9)), &[ample, report(7, most)]),
+        credit(&KvNode::leading(stored(8, 9)), &[ample, report(7, most)]),
         Some(0),
     )?;
-    c.expect("the credit at a follower", credit(&Node::start(stored(0, 9)), &[ample, ample]), None)?;
+    c.expect("the credit at a follower", credit(&KvNode::start(stored(0, 9)), &[ample, ample]), None)?;
     leader.flush(&["v"], value_bytes());
     c.expect("a credit less a proposal", credit(&leader, &[ample, report(8, most)]), Some(most - 2 * value_bytes()))?;
     let mut reports = collect(&[ample, report(9, most)]);
     reports.credit(&leader.replica, &leader.state);
     reports.note_proposals(&leader.state);
-    let mut later = Node::leading(stored(10, 10));
+    let mut later = KvNode::leading(stored(10, 10));
     let truncated = [0, 1].map(|rounds| {
         if let Role::Leading(leader) = &mut later.state.role {
             leader.ballot.round += rounds;
@@ -270,7 +270,7 @@ fn reports(c: &Cases<'_>) -> Result<(), Broken> {
         free
     });
     c.expect("the space of a quorum, as nodes fall silent", free, [5, 0, u64::MAX])?;
-    let mut follower = Node::start(stored(0, 9));
+    let mut follower = KvNode::start(stored(0, 9));
     let alone = collect(&[ample, report(9, 4)]).free(&follower.replica, &follower.state);
     follower.deliver(1, Message::Heartbeat { ballot: Ballot { round: 1, node: 1.into() }, decided: 9, round: 0 });
     let led = collect(&[ample, report(9, 4)]).free(&follower.replica, &follower.state);
@@ -281,7 +281,7 @@ fn reports(c: &Cases<'_>) -> Result<(), Broken> {
 /// holds the users.
 fn restarts(c: &Cases<'_>) -> Result<(), Broken> {
     let kept = [("", Mode::CURRENT), ("k", Mode::CURRENT), ("", Mode::V0_3)].map(|(key, mode)| {
-        let Node { replica, state } = Node::start(Durable::default());
+        let KvNode { replica, state } = KvNode::start(Durable::default());
         let replica = replica.in_mode(mode);
         let mut put = write_to(key, 1, "v");
         if let Operation::InSession { by_node, .. } = &mut put {
@@ -296,7 +296,7 @@ fn restarts(c: &Cases<'_>) -> Result<(), Broken> {
 }
 
 fn proposals(c: &Cases<'_>) -> Result<(), Broken> {
-    let flush = |vals: &[&str], credit| Node::leading(stored(0, 2)).flush(vals, credit);
+    let flush = |vals: &[&str], credit| KvNode::leading(stored(0, 2)).flush(vals, credit);
     c.expect(
         "values within the credit",
         flush(&["v"; 3], 3 * value_bytes()),
@@ -331,19 +331,19 @@ fn proposals(c: &Cases<'_>) -> Result<(), Broken> {
     let asked = Durable { log: stored(0, 2).log.update(1, Entry::Noop), ..stored(0, 2) };
     c.expect(
         "a value that still lacks credit after a no-op is dropped",
-        Node::leading(asked).flush(&["v", "", "v"], 0),
+        KvNode::leading(asked).flush(&["v", "", "v"], 0),
         Backlog { batches: vec![0], queued: 1, known: 1 },
     )?;
     c.expect(
         "it is also dropped if the log ends in a snapshot",
-        Node::leading(stored(2, 2)).flush(&["v", ""], 0),
+        KvNode::leading(stored(2, 2)).flush(&["v", ""], 0),
         Backlog { batches: vec![0], queued: 1, known: 1 },
     )?;
-    let mut replica = Node::start(stored(0, 2)).replica;
+    let mut replica = KvNode::start(stored(0, 2)).replica;
     replica.measure(Measurements { credit: Some(1), ..Measurements::default() });
     c.expect("the credit that the checker sees", replica.measured().credit, Some(1))?;
     let saves = [(false, false), (true, false), (true, true)].map(|(saves_decisions, is_full)| {
-        Node::start(stored(0, 2))
+        KvNode::start(stored(0, 2))
             .fire(Timer::Resend, Measurements { saves_decisions, is_full, ..Measurements::default() })
     });
     c.expect("a voter saves on a tick only if its measurements say so, and is not full", saves, [false, true, false])?;
@@ -363,7 +363,7 @@ fn memory(c: &Cases<'_>) -> Result<(), Broken> {
     let half = of_size(12 << 20);
     let batch = 3 * value_bytes() as usize;
     let votes = |entries: Vec<(Slot, Entry<Command>)>| {
-        let mut node = Node::start(stored(0, 2));
+        let mut node = KvNode::start(stored(0, 2));
         let ballot = Ballot { round: 1, node: 1.into() };
         entries.into_iter().for_each(|(slot, entry)| node.deliver(1, Message::Accept { ballot, slot, entry }));
         Vec::from_iter(node.state.durable.accepted.keys().copied())
@@ -372,7 +372,7 @@ fn memory(c: &Cases<'_>) -> Result<(), Broken> {
     c.expect("large votes up to the limit, and a full batch", after_24_mib(5, of_size(batch)), vec![3, 4, 5])?;
     c.expect("a larger entry beyond it", after_24_mib(5, of_size(batch + 1)), vec![3, 4])?;
     c.expect("the same in the first undecided slot", after_24_mib(2, half.clone()), vec![2, 3, 4])?;
-    let mut node = Node::start(stored(0, 2));
+    let mut node = KvNode::start(stored(0, 2));
     let reactions = [(1, 3), (1, 4), (1, 4), (2, 4)].map(|(round, slot)| {
         node.reacts(1, Message::Accept { ballot: Ballot { round, node: 1.into() }, slot, entry: half.clone() })
     });
@@ -387,7 +387,7 @@ fn memory(c: &Cases<'_>) -> Result<(), Broken> {
         ],
     )?;
     let exhausted = Measurements { lacks_memory: true, ..Measurements::default() };
-    let mut leader = Node::leading(stored(0, 2));
+    let mut leader = KvNode::leading(stored(0, 2));
     leader.deliver(1, Message::Forward { operations: [write(1, ""), write(2, "v")].into(), relayed: false });
     leader.fire(Timer::Flush, Measurements { credit: Some(u64::MAX), ..exhausted });
     let sent = match &leader.state.role {
@@ -396,7 +396,7 @@ fn memory(c: &Cases<'_>) -> Result<(), Broken> {
     };
     c.expect("a leader without memory proposes a delete alone", sent, vec![Entry::Batch([write(1, "")].into())])?;
     let kept = [Measurements::default(), exhausted].map(|measured| {
-        let mut sender = Node::start(stored(2, 2));
+        let mut sender = KvNode::start(stored(2, 2));
         sender.deliver(1, Message::Fetch { from: 0, arriving: None });
         let is_kept = |_: &u32| {
             sender.fire(Timer::Resend, measured);
@@ -407,7 +407,7 @@ fn memory(c: &Cases<'_>) -> Result<(), Broken> {
     c.expect("the ticks for which a snapshot is kept for a silent member, with and without memory", kept, [40, 20])?;
     let snapshots = [(false, false, 0), (true, true, 0), (true, false, 2), (true, false, 0)].map(
         |(takes_snapshot, is_full, first)| {
-            let mut node = Node::start(stored(first, 2));
+            let mut node = KvNode::start(stored(first, 2));
             let saves = node.fire(Timer::Resend, Measurements { takes_snapshot, is_full, ..Measurements::default() });
             (saves, node.state.durable.snapshot.applied)
         },
@@ -422,7 +422,7 @@ fn memory(c: &Cases<'_>) -> Result<(), Broken> {
 /// Checks when a change of permissions is saved. The empty key holds the users.
 fn permissions(c: &Cases<'_>) -> Result<(), Broken> {
     let saves = [("", false), ("", true), ("k", false)].map(|(key, is_full)| {
-        let mut node = Node::start(stored(0, 0));
+        let mut node = KvNode::start(stored(0, 0));
         node.replica.measure(Measurements { is_full, ..Measurements::default() });
         let put = Put { key: key.into(), val: "v".into(), ver: None };
         let act = Act::Apply(Command::Write { puts: vec![put], atomic: false });
@@ -436,7 +436,7 @@ fn permissions(c: &Cases<'_>) -> Result<(), Broken> {
 
 fn retained(c: &Cases<'_>) -> Result<(), Broken> {
     let state = |decided, current| {
-        let mut state = Node::start(stored(0, decided)).state;
+        let mut state = KvNode::start(stored(0, decided)).state;
         state.gateway.current = current;
         state
     };
@@ -462,7 +462,7 @@ fn retained(c: &Cases<'_>) -> Result<(), Broken> {
 }
 
 fn recoveries(c: &Cases<'_>) -> Result<(), Broken> {
-    let node = Node::start(Durable::default());
+    let node = KvNode::start(Durable::default());
     let mut voted = stored(0, 2);
     let decided = node.replica.state_after_votes(0.into(), voted.clone().into()).applied;
     voted.log.insert(3, Entry::Batch([Operation::Open { node: 1.into(), incarnation: 1 }].into()));

@@ -1,7 +1,7 @@
 //! Cases of functions that the runtime calls but no step of a scope does: feature levels, sizes in
 //! bytes, and the validation of options.
 
-use super::levels::LevelsTold;
+use super::levels::RaiseRecorder;
 use super::{Case, Cluster, ballot};
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::participants::Msg;
@@ -32,10 +32,13 @@ fn levels(cluster: &Cluster<'_>) -> Result<(), Broken> {
         [forward(session_openings(1).collect()), forward([change].into()), Message::AskLevel { ballot: ballot(1) }];
     let levels = sent.map(|message| (message.level(), message.is_of_first_release()));
     node.expect("the levels of three messages", levels, [(0, true), (1, false), (1, false)])?;
-    let default_levels =
-        (LevelsTold::highest_level(), LevelsTold::command_level(&String::new()), LevelsTold::default().level());
-    node.expect("the permissions of a machine without users", LevelsTold::default().permissions_version(), 0)?;
-    node.expect("the draft of a machine that names none", LevelsTold::draft(), 0)?;
+    let default_levels = (
+        RaiseRecorder::highest_level(),
+        RaiseRecorder::command_level(&String::new()),
+        RaiseRecorder::default().level(),
+    );
+    node.expect("the permissions of a machine without users", RaiseRecorder::default().permissions_version(), 0)?;
+    node.expect("the draft of a machine that names none", RaiseRecorder::draft(), 0)?;
     node.expect(
         "the highest level, and those of a command and a state, if a machine names none",
         default_levels,
@@ -47,7 +50,7 @@ fn levels(cluster: &Cluster<'_>) -> Result<(), Broken> {
 fn sizes(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let node = cluster.empty(&cluster.listed, 0, "sizes are estimated");
     let text = &"abc".to_owned();
-    let measured = [LevelsTold::size(text), LevelsTold::reply_size(text), LevelsTold::item_size(text, text)];
+    let measured = [RaiseRecorder::size(text), RaiseRecorder::reply_size(text), RaiseRecorder::item_size(text, text)];
     node.expect("the bytes of a command, a reply and an item, if a machine gives no estimate", measured, [4, 4, 8])?;
     let many = configuration(&Vec::from_iter(0..500), &[]);
     let write = |key: usize, val: usize, count| {

@@ -1,6 +1,6 @@
 //! Runs the identity rules that read numbers on seeded random records, views and handshakes.
 
-use super::{Draw, compare};
+use super::{InputGenerator, compare};
 use crate::properties::audit::Tagged;
 use crate::scopes::fields;
 use crate::scopes::probe::{Broken, Tally, configuration};
@@ -22,13 +22,13 @@ pub(super) fn handshakes(tally: &Tally) -> Result<(), Broken> {
     for run in 0..HANDSHAKES {
         tally.situation();
         tally.step(1);
-        let results = Draw::both(run).map(|mut draw| draw.handshake());
+        let results = InputGenerator::both(run).map(|mut draw| draw.handshake());
         compare(&results).map_err(|why| (vec![format!("node 1 answers node 0 in handshake {run}")], why))?;
     }
     Ok(())
 }
 
-impl Draw {
+impl InputGenerator {
     /// Makes node 0 receive a handshake reply from node 1, read its log, and take one step of a
     /// replacement. Returns node 0's initial record and all its decisions.
     fn handshake(&mut self) -> impl Hash + Debug + use<> {

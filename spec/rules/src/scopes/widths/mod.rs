@@ -33,14 +33,14 @@ const WIDE: u64 = 1 << 61;
 
 /// Generates the random inputs of the narrow or the wide run. Both generate the same inputs,
 /// relative to their own `middle`.
-struct Draw {
+struct InputGenerator {
     random: Random,
     middle: u64,
 }
 
-impl Draw {
-    fn both(run: u64) -> [Draw; 2] {
-        [NARROW, WIDE].map(|middle| Draw { random: Random::new(1, run), middle })
+impl InputGenerator {
+    fn both(run: u64) -> [InputGenerator; 2] {
+        [NARROW, WIDE].map(|middle| InputGenerator { random: Random::new(1, run), middle })
     }
 
     fn below(&mut self, bound: u64) -> u64 {
@@ -58,12 +58,12 @@ impl Draw {
 
 /// A hasher that records its input: the 64-bit numbers, and everything else as bytes.
 #[derive(Default)]
-struct Parts {
+struct RecordingHasher {
     numbers: Vec<u64>,
     others: Vec<u8>,
 }
 
-impl Hasher for Parts {
+impl Hasher for RecordingHasher {
     fn write_u64(&mut self, number: u64) {
         self.numbers.push(number);
     }
@@ -80,7 +80,7 @@ impl Hasher for Parts {
 /// Fails unless the results of both sides are the same, but for the offset.
 fn compare<T: Hash + Debug>(results: &[T; 2]) -> Result<(), String> {
     let [narrow, wide] = results.each_ref().map(|result| {
-        let mut parts = Parts::default();
+        let mut parts = RecordingHasher::default();
         result.hash(&mut parts);
         parts
     });

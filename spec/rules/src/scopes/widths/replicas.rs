@@ -1,6 +1,6 @@
 //! Runs three voters and a learner on seeded random inputs, with every kind of request and message.
 
-use super::{Draw, WIDE, compare};
+use super::{InputGenerator, WIDE, compare};
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::participants::{Msg, Stored};
 use crate::properties::specified::Specified;
@@ -27,7 +27,7 @@ const CLIENT: usize = 9;
 pub(super) fn runs(tally: &Tally) -> Result<(), Broken> {
     for run in 0..RUNS {
         tally.situation();
-        let mut sides = Draw::both(run).map(Cluster::new);
+        let mut sides = InputGenerator::both(run).map(Cluster::new);
         let mut path = Vec::new();
         while path.len() < STEPS {
             let [narrow, wide] = &mut sides;
@@ -43,7 +43,7 @@ pub(super) fn runs(tally: &Tally) -> Result<(), Broken> {
 }
 
 #[derive(Debug, Hash)]
-struct Node {
+struct SimulatedNode {
     state: State<Audit>,
     stored: Option<Stored>,
     timers: BTreeSet<Timer>,
@@ -57,11 +57,11 @@ struct InFlight {
 }
 
 struct Cluster {
-    draw: Draw,
+    draw: InputGenerator,
     replica: Replica<Audit>,
     /// The settings of level 1.
     settings: Settings,
-    nodes: Vec<Node>,
+    nodes: Vec<SimulatedNode>,
     network: Vec<InFlight>,
     /// The node that is cut off, or [`NODES`] if none is.
     cut: usize,
@@ -69,7 +69,7 @@ struct Cluster {
 
 impl Cluster {
     /// All nodes start from one snapshot, with each counter a little below the middle.
-    fn new(mut draw: Draw) -> Cluster {
+    fn new(mut draw: InputGenerator) -> Cluster {
         let pre_vote = draw.one_in(2);
         let pipeline = draw.pick(&[1, 3]);
         let small = Options { window: 3, horizon: 3, batch_max: 3, bytes_max: 300, ..Options::default() };
@@ -90,7 +90,7 @@ impl Cluster {
         let stored = Some(durable.into());
         let node = |node: usize| {
             let state = step(&replica, node.into(), None, &stored, &Input::Start).state.expect("a start gives a state");
-            Node { state, stored: stored.clone(), timers: [Timer::Election, Timer::Resend].into() }
+            SimulatedNode { state, stored: stored.clone(), timers: [Timer::Election, Timer::Resend].into() }
         };
         let nodes = (0..NODES).map(node).collect();
         Cluster { draw, replica, settings, nodes, network: Vec::new(), cut: NODES }
@@ -165,10 +165,10 @@ impl Cluster {
     }
 
     /// Returns the node after the step, and what it has sent.
-    fn take(&mut self, (index, input): (usize, Input<Msg, Timer>)) -> (&Node, Vec<(Id, Msg)>) {
+    fn take(&mut self, (index, input): (usize, Input<Msg, Timer>)) -> (&SimulatedNode, Vec<(Id, Msg)>) {
         let node = &mut self.nodes[index];
         skip_ahead(&mut node.state, self.draw.middle - 2);
-        let Node { state, stored, timers } = node;
+        let SimulatedNode { state, stored, timers } = node;
         let sends = cluster::advance(&self.replica, index, state, stored, timers, &input, |_| {}).sends;
         // Records only some of the saved states, because there are many and they are much alike.
         if self.draw.middle == WIDE && (node.state.durable.arriving.is_some() || matches!(input, Input::Start)) {

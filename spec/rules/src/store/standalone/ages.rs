@@ -50,7 +50,7 @@ impl Step for Action {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-struct Node {
+struct TimerNode {
     timers: LeaseTimers,
     unread_ms: u64,
     report: Option<Maintenance>,
@@ -59,7 +59,7 @@ struct Node {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct World {
     state: Executor<Mvcc>,
-    nodes: [Node; 3],
+    nodes: [TimerNode; 3],
     /// The time since each lease was renewed.
     ages_ms: [u64; 3],
     /// The node that was paused in the last 3 s, or whose reports did not arrive.
@@ -149,7 +149,7 @@ pub(super) fn explore() -> Found {
         match *action {
             Action::Pass(_) | Action::Delay { .. } => return world.pass(*action),
             Action::Restart { node, is_newest } => {
-                world.nodes[node] = Node::default();
+                world.nodes[node] = TimerNode::default();
                 world.nodes[node].timers.observe(0, Contact::Leader, if is_newest { &world.state } else { &first });
             }
             Action::Renew(index) => {

@@ -32,7 +32,7 @@ impl Step for Event {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-struct Node {
+struct ReadingNode {
     barriers: Barriers<u8>,
     writes: u8,
     reads: u8,
@@ -50,7 +50,7 @@ struct PendingBarrier {
     writes: u8,
 }
 
-impl Node {
+impl ReadingNode {
     fn apply(&mut self, event: Event) -> Check {
         match event {
             Event::Write => self.writes = WRITES.min(self.writes + 1),
@@ -101,5 +101,5 @@ pub(super) fn explore() -> Found {
     steps.extend((0..READS.into()).map(Event::End));
     steps.extend((1..=READS).map(Event::GiveUp));
     let commands = Commands { steps, depth: usize::MAX, last: Vec::new() };
-    commands.search(vec![(Vec::new(), Ok(Node::default()))], |node, event| node.apply(*event), |_, _| Ok(()))
+    commands.search(vec![(Vec::new(), Ok(ReadingNode::default()))], |node, event| node.apply(*event), |_, _| Ok(()))
 }

@@ -31,7 +31,7 @@ impl Step for Event {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-struct Node {
+struct BackupNode {
     is_excluded: bool,
     has_caught_up: bool,
     reaches_quorum: bool,
@@ -39,7 +39,7 @@ struct Node {
     seconds_alone: u64,
 }
 
-impl Node {
+impl BackupNode {
     fn apply(&mut self, event: Event) -> Check {
         match event {
             Event::Second => self.seconds_alone = if self.has_leader { 0 } else { 31.min(self.seconds_alone + 1) },
@@ -49,7 +49,7 @@ impl Node {
             Event::CatchUp => self.has_caught_up |= self.has_leader,
             Event::Fence => self.is_excluded = true,
         }
-        let Node { is_excluded, has_caught_up, reaches_quorum, seconds_alone, .. } = *self;
+        let BackupNode { is_excluded, has_caught_up, reaches_quorum, seconds_alone, .. } = *self;
         let leaderless = Duration::from_secs(seconds_alone);
         let may_catch_up = !has_caught_up && (seconds_alone < 4 || reaches_quorum && seconds_alone < 30);
         let (is_right, otherwise) = match (Facts { is_excluded, has_caught_up, leaderless, reaches_quorum }).verdict() {
@@ -66,5 +66,5 @@ pub(super) fn explore() -> Found {
     let mut steps = vec![Event::Second, Event::CatchUp, Event::Fence];
     steps.extend([true, false].into_iter().flat_map(|is_on| [Event::Quorum(is_on), Event::Leader(is_on)]));
     let commands = Commands { steps, depth: usize::MAX, last: Vec::new() };
-    commands.search(vec![(Vec::new(), Ok(Node::default()))], |node, event| node.apply(*event), |_, _| Ok(()))
+    commands.search(vec![(Vec::new(), Ok(BackupNode::default()))], |node, event| node.apply(*event), |_, _| Ok(()))
 }

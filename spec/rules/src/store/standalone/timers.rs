@@ -51,7 +51,7 @@ impl Step for Ticks {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-struct Node {
+struct TimersWithReference {
     timers: LeaseTimers,
     applied: usize,
     allowance_ms: u64,
@@ -61,7 +61,7 @@ struct Node {
     ages: VecMap<(LeaseId, Lease), u64>,
 }
 
-impl Node {
+impl TimersWithReference {
     fn tick(&mut self, ms: u64, has_quorum: bool, store: &Mvcc) {
         self.timers.tick(ms, has_quorum, store);
         // Only part of a long tick counts, because the node may have been paused for the rest.
@@ -162,7 +162,7 @@ pub(super) fn explore() -> Found {
     ]);
     steps.extend([Ticks::Pass { count: 1, ms: 500, has_quorum: false }, Ticks::Allow(2000), Ticks::Allow(0)]);
     let inspected = stores.clone();
-    let apply = move |node: &mut Node, ticks: &Ticks| {
+    let apply = move |node: &mut TimersWithReference, ticks: &Ticks| {
         match *ticks {
             Ticks::With(applied) => {
                 node.applied = applied;
@@ -178,6 +178,6 @@ pub(super) fn explore() -> Found {
         }
         Ok(())
     };
-    let start = (vec!["the node starts".into()], Ok(Node::default()));
+    let start = (vec!["the node starts".into()], Ok(TimersWithReference::default()));
     Commands { steps, depth: 5, last: Vec::new() }.search(vec![start], apply, move |_, node| node.inspect(&inspected))
 }

@@ -32,14 +32,14 @@ impl Step for Call {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-struct Node {
+struct WatchesWithReference {
     waiting: Waiting,
     revision: Revision,
     /// For each watch, its keys and the first revision that may have an event for it.
     cursors: VecMap<u64, (KeyRange, Revision)>,
 }
 
-impl Node {
+impl WatchesWithReference {
     fn apply(&mut self, call: &Call, stores: &[Mvcc]) -> Check {
         let mut rest = self.cursors.clone();
         let mut ended = match call {
@@ -121,7 +121,7 @@ pub(super) fn explore() -> Found {
         steps.push(Call::Remove(number));
     }
     steps.push(Call::RemoveAll);
-    let mut node = Node::default();
+    let mut node = WatchesWithReference::default();
     let first = Call::Advance(1);
     let start = (vec![first.tell()], node.apply(&first, &stores).map(|()| node));
     let commands = Commands { steps, depth: usize::MAX, last: Vec::new() };

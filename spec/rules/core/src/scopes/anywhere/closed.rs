@@ -11,7 +11,7 @@
 use super::messages::messages;
 use super::states::{Bounds, Local};
 use crate::collections::collect;
-use crate::messages::{Load, Stance, row};
+use crate::messages::{BallotRelation, Payload, row};
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::participants::Msg;
 use crate::scopes::display;
@@ -142,23 +142,24 @@ impl Closed {
 
     fn is_message_beyond(&self, message: &Msg) -> bool {
         let row = row(message);
-        let by_ballot = match row.stance {
+        let by_ballot = match row.ballot_relation {
             // These messages ask for no promise and no vote, and decide nothing.
-            Stance::Neutral => matches!(row.load, Load::Nothing | Load::Forwarded(_)),
-            Stance::ToLeader(_) if matches!(message, Message::KnownLevel { .. }) => true,
+            BallotRelation::Neutral => matches!(row.payload, Payload::Nothing | Payload::Forwarded(_)),
+            BallotRelation::ToLeader(_) if matches!(message, Message::KnownLevel { .. }) => true,
             // `PreVoted` only echoes the ballot of the `PreVote`, which the candidate chose above
             // its own promise. That ballot may lie outside of the ballots that this scope lists, so
             // it is not compared with them.
-            Stance::ToPoller(_) => false,
-            Stance::Polls(ballot) | Stance::Owns(ballot) | Stance::ToCandidate(ballot) | Stance::ToLeader(ballot) => {
-                self.is_unlisted_ballot(ballot)
-            }
+            BallotRelation::ToPoller(_) => false,
+            BallotRelation::Polls(ballot)
+            | BallotRelation::Owns(ballot)
+            | BallotRelation::ToCandidate(ballot)
+            | BallotRelation::ToLeader(ballot) => self.is_unlisted_ballot(ballot),
         };
-        let by_value = match row.load {
-            Load::Proposed(entry) => self.is_unlisted_value(entry),
-            Load::Votes(votes) => votes.iter().any(|vote| self.is_unlisted_value(&vote.entry)),
-            Load::Decisions(entries) => entries.iter().any(|entry| self.is_unlisted_value(entry)),
-            Load::Nothing | Load::Forwarded(_) | Load::Chunk(_) => false,
+        let by_value = match row.payload {
+            Payload::Proposed(entry) => self.is_unlisted_value(entry),
+            Payload::Votes(votes) => votes.iter().any(|vote| self.is_unlisted_value(&vote.entry)),
+            Payload::Decisions(entries) => entries.iter().any(|entry| self.is_unlisted_value(entry)),
+            Payload::Nothing | Payload::Forwarded(_) | Payload::Chunk(_) => false,
         };
         row.end() > self.bounds.first + SLOTS + 1 || by_ballot || by_value
     }

@@ -1,7 +1,7 @@
 //! Checks the rules for disk space and memory on generated inputs: every short list of a few
 //! values.
 
-use super::{Broken, Cases, Node, report, stored, value, value_bytes, write};
+use super::{Broken, Cases, KvNode, report, stored, value, value_bytes, write};
 use crate::scopes::sequences::lists;
 use paxos_model::kv::Kv;
 use paxos_model::replica::Timer;
@@ -25,7 +25,7 @@ pub(super) const CASES: [Case; 7] = [spending, noted_sizes, large_votes, retaine
 
 /// Every entry since a report uses up its credit, however many are decided or under way.
 fn spending(c: &Cases<'_>) -> Result<(), Broken> {
-    let mut leader = Node::leading(stored(0, 9));
+    let mut leader = KvNode::leading(stored(0, 9));
     (leader.replica.options.window, leader.replica.options.pipeline) = (4, 4);
     for proposed in 0..=4 {
         for mut lags in lists(&[0, 1, 3], 3) {
@@ -46,7 +46,7 @@ fn spending(c: &Cases<'_>) -> Result<(), Broken> {
 
 /// A leader knows the sizes of its last proposals after a snapshot, and keeps no others.
 fn noted_sizes(c: &Cases<'_>) -> Result<(), Broken> {
-    let mut leader = Node::leading(stored(0, 9));
+    let mut leader = KvNode::leading(stored(0, 9));
     (leader.replica.options.window, leader.replica.options.pipeline) = (4, 4);
     for proposed in 1..=4 {
         let mut reports = Reports::default();
@@ -56,7 +56,7 @@ fn noted_sizes(c: &Cases<'_>) -> Result<(), Broken> {
         leader.flush(&["v"], value_bytes());
         reports.note_proposals(&leader.state);
         let credits =
-            [9 + proposed, 99].map(|slot| reports.credit(&leader.replica, &Node::leading(stored(slot, slot)).state));
+            [9 + proposed, 99].map(|slot| reports.credit(&leader.replica, &KvNode::leading(stored(slot, slot)).state));
         c.expect(
             &format!("the credit after {proposed} truncated proposals"),
             credits,
@@ -72,7 +72,7 @@ fn large_votes(c: &Cases<'_>) -> Result<(), Broken> {
     let entries = [7, 13].map(|mib: usize| (mib, Entry::Batch([write(1, &"v".repeat(mib << 20))].into())));
     for slots in [[2, 3, 4], [3, 2, 4], [5, 4, 3], [3, 4, 2]] {
         for proposed in lists(&entries, 3) {
-            let mut node = Node::start(stored(0, 2));
+            let mut node = KvNode::start(stored(0, 2));
             let ballot = Ballot { round: 1, node: 1.into() };
             let mut held = 0;
             for (slot, (mib, entry)) in slots.into_iter().zip(proposed) {
@@ -94,18 +94,18 @@ fn retained(c: &Cases<'_>) -> Result<(), Broken> {
     for served in lists(&[3, 4, 5], 3) {
         let mut retained = Retained::default();
         for decided in &served {
-            let mut state = Node::start(stored(0, *decided)).state;
+            let mut state = KvNode::start(stored(0, *decided)).state;
             state.gateway.current = true;
             retained.keep(&state);
         }
-        let shown = retained.latest_state(&Node::start(stored(0, 2)).state).applied;
+        let shown = retained.latest_state(&KvNode::start(stored(0, 2)).state).applied;
         c.expect(&format!("what is shown after restarts at {served:?}"), Some(&shown), served.iter().max())?;
     }
     Ok(())
 }
 
 fn recovered_votes(c: &Cases<'_>) -> Result<(), Broken> {
-    let replica = Node::start(Durable::default()).replica;
+    let replica = KvNode::start(Durable::default()).replica;
     for has_voted in lists(&[false, true], 4) {
         let mut voted = stored(0, 2);
         let mut end = 2;
@@ -145,7 +145,7 @@ fn skips(c: &Cases<'_>) -> Result<(), Broken> {
 
 /// If a batch and a round both wait, the next flush is for the earlier one.
 fn waits(c: &Cases<'_>) -> Result<(), Broken> {
-    let mut leader = Node::leading(stored(0, 2));
+    let mut leader = KvNode::leading(stored(0, 2));
     leader.replica.options.pipeline = 1;
     for number in 1..3 {
         leader.deliver(

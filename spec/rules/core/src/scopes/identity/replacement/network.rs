@@ -4,7 +4,7 @@
 //! on its link, and when it is outdated: see [`is_outdated`].
 
 use crate::collections::VecMap;
-use crate::messages::{Stance, row};
+use crate::messages::{BallotRelation, row};
 use crate::properties::audit::Audit;
 use crate::properties::participants::Msg;
 use crate::scopes::space::salted;
@@ -42,7 +42,10 @@ pub(super) fn is_counted(message: &Msg) -> bool {
 
 /// Whether `message` is an answer to the owner of a ballot.
 pub(super) fn is_answer(message: &Msg) -> bool {
-    matches!(row(message).stance, Stance::ToPoller(_) | Stance::ToCandidate(_) | Stance::ToLeader(_))
+    matches!(
+        row(message).ballot_relation,
+        BallotRelation::ToPoller(_) | BallotRelation::ToCandidate(_) | BallotRelation::ToLeader(_)
+    )
 }
 
 /// Whether `message` concerns a superseded ballot or decided slots, or plays no part in a
@@ -50,9 +53,11 @@ pub(super) fn is_answer(message: &Msg) -> bool {
 pub(super) fn is_outdated(message: &Msg, sender: &State<Audit>, receiver: &State<Audit>) -> bool {
     let promised = receiver.durable.promised;
     let decided = receiver.durable.decided;
-    let is_outbid = match row(message).stance {
-        Stance::Owns(ballot) | Stance::ToCandidate(ballot) | Stance::ToLeader(ballot) => ballot < promised,
-        Stance::Neutral | Stance::Polls(_) | Stance::ToPoller(_) => false,
+    let is_outbid = match row(message).ballot_relation {
+        BallotRelation::Owns(ballot) | BallotRelation::ToCandidate(ballot) | BallotRelation::ToLeader(ballot) => {
+            ballot < promised
+        }
+        BallotRelation::Neutral | BallotRelation::Polls(_) | BallotRelation::ToPoller(_) => false,
     };
     is_outbid
         || match message {
