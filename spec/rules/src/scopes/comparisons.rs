@@ -195,7 +195,7 @@ impl Space for Comparisons {
         salted(salt, current)
     }
 
-    fn tell(&self, Delivery { sent: Envelope { src, dst, msg }, is_lost }: &Delivery) -> String {
+    fn describe(&self, Delivery { sent: Envelope { src, dst, msg }, is_lost }: &Delivery) -> String {
         let fate = if *is_lost { "is lost" } else { "arrives" };
         format!("{} from {} to {} {fate}", display::message::<Audit>(msg), display::node(*src), display::node(*dst))
     }

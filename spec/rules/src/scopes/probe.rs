@@ -185,12 +185,13 @@ impl<'a> Probe<'a> {
             return Ok(());
         }
         let node = self.node;
-        let path = [self.situation.to_owned()].into_iter().chain(self.inputs.iter().map(|it| tell(node, it))).collect();
+        let path =
+            [self.situation.to_owned()].into_iter().chain(self.inputs.iter().map(|it| describe(node, it))).collect();
         Err((path, format!("node {node}: {what}: {actual:?}, but it should be {expected:?}")))
     }
 }
 
-pub(super) fn tell(node: usize, input: &Input<Msg, Timer>) -> String {
+pub(super) fn describe(node: usize, input: &Input<Msg, Timer>) -> String {
     match input {
         Input::Start => format!("node {node} restarts"),
         Input::Timeout(timer) => format!("the {} timer of node {node} runs out", display::timer(timer)),

@@ -170,7 +170,7 @@ impl<W: Coarse> Space for CoarseSpace<W> {
         visit.left.clone()
     }
 
-    fn tell(&self, (_, action): &Self::Action) -> String {
+    fn describe(&self, (_, action): &Self::Action) -> String {
         action.to_string()
     }
 

@@ -149,7 +149,7 @@ struct NodeWithDisk {
 }
 
 impl NodeWithDisk {
-    fn room(&self) -> Room {
+    fn free_space(&self) -> Room {
         let held = if self.has_reserve && self.free > 0 { CREDIT } else { 0 };
         Room { held, held_max: CREDIT, free: held, is_tight: held == 0 }
     }
@@ -175,7 +175,7 @@ impl NodeWithDisk {
             self.free -= added;
             self.stored = value.clone();
         }
-        self.grant.renew(&before, &self.stored, self.room());
+        self.grant.renew(&before, &self.stored, self.free_space());
         fits
     }
 }
@@ -371,7 +371,7 @@ impl Coarse for FullDiskWorld {
                 is_full,
                 shown,
             };
-            node.grant = Grant::at_start(&node.stored, node.room());
+            node.grant = Grant::at_start(&node.stored, node.free_space());
             node
         };
         let nodes = (0..NODES).map(node).collect();
@@ -397,7 +397,7 @@ impl Coarse for FullDiskWorld {
             Restart(at) => {
                 let node = &mut self.nodes[at];
                 (node.reports, node.retained, node.is_full, node.shown) = Default::default();
-                node.grant = Grant::at_start(&node.stored, node.room());
+                node.grant = Grant::at_start(&node.stored, node.free_space());
                 self.start_replica(at);
             }
         }

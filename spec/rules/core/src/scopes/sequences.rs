@@ -9,12 +9,12 @@ use std::hash::Hash;
 /// A command in a scope that applies sequences of commands.
 pub trait Step: Send + Sync + 'static {
     /// Describes the command for a counterexample.
-    fn tell(&self) -> String;
+    fn describe(&self) -> String;
 }
 
 /// A command paired with its description.
 impl<C: Send + Sync + 'static> Step for (String, C) {
-    fn tell(&self) -> String {
+    fn describe(&self) -> String {
         self.0.clone()
     }
 }
@@ -98,8 +98,8 @@ impl<S: Clone + Debug + Hash + Send + Sync + 'static, C: Step> Space for Sequenc
         vec![u8::try_from(*left).unwrap_or(u8::MAX)]
     }
 
-    fn tell(&self, number: &usize) -> String {
-        self.commands.get(*number).tell()
+    fn describe(&self, number: &usize) -> String {
+        self.commands.get(*number).describe()
     }
 
     fn show(&self, (state, _): &(S, usize)) -> String {

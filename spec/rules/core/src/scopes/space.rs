@@ -62,7 +62,7 @@ pub trait Space: Send + Sync + 'static {
         Vec::new()
     }
 
-    fn tell(&self, action: &Self::Action) -> String;
+    fn describe(&self, action: &Self::Action) -> String;
 
     fn show(&self, state: &Self::State) -> String;
 }
@@ -73,7 +73,7 @@ trait AnyState: Send + Sync {
     fn take(&self, action: usize, findings: &mut Findings) -> Check<Next<Arc<dyn AnyState>>>;
     fn inspect(&self, findings: &mut Findings) -> Check;
     fn key(&self, salt: u64) -> (u64, Vec<u8>);
-    fn tell(&self, action: usize) -> String;
+    fn describe(&self, action: usize) -> String;
     fn show(&self) -> String;
 }
 
@@ -118,8 +118,8 @@ impl<S: Space> AnyState for Typed<S> {
         (self.space.fingerprint(&self.state, salt), self.space.budget(&self.state))
     }
 
-    fn tell(&self, action: usize) -> String {
-        self.space.tell(&self.listed()[action])
+    fn describe(&self, action: usize) -> String {
+        self.space.describe(&self.listed()[action])
     }
 
     fn show(&self) -> String {
@@ -171,7 +171,7 @@ impl PartialEq for Action {
 
 impl Debug for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0.tell(self.1))
+        f.write_str(&self.0.describe(self.1))
     }
 }
 
@@ -309,7 +309,7 @@ impl SpaceModel {
         assert!(is_exhausted || found.broken.is_some() || limit.is_some(), "a search has ended without a reason");
         note_limit(limit);
         let missing = self.witnesses.iter().find(|witness| is_exhausted && !seen.contains(*witness));
-        let missing = missing.map(|witness| (vec!["every run".into()], format!("not so: {witness}")));
+        let missing = missing.map(|witness| (vec!["every run".into()], format!("never reached: {witness}")));
         Found { broken: found.broken.or(missing), ..found }
     }
 

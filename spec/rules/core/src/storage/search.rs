@@ -202,7 +202,7 @@ impl Space for StorageSearch {
         salted(salt, state)
     }
 
-    fn tell(&self, StepOutcome { step, actions, is_killed, .. }: &StepOutcome) -> String {
+    fn describe(&self, StepOutcome { step, actions, is_killed, .. }: &StepOutcome) -> String {
         words::step(*step, actions) + if *is_killed { "; the process is killed there" } else { "" }
     }
 

@@ -1,7 +1,7 @@
 //! Cases of admission: which peers a node exchanges messages with, and which disk IDs it records
 //! for them.
 
-use super::{COMPLETE, OTHER, OWN, PEER, SINCE, Tables, pin, runs};
+use super::{COMPLETE, OTHER, OWN, PEER, SINCE, Tables, peer_disk, runs};
 use crate::scopes::fields;
 use paxos_model::identity::Holder::{Admitted, Expected, Forced, Met, Registered};
 use paxos_model::identity::Refusal::{
@@ -15,8 +15,8 @@ pub(super) fn cases(tables: &Tables<'_>) {
 }
 
 fn verdicts(tables: &Tables<'_>) {
-    let t = tables.ask("the verdict", |c| {
-        let verdict = c.identity().admit(&c.greeting(), c.contact, &c.view);
+    let t = tables.table("the verdict", |c| {
+        let verdict = c.identity().admit(&c.handshake(), c.contact, &c.view);
         fields::note("Verdict", || verdict.err());
         verdict
     });
@@ -39,7 +39,7 @@ fn verdicts(tables: &Tables<'_>) {
     behind.case("the cluster was at level 0", |c| c.record.begins_at_level_1 = false, Ok(()));
     behind.case("the node is new, and has no cluster yet", |c| _ = c.with_empty_store(), Ok(()));
     behind.case("the peer has applied nothing", |c| c.evidence.history = History::Voted, Ok(()));
-    behind.case("the peer is a legacy node", |c| c.is_release = true, Ok(()));
+    behind.case("the peer is a legacy node", |c| c.peer_is_legacy = true, Ok(()));
     let ahead = t.given(|c| _ = c.at_level_0());
     ahead.is("the node is at level 0, where the peer's cluster never was", Err(OtherCluster));
     ahead.case("that cluster was at level 0", |c| c.evidence.begins_at_level_1 = false, Ok(()));
@@ -49,30 +49,30 @@ fn verdicts(tables: &Tables<'_>) {
         Ok(()),
     );
     ahead.case("the node has applied nothing", |c| c.view.history = History::Voted, Ok(()));
-    ahead.case("the peer is a legacy node", |c| c.is_release = true, Ok(()));
+    ahead.case("the peer is a legacy node", |c| c.peer_is_legacy = true, Ok(()));
 
     t.case("another store", |c| (c.peer.store, c.contact.rival_answers) = (OTHER, true), Err(OtherStore));
-    t.case("a successor is awaited", |c| c.pin().holder = Expected, Err(NotAdmittedYet));
-    let awaited = t.given(|c| c.at_level_0().peer_at_level_0().pin().holder = Expected);
+    t.case("a successor is awaited", |c| c.peer_disk().holder = Expected, Err(NotAdmittedYet));
+    let awaited = t.given(|c| c.at_level_0().peer_at_level_0().peer_disk().holder = Expected);
     awaited.is("the successor's log may belong to another cluster", Err(OtherCluster));
     awaited.case("the successor is empty", |c| c.evidence.history = History::Blank, Err(NotAdmittedYet));
-    awaited.case("the successor is a legacy node", |c| c.is_release = true, Err(NotAdmittedYet));
-    awaited.case("it is the lost store", |c| c.pin().lost = Some(Met(PEER)), Err(NotAdmittedYet));
+    awaited.case("the successor is a legacy node", |c| c.peer_is_legacy = true, Err(NotAdmittedYet));
+    awaited.case("it is the lost store", |c| c.peer_disk().lost = Some(Met(PEER)), Err(NotAdmittedYet));
     awaited.case("another node has admitted it", |c| c.evidence.is_replacement = true, Ok(()));
     let admitted = awaited.given(|c| c.evidence.is_replacement = true);
     admitted.case("it lacks the ID of the node's cluster", |c| c.record.cluster = Some(7), Err(OtherCluster));
     awaited.case("a legacy node has admitted it", |c| c.evidence.is_admitted_by_release = true, Err(NotAdmittedYet));
-    awaited.case("no successor is awaited", |c| c.pin().holder = Met(PEER), Ok(()));
+    awaited.case("no successor is awaited", |c| c.peer_disk().holder = Met(PEER), Ok(()));
     awaited.case("no disk is recorded for the number", |c| c.record.pins.clear(), Ok(()));
-    t.case("the peer enforces its own floor", |c| c.pin().floor = 31, Ok(()));
+    t.case("the peer enforces its own floor", |c| c.peer_disk().floor = 31, Ok(()));
     t.case(
         "a legacy peer does not enforce its floor",
-        |c| (c.pin().floor, c.is_release) = (31, true),
+        |c| (c.peer_disk().floor, c.peer_is_legacy) = (31, true),
         Err(NotAdmittedYet),
     );
-    t.case("the node has applied that floor", |c| (c.pin().floor, c.is_release) = (30, true), Ok(()));
+    t.case("the node has applied that floor", |c| (c.peer_disk().floor, c.peer_is_legacy) = (30, true), Ok(()));
 
-    let met = t.given(|c| c.pin().runs = runs([1, 2]));
+    let met = t.given(|c| c.peer_disk().runs = runs([1, 2]));
     met.case("the same run", |c| c.evidence.runs = runs([1, 2]), Ok(()));
     met.case("a later run", |c| c.evidence.runs = runs(1..18), Ok(()));
     met.case("an earlier run", |c| c.evidence.runs = runs([1]), Err(Displaced));
@@ -80,70 +80,78 @@ fn verdicts(tables: &Tables<'_>) {
     met.case("other runs, among which the recorded one is missing", |c| c.evidence.runs = runs(3..20), Err(Copy));
     met.case("so many runs that the recorded one may be forgotten", |c| c.evidence.runs = runs(3..21), Ok(()));
     met.case("the original answers", |c| (c.evidence.runs, c.contact.rival_answers) = (runs(1..4), true), Err(Copy));
-    let lost = met.given(|c| (c.pin().holder, c.pin().lost) = (Expected, Some(Met(PEER))));
+    let lost = met.given(|c| (c.peer_disk().holder, c.peer_disk().lost) = (Expected, Some(Met(PEER))));
     lost.case("a copy of a store that was declared lost", |c| c.evidence.runs = runs([1, 3]), Err(Copy));
 
     t.case("the node is fenced", |c| c.record.fence = Some(Fence::Removed), Err(Excluded));
     t.case("the node awaits admission", |c| c.record.origin = Origin::Awaiting, Err(Excluded));
-    t.case("the peer knows the node's store", |c| c.says(Met(OWN)), Ok(()));
-    t.case("the peer knows another store for the node", |c| c.says(Met(OTHER)), Err(Excluded));
+    t.case("the peer knows the node's store", |c| c.peer_reports(Met(OWN)), Ok(()));
+    t.case("the peer knows another store for the node", |c| c.peer_reports(Met(OTHER)), Err(Excluded));
     t.case("the peer says that the node was removed", |c| c.evidence.of_receiver = Known::Removed, Err(Excluded));
     t.case("the peer is fenced", |c| c.evidence.is_excluded = true, Err(PeerExcluded));
     let new = t.given(|c| c.record.floor = 31);
     new.is("the peer lacks a slot below the node's floor", Err(BelowFloor));
     new.case("the peer lacks such a slot, and its disk is not recorded", |c| c.record.pins.clear(), Err(BelowFloor));
     new.case("the peer has all slots below the floor", |c| c.evidence.stored = 31, Ok(()));
-    new.case("it was admitted without a quorum", |c| c.pin().holder = Forced(PEER, None), Ok(()));
+    new.case("it was admitted without a quorum", |c| c.peer_disk().holder = Forced(PEER, None), Ok(()));
 
-    let t = tables.ask("the run that the peer would displace", |c| c.identity().rival_of(&c.greeting()));
-    let met = t.given(|c| c.pin().runs = runs([2]));
+    let t = tables.table("the run that the peer would displace", |c| c.identity().rival_of(&c.handshake()));
+    let met = t.given(|c| c.peer_disk().runs = runs([2]));
     met.is("another run of the store", Some(2));
     met.case("the same run", |c| c.evidence.runs = runs([2]), None);
     met.case("another store", |c| c.peer.store = OTHER, None);
-    met.case("a legacy peer reports no runs", |c| c.is_release = true, None);
+    met.case("a legacy peer reports no runs", |c| c.peer_is_legacy = true, None);
 }
 
 fn recorded_disks(tables: &Tables<'_>) {
-    let t = tables.ask("the recorded disk after a handshake", |c| {
-        c.record_after_handshake().pins.get(&c.peer.node).map(|pin| (pin.holder, pin.runs.latest(), pin.created))
+    let t = tables.table("the recorded disk after a handshake", |c| {
+        c.record_after_handshake()
+            .pins
+            .get(&c.peer.node)
+            .map(|peer_disk| (peer_disk.holder, peer_disk.runs.latest(), peer_disk.created))
     });
     let first = t.given(|c| c.record.pins.clear());
     first.is("a first contact", Some((Met(PEER), Some(1), 40)));
     first.case("a first contact with an unassigned number", |c| c.peer.node = 3.into(), None);
     first.case("a first contact with a peer that is refused", |c| c.evidence.is_excluded = true, None);
 
-    let t = tables.ask("the recorded disk of a peer that stays connected", |c| {
+    let t = tables.table("the recorded disk of a peer that stays connected", |c| {
         let mut identity = c.identity();
-        let verdict = identity.admit_again(&c.greeting(), &c.view);
-        (verdict, pin(identity.record()).map(|pin| (pin.runs.latest(), pin.created)))
+        let verdict = identity.admit_again(&c.handshake(), &c.view);
+        (verdict, peer_disk(identity.record()).map(|peer_disk| (peer_disk.runs.latest(), peer_disk.created)))
     });
     t.is("the log has registered the disk since the handshake", (Ok(()), Some((Some(1), 40))));
 
-    let t = tables
-        .ask("the recorded disk after a registration", |c| pin(&c.observed()).map(|p| (p.holder, p.floor, p.lost)));
-    let t = t.given(|c| _ = c.registers(1, PEER));
+    let t = tables.table("the recorded disk after a registration", |c| {
+        peer_disk(&c.record_after_log()).map(|p| (p.holder, p.floor, p.lost))
+    });
+    let t = t.given(|c| _ = c.register_disk(1, PEER));
     let registered = Registered(PEER, SINCE);
     let replaced = Some((Registered(PEER, SINCE), SINCE, None));
     t.case("no disk is recorded", |c| c.record.pins.clear(), Some((registered, 0, None)));
-    t.case("the store was met", |c| c.pin().lost = Some(Met(OTHER)), Some((registered, 0, None)));
-    t.case("it was registered before", |c| c.pin().holder = Registered(PEER, 5), Some((Registered(PEER, 5), 0, None)));
-    t.case("another store was met", |c| c.pin().holder = Met(OTHER), replaced);
-    t.case("another was registered earlier", |c| c.pin().holder = Registered(OTHER, SINCE - 1), replaced);
+    t.case("the store was met", |c| c.peer_disk().lost = Some(Met(OTHER)), Some((registered, 0, None)));
+    t.case(
+        "it was registered before",
+        |c| c.peer_disk().holder = Registered(PEER, 5),
+        Some((Registered(PEER, 5), 0, None)),
+    );
+    t.case("another store was met", |c| c.peer_disk().holder = Met(OTHER), replaced);
+    t.case("another was registered earlier", |c| c.peer_disk().holder = Registered(OTHER, SINCE - 1), replaced);
     let same = Registered(OTHER, SINCE);
-    t.case("another was registered no earlier", |c| c.pin().holder = same, Some((same, 0, None)));
-    let awaited = t.given(|c| c.pin().holder = Expected);
+    t.case("another was registered no earlier", |c| c.peer_disk().holder = same, Some((same, 0, None)));
+    let awaited = t.given(|c| c.peer_disk().holder = Expected);
     awaited.is("the log shows which store is lost", Some((Expected, 0, Some(registered))));
     awaited.case(
         "the log has the lost store",
-        |c| c.pin().lost = Some(Met(PEER)),
+        |c| c.peer_disk().lost = Some(Met(PEER)),
         Some((Expected, 0, Some(Met(PEER)))),
     );
     awaited.case(
         "the log has a store from before the lost one",
-        |c| c.pin().lost = Some(same),
+        |c| c.peer_disk().lost = Some(same),
         Some((Expected, 0, Some(same))),
     );
-    awaited.case("the log has a successor", |c| c.pin().lost = Some(Registered(OTHER, SINCE - 1)), replaced);
-    let admitted = t.given(|c| c.pin().holder = Admitted(OTHER));
+    awaited.case("the log has a successor", |c| c.peer_disk().lost = Some(Registered(OTHER, SINCE - 1)), replaced);
+    let admitted = t.given(|c| c.peer_disk().holder = Admitted(OTHER));
     admitted.is("the operator outranks the log", Some((Admitted(OTHER), 0, Some(registered))));
 }

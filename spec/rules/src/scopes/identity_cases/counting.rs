@@ -53,7 +53,7 @@ fn cluster(tables: &Tables<'_>, all: &[Member]) {
         settings.registered.push((node.into(), Registration { promotion, rpc: node.to_string().into(), ..known }));
     }
     case.record.pins.clear();
-    case.record = case.observed();
+    case.record = case.record_after_log();
     let identity = case.identity();
     let view = &case.view;
     let repairs = voters.len() + returning.len() >= 3;
@@ -72,8 +72,8 @@ fn cluster(tables: &Tables<'_>, all: &[Member]) {
         let store = OWN + peer as u128;
         let at = (all, peer);
         let has_run = have_run.contains(&peer);
-        let pin = has_run.then(|| Pin::new(Holder::Registered(store, SINCE)));
-        tables.expect(&at, "the peer's recorded disk", case.record.pins.get(&id), pin.as_ref());
+        let peer_disk = has_run.then(|| Pin::new(Holder::Registered(store, SINCE)));
+        tables.expect(&at, "the peer's recorded disk", case.record.pins.get(&id), peer_disk.as_ref());
         tables.expect(&at, "whether they are a pair", is_pair(&replica, &state, 0.into(), id), voters == [0, peer]);
         // The members come in every order, so it is enough that the first few are connected.
         for end in 1..=all.len() {
@@ -105,13 +105,13 @@ fn cluster(tables: &Tables<'_>, all: &[Member]) {
         old.heed_successor((id, &peer.to_string()), &Predecessors::default().after(own), view);
         tables.expect(&at, "whether a successor at the peer's address fences", old.is_excluded(), has_run);
 
-        let mut greeting = case.greeting();
-        (greeting.node, greeting.store) = (id, store);
-        let is_admitted = identity.clone().admit(&greeting, Contact::default(), view).is_ok();
+        let mut handshake = case.handshake();
+        (handshake.node, handshake.store) = (id, store);
+        let is_admitted = identity.clone().admit(&handshake, Contact::default(), view).is_ok();
         tables.expect(&at, "whether the peer is admitted", is_admitted, all[peer] != Removed);
-        greeting.successor = Some(1);
+        handshake.successor = Some(1);
         let asked =
-            repair::Request { peer: greeting, is_at_its_address: true, original_answers: false, dialed_at: SINCE };
+            repair::Request { peer: handshake, is_at_its_address: true, original_answers: false, dialed_at: SINCE };
         let step = identity.repair::<Tagged>(&asked, view);
         let agrees = has_run && repairs && (returning.is_empty() || all[peer] == Returning);
         tables.expect(&at, "whether the peer is repaired", step.is_some(), agrees);

@@ -23,7 +23,7 @@ pub(super) fn cases(tables: &Tables<'_>) {
 }
 
 fn inputs(tables: &Tables<'_>) {
-    let t = tables.ask("how far the node takes part, before and after it has listened", |c| {
+    let t = tables.table("how far the node takes part, before and after it has listened", |c| {
         let mut identity = c.identity();
         let before = identity.participation(&c.view);
         identity.listened();
@@ -35,7 +35,7 @@ fn inputs(tables: &Tables<'_>) {
     t.case("it has a floor", |c| c.record.floor = 1, [From(1); 2]);
     t.case("it is fenced", |c| c.record.fence = Some(Fence::Removed), [Excluded; 2]);
 
-    let t = tables.ask("whether it accepts election, resend and deadline timers, a prepare and a heartbeat", |c| {
+    let t = tables.table("whether it accepts election, resend and deadline timers, a prepare and a heartbeat", |c| {
         let part = c.identity().participation(&c.view);
         let ballot = Ballot::default();
         let timers = [Timer::Election, Timer::Resend, Timer::Deadline(1)];
@@ -51,24 +51,24 @@ fn inputs(tables: &Tables<'_>) {
 }
 
 fn reported_evidence(tables: &Tables<'_>) {
-    let t = tables.ask("what the node reports about the peer's number", |c| {
+    let t = tables.table("what the node reports about the peer's number", |c| {
         c.identity().greet(1.into(), c.contact, &c.view).testimony.map(|evidence| evidence.of_receiver)
     });
     t.case(
         "it has recorded the peer's disk",
-        |c| c.pin().floor = 5,
+        |c| c.peer_disk().floor = 5,
         Some(Known::Pinned { holder: Holder::Met(PEER), floor: 5 }),
     );
     t.case("it has recorded no disk", |c| c.record.pins.clear(), Some(Known::Nothing));
     t.case("the peer was removed", |c| _ = c.members(&[0, 2], &[]), Some(Known::Removed));
 
-    let t = tables.ask("whether the node says that it is excluded", |c| {
+    let t = tables.table("whether the node says that it is excluded", |c| {
         c.identity().greet(1.into(), c.contact, &c.view).testimony.map(|evidence| evidence.is_excluded)
     });
     t.is("it is healthy", Some(false));
     t.case("it is fenced", |c| c.record.fence = Some(Fence::Removed), Some(true));
 
-    let t = tables.ask("whether the runs equal those of a store with another first run", |c| {
+    let t = tables.table("whether the runs equal those of a store with another first run", |c| {
         runs([100].into_iter().chain(1..c.view.applied)) == runs(0..c.view.applied)
     });
     t.case("the first of 16 runs is remembered", |c| c.view.applied = 16, false);
@@ -76,7 +76,7 @@ fn reported_evidence(tables: &Tables<'_>) {
 }
 
 fn views(tables: &Tables<'_>) {
-    let t = tables.ask("the history, and whether a vote is stored", |c| {
+    let t = tables.table("the history, and whether a vote is stored", |c| {
         let snapshot = Executor { applied: c.view.applied, settings: c.view.settings.clone(), ..Executor::default() };
         let mut state = started(&replica(), 0, snapshot);
         let durable = Arc::make_mut(&mut state.durable);
@@ -103,7 +103,7 @@ fn views(tables: &Tables<'_>) {
         false,
     );
 
-    let t = tables.ask("whether nodes 0 and 1 are a pair, asked at each of them", |c| {
+    let t = tables.table("whether nodes 0 and 1 are a pair, asked at each of them", |c| {
         let change = change_members(1, &configuration(&[0, 1], &[2]));
         let settings: &Settings = c.view.settings.as_ref().expect("the node has settings");
         let mut state = started(&replica(), 0, applied(settings, Some(change.clone()), c.view.applied));

@@ -10,7 +10,7 @@ pub(super) fn cases(tables: &Tables<'_>) {
     unproven_callers(tables);
     stray_calls(tables);
     pauses(tables);
-    vacancies(tables);
+    join_answers(tables);
     removals(tables);
     verdicts(tables);
     own_log(tables);
@@ -21,16 +21,16 @@ pub(super) fn cases(tables: &Tables<'_>) {
 /// Checks that further evidence does not lift a fence. Each case is also checked across a restart,
 /// so this covers every fence on every kind of disk.
 fn fences_persist(tables: &Tables<'_>) {
-    let t = tables.ask("the fence after further evidence", |c| c.record_after_handshake().fence);
+    let t = tables.table("the fence after further evidence", |c| c.record_after_handshake().fence);
     let last = [Fence::Removed, Fence::Succeeded { witness: 1.into() }, Fence::Damaged { successor: OTHER }].map(Some);
     for fence in [other_store(None), other_store(Some(Met(OTHER))), second_cluster(), copy()].into_iter().chain(last) {
         for (origin, nodes) in [Implicit, Explicit, Awaiting, Existing].map(|it| [1, 2, 5].map(|n| (it, n))).concat() {
             let t = t.given(|c| (c.record.fence, c.record.origin, c.settings().next_number) = (fence, origin, nodes));
             for t in [t.given(|c| _ = c.with_empty_store()), t.given(|c| _ = c.at_level_0()), t] {
-                t.case("a peer names another store", |c| c.says(Registered(OTHER, 9)), fence);
-                t.case("a peer has met this store", |c| c.says(Met(OWN)), fence);
+                t.case("a peer names another store", |c| c.peer_reports(Registered(OTHER, 9)), fence);
+                t.case("a peer has met this store", |c| c.peer_reports(Met(OWN)), fence);
                 if !matches!(fence, Some(Fence::OtherStore { .. })) {
-                    t.case("a peer has registered this store", |c| c.says(Registered(OWN, 26)), fence);
+                    t.case("a peer has registered this store", |c| c.peer_reports(Registered(OWN, 26)), fence);
                 }
             }
         }
@@ -50,8 +50,8 @@ fn copy() -> Option<Fence> {
 }
 
 fn other_stores(tables: &Tables<'_>) {
-    let t = tables.ask("the fence after a peer has named another store", |c| c.record_after_handshake().fence);
-    let t = t.given(|c| c.says(Met(OTHER)));
+    let t = tables.table("the fence after a peer has named another store", |c| c.record_after_handshake().fence);
+    let t = t.given(|c| c.peer_reports(Met(OTHER)));
     let met = other_store(Some(Met(OTHER)));
     let empty = t.given(|c| _ = c.with_empty_store());
     empty.is("an empty store", met);
@@ -61,10 +61,10 @@ fn other_stores(tables: &Tables<'_>) {
     empty.case("the peer is fenced", |c| c.evidence.is_excluded = true, None);
 
     t.is("a member of the same cluster has only met that store", None);
-    let member = t.given(|c| c.says(Registered(OTHER, 9)));
+    let member = t.given(|c| c.peer_reports(Registered(OTHER, 9)));
     let later = other_store(Some(Registered(OTHER, 9)));
     member.is("the peer's log has registered that store", later);
-    let copied = member.given(|c| (c.pin().runs, c.evidence.runs) = (runs([1, 2]), runs([1, 3])));
+    let copied = member.given(|c| (c.peer_disk().runs, c.evidence.runs) = (runs([1, 2]), runs([1, 3])));
     copied.is("it is a copy, and the node has met the original", None);
     copied.case("but the node's store is empty", |c| _ = c.with_empty_store(), later);
     member.case(
@@ -89,7 +89,7 @@ fn other_stores(tables: &Tables<'_>) {
     foreign.case("at another address", |c| c.evidence.is_at_its_address = false, None);
     foreign.case("the operator made the node's store", |c| c.record.origin = Explicit, None);
     let mutual =
-        foreign.given(|c| (c.pin().holder, c.contact.is_at_its_address, c.evidence.created) = (Met(9), true, 60));
+        foreign.given(|c| (c.peer_disk().holder, c.contact.is_at_its_address, c.evidence.created) = (Met(9), true, 60));
     mutual.is("the node has the same evidence against a younger peer", None);
     mutual.case("the node has the same evidence against an older peer", |c| c.evidence.created = 40, second_cluster());
     mutual.case(
@@ -98,7 +98,7 @@ fn other_stores(tables: &Tables<'_>) {
         second_cluster(),
     );
     mutual.case("the peer is at another address", |c| c.contact.is_at_its_address = false, second_cluster());
-    mutual.case("the peer has the recorded store", |c| c.pin().holder = Met(PEER), second_cluster());
+    mutual.case("the peer has the recorded store", |c| c.peer_disk().holder = Met(PEER), second_cluster());
     mutual.case("the peer's disk is not recorded", |c| c.record.pins.clear(), second_cluster());
 
     let old = t.given(|c| c.at_level_0().peer_at_level_0().evidence.is_at_its_address = true);
@@ -106,41 +106,45 @@ fn other_stores(tables: &Tables<'_>) {
     old.case("it is not older", |c| c.evidence.pinned_created = 50, None);
     old.case("a legacy node has admitted the node's store", |c| c.record.is_admitted_by_release = true, None);
     old.is("a legacy node has made that store", met);
-    let awaits = old.given(|c| c.says(Expected));
+    let awaits = old.given(|c| c.peer_reports(Expected));
     awaits.is("the peer awaits a successor, and has met no store", None);
     awaits.case("it has met an older one", |c| c.evidence.pinned_created = 49, other_store(Some(Expected)));
     let younger = old.given(|c| c.evidence.pinned_created = 60);
-    younger.case("the peer's log has registered that store", |c| c.says(Registered(OTHER, 9)), later);
+    younger.case("the peer's log has registered that store", |c| c.peer_reports(Registered(OTHER, 9)), later);
     for holder in [Holder::Admitted(OTHER), Holder::Forced(OTHER, None)] {
-        younger.case("the operator has admitted that store", move |c| c.says(holder), other_store(Some(holder)));
+        younger.case(
+            "the operator has admitted that store",
+            move |c| c.peer_reports(holder),
+            other_store(Some(holder)),
+        );
     }
 }
 
 fn unproven_callers(tables: &Tables<'_>) {
-    let t = tables.ask("the fence after an unauthenticated caller, and whether the rest is unchanged", |c| {
+    let t = tables.table("the fence after an unauthenticated caller, and whether the rest is unchanged", |c| {
         let mut identity = c.identity();
-        identity.overhear(&c.greeting(), &c.view);
+        identity.overhear(&c.handshake(), &c.view);
         let mut record = identity.record().clone();
         (std::mem::replace(&mut record.fence, c.record.fence), record == c.record)
     });
     t.case("a store with data is said to be removed", |c| c.evidence.of_receiver = Known::Removed, (None, true));
-    let empty = t.given(|c| c.with_empty_store().says(Met(OTHER)));
+    let empty = t.given(|c| c.with_empty_store().peer_reports(Met(OTHER)));
     empty.is("an empty store", (other_store(Some(Met(OTHER))), true));
     empty.case("it awaits admission", |c| c.record.origin = Awaiting, (None, true));
-    let admitted = empty.given(|c| c.says(Holder::Admitted(OWN)));
+    let admitted = empty.given(|c| c.peer_reports(Holder::Admitted(OWN)));
     admitted.is("it is said to be admitted", (None, true));
     admitted.case("it is fenced", |c| c.record.fence = other_store(None), (other_store(None), true));
 }
 
 fn stray_calls(tables: &Tables<'_>) {
-    let t = tables.ask("the fences after a stray call, if the caller is unproven and proven", |c| {
+    let t = tables.table("the fences after a stray call, if the caller is unproven and proven", |c| {
         [false, true].map(|is_proven| {
             let mut identity = c.identity();
-            identity.handle_misdirected_dial(&c.greeting(), is_proven, &c.view);
+            identity.handle_misdirected_dial(&c.handshake(), is_proven, &c.view);
             identity.record().fence
         })
     });
-    let t = t.given(|c| (c.evidence.is_at_its_address, _) = (true, c.says(Met(OTHER))));
+    let t = t.given(|c| (c.evidence.is_at_its_address, _) = (true, c.peer_reports(Met(OTHER))));
     t.is("a member of the same cluster", [None; 2]);
     let foreign = t.given(|c| c.peer.cluster = Some(8));
     foreign.is("another cluster", [None; 2]);
@@ -148,7 +152,7 @@ fn stray_calls(tables: &Tables<'_>) {
     alone.is("the node never had another member", [None, second_cluster()]);
     alone.case("the caller lacks a quorum", |c| c.peer.lacks_quorum = true, [None; 2]);
     alone.case("the node has restored a snapshot", |c| c.view.is_restored = true, [None; 2]);
-    t.case("its own cluster has a later store there", |c| c.says(Registered(OTHER, 9)), [None; 2]);
+    t.case("its own cluster has a later store there", |c| c.peer_reports(Registered(OTHER, 9)), [None; 2]);
     let foreign = foreign.given(|c| _ = c.at_level_0());
     foreign.is("an older cluster calls a node at level 0", [None, second_cluster()]);
     foreign.case("it is not older", |c| c.evidence.created = c.record.created, [None; 2]);
@@ -162,12 +166,12 @@ fn stray_calls(tables: &Tables<'_>) {
         t.case("the caller is empty", |c| c.evidence.history = History::Blank, [None; 2]);
         t.case("the caller has another address for that number", |c| c.evidence.is_at_its_address = false, [None; 2]);
         t.case("the caller has removed that number", |c| c.evidence.of_receiver = Known::Removed, [None; 2]);
-        t.case("the caller has recorded this very store", |c| c.says(Met(OWN)), [None; 2]);
+        t.case("the caller has recorded this very store", |c| c.peer_reports(Met(OWN)), [None; 2]);
     }
 }
 
 fn pauses(tables: &Tables<'_>) {
-    let t = tables.ask("the fence after a period without a call; the fence and the origin after a move", |c| {
+    let t = tables.table("the fence after a period without a call; the fence and the origin after a move", |c| {
         let mut waited = c.identity();
         let mut moved = c.identity();
         waited.end_listening_period(&c.view);
@@ -187,20 +191,20 @@ fn pauses(tables: &Tables<'_>) {
     alone.case("it has another fence", |c| c.record.fence = succeeded, stays(succeeded));
 
     let t = tables
-        .ask("whether the node ignores a refusal by the peer", |c| c.identity().distrusts(&c.greeting(), &c.view));
+        .table("whether the node ignores a refusal by the peer", |c| c.identity().distrusts(&c.handshake(), &c.view));
     t.is("a member", false);
-    let copied = t.given(|c| (c.pin().runs, c.evidence.runs) = (runs([1, 2]), runs([1, 3])));
+    let copied = t.given(|c| (c.peer_disk().runs, c.evidence.runs) = (runs([1, 2]), runs([1, 3])));
     copied.is("a known copy", true);
     copied.case("the node is empty", |c| _ = c.with_empty_store(), false);
     t.case("a node of no known cluster", |c| c.peer.cluster = None, true);
     t.case("the node is at level 0", |c| _ = c.at_level_0(), false);
 }
 
-fn vacancies(tables: &Tables<'_>) {
-    let t = tables.ask("the answer to a new node at a:1", |c| c.identity().vacancy("a:1", None, &c.view));
+fn join_answers(tables: &Tables<'_>) {
+    let t = tables.table("the answer to a new node at a:1", |c| c.identity().vacancy("a:1", None, &c.view));
     t.is("no member is there", JoinAnswer::Unknown);
     t.case("the node has no settings", |c| _ = c.with_empty_store(), JoinAnswer::Unknown);
-    let registered = t.given(|c| _ = c.registers(2, OTHER));
+    let registered = t.given(|c| _ = c.register_disk(2, OTHER));
     registered.is("the member has registered a store", JoinAnswer::Taken(2.into()));
     let unmet = |witness: usize, cluster, others: &[usize]| JoinAnswer::Unmet {
         place: (2.into(), cluster),
@@ -212,7 +216,7 @@ fn vacancies(tables: &Tables<'_>) {
     let added = moved.given(|c| _ = c.members(&[0, 1], &[2]));
     added.is("the member was only added", JoinAnswer::Open(2.into(), 7));
     let replaces_node_1 = |c: &mut Case| {
-        c.registers(1, PEER).settings().registered.sort_by_key(|(node, _)| *node);
+        c.register_disk(1, PEER).settings().registered.sort_by_key(|(node, _)| *node);
     };
     added.case("it replaces a member at the same address", replaces_node_1, JoinAnswer::Open(2.into(), 7));
     added.case("it is elsewhere", |c| c.settings().registered[0].1.rpc = "a:2".into(), JoinAnswer::Unknown);
@@ -220,19 +224,19 @@ fn vacancies(tables: &Tables<'_>) {
     moved.case("it was removed again", |c| _ = c.members(&[0, 1], &[]), JoinAnswer::Unknown);
     added.case("the node is fenced", |c| c.record.fence = other_store(None), JoinAnswer::Unknown);
 
-    let t = tables.ask("the answers to the initial members 0, 1 and 2 at a:9", |c| {
+    let t = tables.table("the answers to the initial members 0, 1 and 2 at a:9", |c| {
         [0, 1, 2].map(|member| c.identity().vacancy("a:9", Some(member.into()), &c.view))
     });
     let with = |last| [JoinAnswer::Taken(0.into()), JoinAnswer::Taken(1.into()), last];
     t.is("node 0 has met only node 1", with(unmet(0, 7, &[0, 1])));
-    t.case("node 2 has registered elsewhere", |c| _ = c.registers(2, OTHER), with(JoinAnswer::Unknown));
+    t.case("node 2 has registered elsewhere", |c| _ = c.register_disk(2, OTHER), with(JoinAnswer::Unknown));
     t.case("node 2 was removed", |c| _ = c.members(&[0, 1], &[]), with(JoinAnswer::Unknown));
     t.case("node 0 is fenced", |c| c.record.fence = other_store(None), [const { JoinAnswer::Unknown }; 3]);
 
     let open = |node: usize| JoinAnswer::Open(node.into(), 7);
     let taken = |node: usize| JoinAnswer::Taken(node.into());
     let first = || unmet(0, 7, &[0, 1]);
-    let t = tables.ask("what a new node concludes from all answers", |c| JoinAnswer::combine(&c.vacancies));
+    let t = tables.table("what a new node concludes from all answers", |c| JoinAnswer::combine(&c.join_answers));
     for (name, answers, result) in [
         ("no member knows it", vec![JoinAnswer::Unknown], JoinAnswer::Unknown),
         ("one member knows that it was added", vec![JoinAnswer::Unknown, open(3)], open(3)),
@@ -240,13 +244,13 @@ fn vacancies(tables: &Tables<'_>) {
         ("another knows only its old number", vec![open(3), taken(2)], open(3)),
         ("a stranger answers, too", vec![first(), unmet(1, 7, &[0, 1]), JoinAnswer::Unknown], open(2)),
     ] {
-        t.case(name, |c| c.vacancies = answers, result);
+        t.case(name, |c| c.join_answers = answers, result);
     }
 }
 
 fn removals(tables: &Tables<'_>) {
     let t =
-        tables.ask("the fence after a peer has said that the node was removed", |c| c.record_after_handshake().fence);
+        tables.table("the fence after a peer has said that the node was removed", |c| c.record_after_handshake().fence);
     let t = t.given(|c| c.evidence.of_receiver = Known::Removed);
     t.is("a member of the same cluster", Some(Fence::Removed));
     t.case("the node's store is empty", |c| _ = c.with_empty_store(), Some(Fence::Removed));
@@ -271,25 +275,30 @@ fn removals(tables: &Tables<'_>) {
 }
 
 fn verdicts(tables: &Tables<'_>) {
-    let t = tables.ask("the fence after the verdict `Copy`", |c| c.record_after_reply(Err(Refusal::Copy)).fence);
+    let t = tables.table("the fence after the verdict `Copy`", |c| c.record_after_reply(Err(Refusal::Copy)).fence);
     t.is("a member says so", copy());
     t.case("it is below the node's floor", |c| c.record.floor = 31, copy());
     t.case("the node would refuse it", |c| c.peer.store = OTHER, None);
 
     let t = tables
-        .ask("the fence after the verdict `OtherStore`", |c| c.record_after_reply(Err(Refusal::OtherStore)).fence);
+        .table("the fence after the verdict `OtherStore`", |c| c.record_after_reply(Err(Refusal::OtherStore)).fence);
     t.is("it comes without evidence", None);
-    t.case("it comes with evidence", |c| c.with_empty_store().says(Met(OTHER)), other_store(Some(Met(OTHER))));
-    t.case("a legacy peer sends it to a store that has voted", |c| c.is_release = true, None);
-    t.case("a legacy peer sends it to an empty store", |c| c.with_empty_store().is_release = true, other_store(None));
+    t.case("it comes with evidence", |c| c.with_empty_store().peer_reports(Met(OTHER)), other_store(Some(Met(OTHER))));
+    t.case("a legacy peer sends it to a store that has voted", |c| c.peer_is_legacy = true, None);
+    t.case(
+        "a legacy peer sends it to an empty store",
+        |c| c.with_empty_store().peer_is_legacy = true,
+        other_store(None),
+    );
     t.case("a current peer sends it to an empty store", |c| _ = c.with_empty_store(), None);
 
-    let t = tables.ask("the fence, origin, admission and first level after a legacy node has accepted the node", |c| {
-        let record = c.record_after_reply(Ok(()));
-        (record.fence, record.origin, record.is_admitted_by_release, record.begins_at_level_1)
-    });
-    t.case("a store that has voted", |c| c.is_release = true, (None, Implicit, false, true));
-    let empty = t.given(|c| c.with_empty_store().is_release = true);
+    let t =
+        tables.table("the fence, origin, admission and first level after a legacy node has accepted the node", |c| {
+            let record = c.record_after_reply(Ok(()));
+            (record.fence, record.origin, record.is_admitted_by_release, record.begins_at_level_1)
+        });
+    t.case("a store that has voted", |c| c.peer_is_legacy = true, (None, Implicit, false, true));
+    let empty = t.given(|c| c.with_empty_store().peer_is_legacy = true);
     empty.is("an empty store", (None, Implicit, true, false));
     empty.case(
         "the legacy node has refused it before",
@@ -300,34 +309,34 @@ fn verdicts(tables: &Tables<'_>) {
 }
 
 fn own_log(tables: &Tables<'_>) {
-    let t = tables.ask("the fence and the registration that follow from the log", |c| {
-        (c.observed().fence, c.observed().registered)
+    let t = tables.table("the fence and the registration that follow from the log", |c| {
+        (c.record_after_log().fence, c.record_after_log().registered)
     });
-    t.case("it has the node's store", |c| _ = c.registers(0, OWN), (None, SINCE));
-    t.case("it had the node's store before", |c| c.registers(0, OWN).record.registered = 5, (None, 5));
-    t.case("it has the store of a peer", |c| _ = c.registers(1, PEER), (None, 0));
+    t.case("it has the node's store", |c| _ = c.register_disk(0, OWN), (None, SINCE));
+    t.case("it had the node's store before", |c| c.register_disk(0, OWN).record.registered = 5, (None, 5));
+    t.case("it has the store of a peer", |c| _ = c.register_disk(1, PEER), (None, 0));
     let fence = Some(Fence::OtherStore { witness: 0.into(), holder: Some(Registered(OTHER, SINCE)) });
-    t.case("it has a later store", |c| c.registers(0, OTHER).record.registered = 5, (fence, 5));
-    t.case("it has an earlier store", |c| c.registers(0, OTHER).record.registered = 25, (None, 25));
+    t.case("it has a later store", |c| c.register_disk(0, OTHER).record.registered = 5, (fence, 5));
+    t.case("it has an earlier store", |c| c.register_disk(0, OTHER).record.registered = 25, (None, 25));
     t.case("the node's removal is complete", |c| _ = c.members(&[1, 2], &[]), (Some(Fence::Removed), 0));
     t.case("the node's removal is not complete", |c| c.members(&[1, 2], &[]).view.applied = COMPLETE - 1, (None, 0));
 
-    let t = tables.ask("the cluster, and whether it began at level 1", |c| {
-        (c.observed().cluster, c.observed().begins_at_level_1)
+    let t = tables.table("the cluster, and whether it began at level 1", |c| {
+        (c.record_after_log().cluster, c.record_after_log().begins_at_level_1)
     });
     t.case("the log has settings", |c| c.record.cluster = None, (Some(7), true));
     t.case("it has slots at level 0", |c| c.at_level_0().record.begins_at_level_1 = true, (None, false));
 
-    let t = tables.ask("whether the node may register", |c| c.identity().may_register(&c.view));
-    t.case("the log has only a peer's store", |c| _ = c.registers(1, PEER), true);
-    t.case("it has the node's store", |c| _ = c.registers(0, OWN), true);
-    t.case("it has another store for the node", |c| _ = c.registers(0, OTHER), false);
-    t.case("it has the one that the node replaces", |c| c.registers(0, OTHER).record.is_replacement = true, true);
+    let t = tables.table("whether the node may register", |c| c.identity().may_register(&c.view));
+    t.case("the log has only a peer's store", |c| _ = c.register_disk(1, PEER), true);
+    t.case("it has the node's store", |c| _ = c.register_disk(0, OWN), true);
+    t.case("it has another store for the node", |c| _ = c.register_disk(0, OTHER), false);
+    t.case("it has the one that the node replaces", |c| c.register_disk(0, OTHER).record.is_replacement = true, true);
     t.case("the node is fenced", |c| c.record.fence = copy(), false);
 }
 
 fn operator(tables: &Tables<'_>) {
-    let t = tables.ask("whether `init` is done, the fence and the origin; without and with force", |c| {
+    let t = tables.table("whether `init` is done, the fence and the origin; without and with force", |c| {
         [false, true].map(|force| {
             let mut record = c.record.clone();
             (record.init(force), record.fence, record.origin)
@@ -344,7 +353,7 @@ fn operator(tables: &Tables<'_>) {
         t.case("a store of a cluster is fenced", |c| c.record.fence = fence, [refused(fence); 2]);
     }
 
-    let t = tables.ask("the origin of a store that must not bootstrap without `init`", |c| {
+    let t = tables.table("the origin of a store that must not bootstrap without `init`", |c| {
         let mut record = c.record.clone();
         record.require_init(c.view.history);
         record.origin

@@ -66,11 +66,11 @@ struct Case {
     peer: Greeting,
     evidence: Testimony,
     /// Whether the peer runs a release that sends no evidence.
-    is_release: bool,
+    peer_is_legacy: bool,
     /// The addresses with which node 0 has started.
     files: &'static [&'static str],
     /// The members' answers to node 0's request to join.
-    vacancies: Vec<JoinAnswer>,
+    join_answers: Vec<JoinAnswer>,
 }
 
 impl Case {
@@ -96,9 +96,9 @@ impl Case {
             contact: Contact::default(),
             peer,
             evidence,
-            is_release: false,
+            peer_is_legacy: false,
             files: &[],
-            vacancies: Vec::new(),
+            join_answers: Vec::new(),
         }
     }
 
@@ -122,11 +122,11 @@ impl Case {
     }
 
     /// Makes the peer report that it has recorded `holder` as the disk of node 0.
-    fn says(&mut self, holder: Holder) {
+    fn peer_reports(&mut self, holder: Holder) {
         self.evidence.of_receiver = Known::Pinned { holder, floor: 15 };
     }
 
-    fn pin(&mut self) -> &mut Pin {
+    fn peer_disk(&mut self) -> &mut Pin {
         self.record.pins.get_mut(&self.peer.node).expect("the peer's disk is recorded")
     }
 
@@ -143,7 +143,7 @@ impl Case {
     }
 
     /// Registers `store` in the log as the disk of `node`.
-    fn registers(&mut self, node: usize, store: StoreNumber) -> &mut Case {
+    fn register_disk(&mut self, node: usize, store: StoreNumber) -> &mut Case {
         self.settings().registered.push((node.into(), registration(store)));
         self
     }
@@ -152,28 +152,28 @@ impl Case {
         Identity::start(0.into(), self.record.clone(), None)
     }
 
-    fn greeting(&self) -> Greeting {
-        let mut greeting = self.peer.clone();
-        greeting.testimony = (!self.is_release).then(|| self.evidence.clone());
-        greeting
+    fn handshake(&self) -> Greeting {
+        let mut handshake = self.peer.clone();
+        handshake.testimony = (!self.peer_is_legacy).then(|| self.evidence.clone());
+        handshake
     }
 
     /// Returns node 0's record after the peer has dialed it.
     fn record_after_handshake(&self) -> Record {
         let mut identity = self.identity();
-        let _ = identity.meet(&self.greeting(), self.contact, &self.view);
+        let _ = identity.meet(&self.handshake(), self.contact, &self.view);
         identity.record().clone()
     }
 
     /// Returns node 0's record after it has dialed the peer and received `verdict`.
     fn record_after_reply(&self, verdict: Result<(), Refusal>) -> Record {
         let mut identity = self.identity();
-        let _ = identity.answered((&self.greeting(), verdict), self.contact, &self.view);
+        let _ = identity.answered((&self.handshake(), verdict), self.contact, &self.view);
         identity.record().clone()
     }
 
     /// Returns node 0's record after it has read its own log.
-    fn observed(&self) -> Record {
+    fn record_after_log(&self) -> Record {
         let mut identity = self.identity();
         identity.observe(&self.view);
         identity.record().clone()
@@ -191,7 +191,7 @@ fn runs(numbers: impl IntoIterator<Item = u64>) -> Runs {
 }
 
 /// Returns what `record` holds about the peer's disk.
-fn pin(record: &Record) -> Option<&Pin> {
+fn peer_disk(record: &Record) -> Option<&Pin> {
     record.pins.get(&Id::from(1))
 }
 
@@ -210,7 +210,7 @@ struct Table<'a, T> {
 }
 
 impl Tables<'_> {
-    fn ask<T>(&self, question: &'static str, answer: fn(&Case) -> T) -> Table<'_, T> {
+    fn table<T>(&self, question: &'static str, answer: fn(&Case) -> T) -> Table<'_, T> {
         Table { tables: self, question, answer, base: Case::healthy() }
     }
 
@@ -240,7 +240,7 @@ impl<T: PartialEq + Debug> Table<'_, T> {
         fields::note("Record", || record);
         fields::note("Handshake", || (peer.node, peer.store, peer.cluster, evidence));
         self.tables.expect(&situation, self.question, (self.answer)(&self.base), expected);
-        for saved in [record.clone(), self.base.record_after_handshake(), self.base.observed()] {
+        for saved in [record.clone(), self.base.record_after_handshake(), self.base.record_after_log()] {
             self.tables.expect(&situation, "what a restart loses", lost_in_restart(0.into(), &saved, view), None);
             let loaded = serde_json::to_string(&saved).and_then(|json| serde_json::from_str(&json));
             self.tables.expect(&situation, "the record from its file", loaded.ok(), Some(saved));

@@ -1,6 +1,6 @@
 //! Cases of when peers replace a damaged store without an operator.
 
-use super::{COMPLETE, Case, OTHER, OWN, PEER, SINCE, Tables, pin, registration, runs};
+use super::{COMPLETE, Case, OTHER, OWN, PEER, SINCE, Tables, peer_disk, registration, runs};
 use crate::properties::audit::Tagged;
 use paxos_model::identity::Holder::{Admitted, Any, Expected, Registered};
 use paxos_model::identity::repair::{Damage, NoRepair, Request};
@@ -32,22 +32,26 @@ fn register_as_returning(case: &mut Case, node: usize, store: Option<StoreNumber
 }
 
 fn repair_requests(tables: &Tables<'_>) {
-    let t = tables.ask("whether the store may ask for a repair later", |c| c.observed().is_repairable);
+    let t = tables.table("whether the store may ask for a repair later", |c| c.record_after_log().is_repairable);
     t.case("it is not registered", |c| c.settings().level = 3, false);
-    let t = t.given(|c| c.registers(0, OWN).settings().level = 3);
+    let t = t.given(|c| c.register_disk(0, OWN).settings().level = 3);
     t.is("it is one of three voters", true);
     t.case("it is registered in slot 1", |c| c.settings().since = 1, true);
     for level in 1..=paxos_model::mvcc::NEWEST_LEVEL {
         t.case(&format!("the level is {level}"), |c| c.settings().level = level, level >= 3);
     }
 
-    let t = tables.ask("the successor for which a damaged node asks", |c| start(c, DAMAGE));
+    let t = tables.table("the successor for which a damaged node asks", |c| start(c, DAMAGE));
     t.is("its cluster does not support repairs", Err(NoRepair::Unsupported));
     let t = t.given(|c| c.record.is_repairable = true);
     t.is("its cluster supports repairs", Ok(Some(NEXT)));
     t.case("it is fenced", |c| c.record.fence = Some(Fence::Removed), Err(NoRepair::Fenced));
-    t.case("the record is a peer's", |c| c.record.pins = [(0.into(), c.pin().clone())].into(), Err(NoRepair::Fenced));
-    let t = tables.ask("why a damaged node does not ask", |c| {
+    t.case(
+        "the record is a peer's",
+        |c| c.record.pins = [(0.into(), c.peer_disk().clone())].into(),
+        Err(NoRepair::Fenced),
+    );
+    let t = tables.table("why a damaged node does not ask", |c| {
         let facts = [
             Damage { may_repair: false, ..DAMAGE },
             Damage { has_files_aside: true, ..DAMAGE },
@@ -59,15 +63,21 @@ fn repair_requests(tables: &Tables<'_>) {
     let reasons = [NoRepair::TurnedOff, NoRepair::FilesAside, NoRepair::NewVersion, NoRepair::NoSpace];
     t.case("one fact is against it", |c| c.record.is_repairable = true, reasons.map(Err));
 
-    let t = tables.ask("the holder after a handshake", |c| pin(&c.record_after_handshake()).map(|pin| pin.holder));
-    t.case("a damaged store was declared lost", |c| (c.pin().holder, c.peer.successor) = (Any, Some(NEXT)), Some(Any));
+    let t = tables.table("the holder after a handshake", |c| {
+        peer_disk(&c.record_after_handshake()).map(|peer_disk| peer_disk.holder)
+    });
+    t.case(
+        "a damaged store was declared lost",
+        |c| (c.peer_disk().holder, c.peer.successor) = (Any, Some(NEXT)),
+        Some(Any),
+    );
 }
 
 fn repair_steps(tables: &Tables<'_>) {
-    let t = tables.ask("the next step of a repair", |c| {
+    let t = tables.table("the next step of a repair", |c| {
         let is_at_its_address = c.contact.is_at_its_address;
         let original_answers = c.contact.rival_answers;
-        let request = Request { peer: c.greeting(), is_at_its_address, original_answers, dialed_at: SINCE };
+        let request = Request { peer: c.handshake(), is_at_its_address, original_answers, dialed_at: SINCE };
         c.identity().repair::<Tagged>(&request, &c.view).map(|act| match act {
             Act::Register { registration: new, .. } if new.store == registration(NEXT).store => "register",
             Act::ChangeMembers { .. } => "demote",
@@ -82,10 +92,10 @@ fn repair_steps(tables: &Tables<'_>) {
     voter.case("it is not damaged", |c| c.peer.successor = None, None);
     voter.case("it has another store", |c| c.peer.store = OTHER, None);
     voter.case("it is of another cluster", |c| c.peer.cluster = Some(8), None);
-    voter.case("it lacks a run", |c| c.pin().runs = runs([1, 2]), None);
+    voter.case("it lacks a run", |c| c.peer_disk().runs = runs([1, 2]), None);
     voter.case("it is elsewhere", |c| c.contact = Contact::new(false, false), None);
     voter.case("the original answers", |c| c.contact = Contact::new(true, true), None);
-    voter.case("the operator replaces it", |c| c.pin().holder = Expected, None);
+    voter.case("the operator replaces it", |c| c.peer_disk().holder = Expected, None);
     voter.case("the settings have changed since", |c| c.settings().since += 1, None);
     voter.case("the level is 2", |c| c.settings().level = 2, None);
     let learner = voter.given(|c| _ = c.members(&[0, 2], &[1]));
@@ -102,28 +112,28 @@ fn repair_steps(tables: &Tables<'_>) {
     let with_registered = |store: StoreNumber| {
         move |c: &mut Case| {
             register_as_returning(c, 1, Some(store));
-            (c.pin().holder, c.pin().runs) = (Registered(store, SINCE), Runs::default());
+            (c.peer_disk().holder, c.peer_disk().runs) = (Registered(store, SINCE), Runs::default());
         }
     };
     learner.case("its successor is registered", with_registered(NEXT), None);
     learner.case("the successor of another store is registered", with_registered(NEXT + (1 << 64)), None);
     let again = learner.given(with_registered(NEXT + 1));
     again.is("the successor of its last process is registered", Some("register"));
-    again.case("that successor has run", |c| c.pin().runs = runs([9]), None);
+    again.case("that successor has run", |c| c.peer_disk().runs = runs([9]), None);
     voter.case("that successor votes", with_registered(NEXT + 1), None);
 }
 
 fn successor_records(tables: &Tables<'_>) {
-    let t = tables.ask("the store, the floor and the mark of the successor", |c| {
-        c.identity().successor(&c.greeting(), 60).map(|record| (record.store, record.floor, record.begins_at_level_1))
+    let t = tables.table("the store, the floor and the mark of the successor", |c| {
+        c.identity().successor(&c.handshake(), 60).map(|record| (record.store, record.floor, record.begins_at_level_1))
     });
-    let t = t.given(|c| c.says(Registered(NEXT, 25)));
+    let t = t.given(|c| c.peer_reports(Registered(NEXT, 25)));
     t.is("the node is not damaged", None);
     let t = t.given(|c| c.record.fence = Some(Fence::Damaged { successor: NEXT }));
     t.is("a peer has applied its registration", Some((NEXT, 25, false)));
     t.case("it asks for another one", |c| c.record.fence = Some(Fence::Damaged { successor: NEXT + 1 }), None);
-    t.case("the peer has the damaged store", |c| c.says(Registered(OWN, 25)), None);
-    t.case("no log has the successor", |c| c.says(Admitted(NEXT)), None);
+    t.case("the peer has the damaged store", |c| c.peer_reports(Registered(OWN, 25)), None);
+    t.case("no log has the successor", |c| c.peer_reports(Admitted(NEXT)), None);
     t.case("the peer is fenced", |c| c.evidence.is_excluded = true, None);
     t.case("the peer is of another cluster", |c| c.peer.cluster = Some(8), None);
 }

@@ -1,6 +1,6 @@
 //! Cases of replacement: how a new store takes over the node number of a lost one.
 
-use super::{COMPLETE, Case, OTHER, OWN, PEER, SINCE, Tables, pin, registration, runs};
+use super::{COMPLETE, Case, OTHER, OWN, PEER, SINCE, Tables, peer_disk, registration, runs};
 use crate::properties::audit::Tagged;
 use crate::scopes::probe::{change_members, configuration};
 use paxos_model::identity::Holder::{Admitted, Any, Expected, Forced, Met, Registered};
@@ -17,19 +17,23 @@ pub(super) fn cases(tables: &Tables<'_>) {
 }
 
 fn losses(tables: &Tables<'_>) {
-    let t = tables.ask("whether a disk was recorded, its holder and the lost store; with and without a quorum", |c| {
-        [false, true].map(|at_once| {
-            let mut record = c.record.clone();
-            (record.declare_lost(1.into(), at_once), pin(&record).map(|pin| (pin.holder, pin.lost)))
-        })
-    });
+    let t =
+        tables.table("whether a disk was recorded, its holder and the lost store; with and without a quorum", |c| {
+            [false, true].map(|at_once| {
+                let mut record = c.record.clone();
+                (
+                    record.declare_lost(1.into(), at_once),
+                    peer_disk(&record).map(|peer_disk| (peer_disk.holder, peer_disk.lost)),
+                )
+            })
+        });
     let declared = |had_pin, lost| [Expected, Any].map(|holder| (had_pin, Some((holder, lost))));
     t.is("a store that was met", declared(true, Some(Met(PEER))));
     t.case("a store that was never met", |c| c.record.pins.clear(), declared(false, None));
-    let successor = t.given(|c| (c.pin().holder, c.pin().lost) = (Admitted(PEER), Some(Met(OTHER))));
+    let successor = t.given(|c| (c.peer_disk().holder, c.peer_disk().lost) = (Admitted(PEER), Some(Met(OTHER))));
     successor.is("a successor that never registered", declared(true, Some(Met(OTHER))));
 
-    let t = tables.ask("whether the store can stand for a cluster of two", |c| c.record.is_whole(c.view.stored));
+    let t = tables.table("whether the store can stand for a cluster of two", |c| c.record.is_whole(c.view.stored));
     t.case("it has stored its floor", |c| c.record.floor = 30, true);
     t.case("it has not stored its floor", |c| c.record.floor = 31, false);
     t.case("it is fenced", |c| c.record.fence = Some(Fence::Removed), false);
@@ -37,8 +41,8 @@ fn losses(tables: &Tables<'_>) {
 }
 
 fn successors(tables: &Tables<'_>) {
-    let t = tables.ask("the holder and the floor after a handshake", |c| {
-        pin(&c.record_after_handshake()).map(|pin| (pin.holder, pin.floor))
+    let t = tables.table("the holder and the floor after a handshake", |c| {
+        peer_disk(&c.record_after_handshake()).map(|peer_disk| (peer_disk.holder, peer_disk.floor))
     });
     t.case("the recorded store says that it is registered", |c| c.evidence.registered = 25, Some((Met(PEER), 0)));
     let ahead = t.given(|c| (c.peer.store, c.evidence.registered) = (OTHER, 25));
@@ -51,72 +55,77 @@ fn successors(tables: &Tables<'_>) {
     lagging.is("the node knows no cluster ID", kept);
     lagging.case("and the store was admitted as a successor", |c| c.evidence.is_replacement = true, taken);
     let refusing = lagging.given(|c| c.evidence.is_replacement = true);
-    refusing.case("by a cluster that refuses the node's store", |c| c.says(Met(OTHER)), kept);
+    refusing.case("by a cluster that refuses the node's store", |c| c.peer_reports(Met(OTHER)), kept);
 
-    let forced = t.given(|c| (c.pin().holder, c.peer.store) = (Any, OTHER));
+    let forced = t.given(|c| (c.peer_disk().holder, c.peer.store) = (Any, OTHER));
     forced.is("any successor will do", Some((Forced(OTHER, Some(1)), 30)));
     let awaited = t.given(|c| {
         c.at_level_0().peer_at_level_0();
-        (c.pin().holder, c.pin().lost) = (Expected, Some(Met(PEER)));
+        (c.peer_disk().holder, c.peer_disk().lost) = (Expected, Some(Met(PEER)));
         (c.peer.store, c.evidence.is_replacement, c.evidence.floor, c.evidence.history) =
             (OTHER, true, 15, History::Blank);
     });
     let waits = Some((Expected, 0));
     awaited.is("at level 0, another node has admitted the successor", Some((Admitted(OTHER), 15)));
     awaited.case("no node has admitted the successor", |c| c.evidence.is_replacement = false, waits);
-    awaited.case("a legacy peer reports no admission", |c| c.is_release = true, waits);
+    awaited.case("a legacy peer reports no admission", |c| c.peer_is_legacy = true, waits);
     awaited.case("it is the lost store", |c| c.peer.store = PEER, waits);
     awaited.case("the log names the members", |c| c.view = Case::healthy().view, waits);
-    let earlier = awaited.given(|c| c.pin().lost = Some(Registered(PEER, 25)));
+    let earlier = awaited.given(|c| c.peer_disk().lost = Some(Registered(PEER, 25)));
     earlier.case("it was registered before the lost store", |c| c.evidence.registered = 5, waits);
 
-    let t =
-        tables.ask("the lost store after a handshake", |c| pin(&c.record_after_handshake()).and_then(|pin| pin.lost));
-    t.case("a store that is not registered", |c| c.pin().holder = Expected, None);
+    let t = tables.table("the lost store after a handshake", |c| {
+        peer_disk(&c.record_after_handshake()).and_then(|peer_disk| peer_disk.lost)
+    });
+    t.case("a store that is not registered", |c| c.peer_disk().holder = Expected, None);
 }
 
 fn admissions(tables: &Tables<'_>) {
-    let t = tables.ask("the fence, the origin, whether it is a successor, the floor and the registration", |c| {
+    let t = tables.table("the fence, the origin, whether it is a successor, the floor and the registration", |c| {
         let Record { fence, origin, is_replacement, floor, registered, .. } = c.record_after_handshake();
         (fence, origin, is_replacement, floor, registered)
     });
     let admitted = |floor, registered| (None, Origin::Existing, true, floor, registered);
     let stays = |fence, is_replacement| (fence, Origin::Implicit, is_replacement, 0, 0);
-    t.case("a store that has voted is registered", |c| c.says(Registered(OWN, 25)), stays(None, false));
-    let empty = t.given(|c| c.with_empty_store().says(Admitted(OWN)));
+    t.case("a store that has voted is registered", |c| c.peer_reports(Registered(OWN, 25)), stays(None, false));
+    let empty = t.given(|c| c.with_empty_store().peer_reports(Admitted(OWN)));
     empty.is("an empty store is admitted", admitted(15, 0));
-    empty.case("it is registered above that floor", |c| c.says(Registered(OWN, 25)), admitted(25, 25));
-    empty.case("it was only met", |c| c.says(Met(OWN)), stays(None, false));
+    empty.case("it is registered above that floor", |c| c.peer_reports(Registered(OWN, 25)), admitted(25, 25));
+    empty.case("it was only met", |c| c.peer_reports(Met(OWN)), stays(None, false));
     empty.case("it was admitted before", |c| c.record.is_replacement = true, stays(None, true));
     empty.case("another cluster admits it", |c| c.record.cluster = Some(8), stays(None, false));
 
     let fence = Some(Fence::OtherStore { witness: 2.into(), holder: Some(Registered(OTHER, 25)) });
     let fenced = t.given(|c| c.record.fence = fence);
-    fenced.case("a fenced store is registered later", |c| c.says(Registered(OWN, 26)), admitted(26, 26));
-    fenced.case("it is registered no later", |c| c.says(Registered(OWN, 25)), stays(fence, false));
-    let own = fenced.given(|c| c.says(Registered(OWN, 26))).given(|c| c.record.registered = 26);
+    fenced.case("a fenced store is registered later", |c| c.peer_reports(Registered(OWN, 26)), admitted(26, 26));
+    fenced.case("it is registered no later", |c| c.peer_reports(Registered(OWN, 25)), stays(fence, false));
+    let own = fenced.given(|c| c.peer_reports(Registered(OWN, 26))).given(|c| c.record.registered = 26);
     own.is("it had that registration before", (fence, Origin::Implicit, false, 0, 26));
     let by_recorded_disk = Some(Fence::OtherStore { witness: 2.into(), holder: Some(Met(OTHER)) });
-    let unlogged = t.given(|c| c.record.fence = by_recorded_disk).given(|c| c.says(Registered(OWN, 26)));
+    let unlogged = t.given(|c| c.record.fence = by_recorded_disk).given(|c| c.peer_reports(Registered(OWN, 26)));
     unlogged.is("the evidence is in no log, and the store may have registered itself", stays(by_recorded_disk, false));
     unlogged.case("it is empty, so it cannot have registered itself", |c| _ = c.with_empty_store(), admitted(26, 26));
-    fenced.case("it is admitted", |c| c.says(Admitted(OWN)), admitted(15, 0));
+    fenced.case("it is admitted", |c| c.peer_reports(Admitted(OWN)), admitted(15, 0));
     let by_empty_peer = fenced.given(|c| c.evidence.history = History::Blank);
-    by_empty_peer.case("by a peer that may have lost its disk, too", |c| c.says(Admitted(OWN)), stays(fence, false));
-    let apart = fenced.given(|c| c.at_level_0().peer_at_level_0().says(Admitted(OWN)));
+    by_empty_peer.case(
+        "by a peer that may have lost its disk, too",
+        |c| c.peer_reports(Admitted(OWN)),
+        stays(fence, false),
+    );
+    let apart = fenced.given(|c| c.at_level_0().peer_at_level_0().peer_reports(Admitted(OWN)));
     apart.is("its log may be another cluster's", stays(fence, false));
     apart.case("it has no log", |c| _ = c.with_empty_store(), admitted(15, 0));
     let again = fenced.given(|c| c.record.is_replacement = true);
-    again.case("it was admitted before it was fenced", |c| c.says(Admitted(OWN)), stays(fence, true));
+    again.case("it was admitted before it was fenced", |c| c.peer_reports(Admitted(OWN)), stays(fence, true));
     let fence = Some(Fence::Copy { witness: 2.into() });
     let copy = t.given(|c| c.record.fence = fence);
-    copy.case("this run of a copy is forced in", |c| c.says(Forced(OWN, Some(1))), admitted(15, 0));
-    copy.case("another run is forced in", |c| c.says(Forced(OWN, Some(2))), stays(fence, false));
+    copy.case("this run of a copy is forced in", |c| c.peer_reports(Forced(OWN, Some(1))), admitted(15, 0));
+    copy.case("another run is forced in", |c| c.peer_reports(Forced(OWN, Some(2))), stays(fence, false));
 
-    let t = tables.ask("the cluster, and whether it began at level 1", |c| {
+    let t = tables.table("the cluster, and whether it began at level 1", |c| {
         (c.record_after_handshake().cluster, c.record_after_handshake().begins_at_level_1)
     });
-    let empty = t.given(|c| c.with_empty_store().says(Met(OWN)));
+    let empty = t.given(|c| c.with_empty_store().peer_reports(Met(OWN)));
     empty.is("a witness has met an empty store", (Some(7), true));
     let empty = empty.given(|c| c.evidence.begins_at_level_1 = false);
     let apart = (None, true);
@@ -125,20 +134,26 @@ fn admissions(tables: &Tables<'_>) {
     empty.case("the peer is empty, too", |c| c.evidence.history = History::Blank, apart);
     empty.case("the store is fenced", |c| c.record.fence = Some(Fence::Removed), apart);
     empty.case("it awaits admission", |c| c.record.origin = Origin::Awaiting, apart);
-    let admitted = empty.given(|c| c.says(Admitted(OWN)));
+    let admitted = empty.given(|c| c.peer_reports(Admitted(OWN)));
     admitted.case("a peer that lost its log admits it", |c| c.evidence.history = History::Blank, (Some(7), false));
 }
 
 fn steps(tables: &Tables<'_>) {
-    let t = tables.ask("the next step for a new store, and its holder, floor, lost store and run", |c| {
+    let t = tables.table("the next step for a new store, and its holder, floor, lost store and run", |c| {
         let mut identity = c.identity();
         let step = identity.replace::<Tagged>(1.into(), c.peer.store, 29, &c.view);
-        (step, pin(identity.record()).map(|pin| (pin.holder, pin.floor, pin.lost, pin.runs.latest())))
+        (
+            step,
+            peer_disk(identity.record())
+                .map(|peer_disk| (peer_disk.holder, peer_disk.floor, peer_disk.lost, peer_disk.runs.latest())),
+        )
     });
     t.is("no store was declared lost", (Step::Done, Some((Met(PEER), 0, None, None))));
     let lost = Some(Met(PEER));
-    let t =
-        t.given(|c| (c.pin().holder, c.pin().lost, c.pin().runs, c.peer.store) = (Expected, lost, runs([1]), OTHER));
+    let t = t.given(|c| {
+        (c.peer_disk().holder, c.peer_disk().lost, c.peer_disk().runs, c.peer.store) =
+            (Expected, lost, runs([1]), OTHER)
+    });
     let waits = |step| (step, Some((Expected, 0, lost, Some(1))));
     t.case("at level 0, the barrier is not applied", |c| c.at_level_0().view.applied = 29, waits(Step::Save));
     t.case(
@@ -147,13 +162,13 @@ fn steps(tables: &Tables<'_>) {
         (Step::Done, Some((Admitted(OTHER), 29, lost, None))),
     );
     let back = (Step::Done, Some((Registered(PEER, SINCE), 0, None, Some(1))));
-    t.case("the registered store was not lost", |c| c.registers(1, PEER).peer.store = PEER, back);
+    t.case("the registered store was not lost", |c| c.register_disk(1, PEER).peer.store = PEER, back);
 
     let register = |store| {
         let registration = Registration { promotion: Promotion::Votes, ..registration(store) }.into();
         waits(Step::Submit(Act::Register { based_on: SINCE, node: 1.into(), registration }))
     };
-    let t = t.given(|c| _ = c.registers(1, PEER));
+    let t = t.given(|c| _ = c.register_disk(1, PEER));
     t.is("the log must first note that the node is to vote again", register(PEER));
     let t = t.given(|c| c.settings().registered[0].1.promotion = Promotion::Votes);
     t.is("then the node is demoted", waits(Step::Submit(change_members(SINCE, &configuration(&[0, 2], &[1])))));
@@ -163,13 +178,13 @@ fn steps(tables: &Tables<'_>) {
 }
 
 fn floors(tables: &Tables<'_>) {
-    let t = tables.ask("the floor that is left", |c| c.observed().floor);
+    let t = tables.table("the floor that is left", |c| c.record_after_log().floor);
     let t = t.given(|c| (c.record.floor, c.view.has_stored_vote) = (30, true));
     t.is("the store has a vote above it", 0);
     t.case("it has no vote", |c| c.view.has_stored_vote = false, 30);
     t.case("its vote may be below", |c| c.view.stored = 29, 30);
 
-    let t = tables.ask("whether the node writes in order to clear its floor", |c| c.identity().owes_vote(&c.view));
+    let t = tables.table("whether the node writes in order to clear its floor", |c| c.identity().owes_vote(&c.view));
     t.is("it has no floor", false);
     let t = t.given(|c| c.record.floor = 30);
     t.is("it has caught up", true);
@@ -179,8 +194,8 @@ fn floors(tables: &Tables<'_>) {
     t.case("it is fenced", |c| c.record.fence = Some(Fence::Removed), false);
 
     let t =
-        tables.ask("whether the node writes to store a peer's floor", |c| c.identity().owes_save(1.into(), &c.view));
-    let t = t.given(|c| c.pin().floor = 31);
+        tables.table("whether the node writes to store a peer's floor", |c| c.identity().owes_save(1.into(), &c.view));
+    let t = t.given(|c| c.peer_disk().floor = 31);
     t.is("it lacks a slot", true);
     t.case("at level 0", |c| _ = c.at_level_0(), true);
     t.case("it has all slots below that floor", |c| c.view.stored = 31, false);

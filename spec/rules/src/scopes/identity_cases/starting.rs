@@ -17,7 +17,7 @@ pub(super) fn cases(tables: &Tables<'_>) {
 }
 
 fn records(tables: &Tables<'_>) {
-    let t = tables.ask("the origin, time, mark, admission by a legacy node, and number of recorded disks", |c| {
+    let t = tables.table("the origin, time, mark, admission by a legacy node, and number of recorded disks", |c| {
         let marked = if c.evidence.begins_at_level_1 { Durable::<Audit>::of_founder(1) } else { Durable::default() };
         let stored = Durable { decided: c.view.stored, ..marked };
         let mut record = c.record.clone();
@@ -58,7 +58,7 @@ fn register(case: &mut Case, addresses: [&str; 3]) {
 }
 
 fn moves(tables: &Tables<'_>) {
-    let t = tables.ask("the old addresses that are dialed, and whether all nodes have moved", |c| {
+    let t = tables.table("the old addresses that are dialed, and whether all nodes have moved", |c| {
         let (dialing, have_all_moved) = started(c, c.files);
         (dialed_addresses(&dialing), have_all_moved)
     });
@@ -97,7 +97,7 @@ fn moves(tables: &Tables<'_>) {
 }
 
 fn peers(tables: &Tables<'_>) {
-    let t = tables.ask("whether a peer's addresses are news, twice; whether a wait ends; what is then dialed", |c| {
+    let t = tables.table("whether a peer's addresses are news, twice; whether a wait ends; what is then dialed", |c| {
         let mut dialing = started(c, c.files).0;
         let advertised = started(c, &["ab", "xy"]).0.told();
         ([dialing.follow(&advertised), dialing.follow(&advertised)], dialing.listened(), dialed_addresses(&dialing))
@@ -106,10 +106,10 @@ fn peers(tables: &Tables<'_>) {
     t.case("it is new", |c| c.with_empty_store().files = &["x"], ([true, false], false, "c".into()));
     t.case("it has moved, and knows no peer", |c| c.files = &["a", "x"], ([true, false], true, "c".into()));
 
-    let t = tables.ask("whether a call ends the wait", |c| started(c, c.files).0.was_called());
+    let t = tables.table("whether a call ends the wait", |c| started(c, c.files).0.was_called());
     t.case("the node has moved, and registers its address itself", |c| c.files = &["a", "x"], false);
 
-    let t = tables.ask("under etcd's flags: whether time ends the wait, it lasts, a call ends it, it lasts", |c| {
+    let t = tables.table("under etcd's flags: whether time ends the wait, it lasts, a call ends it, it lasts", |c| {
         let mut dialing = started(c, c.files).0;
         dialing.require_dial_after_move(0.into(), c.clone().settings());
         [dialing.listened(), dialing.awaits_call(), dialing.was_called(), dialing.awaits_call()]
@@ -126,7 +126,7 @@ fn peers(tables: &Tables<'_>) {
     let t = t.given(|c| has_store(c, 2, "c"));
     t.is("a peer has run", by_call);
     t.case("the node has not moved", |c| c.files = &["a", "a"], [false; 4]);
-    let t = tables.ask("under etcd's flags: whether time ends the wait at node 0, 1 and 2", |c| {
+    let t = tables.table("under etcd's flags: whether time ends the wait at node 0, 1 and 2", |c| {
         [0, 1, 2].map(|own: usize| {
             let mut dialing = started(c, &["a", "x"]).0;
             dialing.require_dial_after_move(own.into(), c.clone().settings());
@@ -137,14 +137,14 @@ fn peers(tables: &Tables<'_>) {
         t.case(&format!("only node {node} has run"), |c| has_store(c, node, "s"), [0, 1, 2].map(|own| own == node));
     }
 
-    let t = tables.ask("whether node 1 is met at an abandoned address; what is then dialed, and saved", |c| {
+    let t = tables.table("whether node 1 is met at an abandoned address; what is then dialed, and saved", |c| {
         let mut dialing = started(c, &["abc", "xyz"]).0;
         (dialing.met_at(1, c.files[0]), dialed_addresses(&dialing), dialing.abandoned().len())
     });
     t.case("it has moved back", |c| c.files = &["b"], (true, "b".into(), 2));
     t.case("it is where another node was", |c| c.files = &["c"], (false, String::new(), 3));
 
-    let t = tables.ask("whether a new node accepts two more addresses, and how many it advertises", |c| {
+    let t = tables.table("whether a new node accepts two more addresses, and how many it advertises", |c| {
         let addresses = |node, count| (0..count).map(|digest| (node, digest)).collect::<Abandoned>();
         let mut dialing = started(c.clone().with_empty_store(), &["a"]).0;
         dialing.follow(&addresses(1, c.view.applied as u32));

@@ -22,12 +22,12 @@ fn own_predecessor(case: &Case) -> Predecessor {
 }
 
 fn registers_at(case: &mut Case, rpc: &str) {
-    case.registers(1, PEER).settings().registered.iter_mut().for_each(|(_, known)| known.rpc = rpc.into());
+    case.register_disk(1, PEER).settings().registered.iter_mut().for_each(|(_, known)| known.rpc = rpc.into());
 }
 
 pub(super) fn cases(tables: &Tables<'_>) {
     let fenced = Some(Fence::Succeeded { witness: 1.into() });
-    let t = tables.ask("the fence after its cluster's successor has answered", |c| fence(c, "a", own_predecessor(c)));
+    let t = tables.table("the fence after its cluster's successor has answered", |c| fence(c, "a", own_predecessor(c)));
     t.is("the log has no address of the member", fenced);
     t.case("the log has an empty address", |c| registers_at(c, ""), fenced);
     t.case("the log has that address", |c| registers_at(c, "a"), fenced);
@@ -39,24 +39,24 @@ pub(super) fn cases(tables: &Tables<'_>) {
     }
     t.case("it is fenced already", |c| c.record.fence = Some(Fence::Removed), Some(Fence::Removed));
     t.case("clusters have no ID", |c| _ = c.at_level_0(), fenced);
-    let t = tables.ask("the fence after the successor of another disk has answered", |c| {
+    let t = tables.table("the fence after the successor of another disk has answered", |c| {
         fence(c, "a", Predecessor { store: OTHER, ..own_predecessor(c) })
     });
     t.is("the ID is that of its cluster", fenced);
     t.case("clusters have no ID", |c| _ = c.at_level_0(), None);
-    let t = tables.ask("the fence after the successor of an unknown node has answered", |c| {
+    let t = tables.table("the fence after the successor of an unknown node has answered", |c| {
         fence(c, "a", Predecessor { survivor: 7.into(), ..own_predecessor(c) })
     });
     t.case("clusters have no ID", |c| _ = c.at_level_0(), None);
-    let t = tables.ask("at which addresses a survivor is retired", |_| {
+    let t = tables.table("at which addresses a survivor is retired", |_| {
         ["a", "b", "c", "d"].map(|at| retires_survivor(at, &["a", "b", "c"].map(String::from)))
     });
     t.is("it has run at a, b and c", [true, true, true, false]);
-    let t = tables.ask("the fence after the successor of another cluster has answered", |c| {
+    let t = tables.table("the fence after the successor of another cluster has answered", |c| {
         fence(c, "a", Predecessor { cluster: Some(u64::MAX - 1), ..own_predecessor(c) })
     });
     t.is("the disk is that of its peer", None);
-    let t = tables.ask("which predecessors a node takes over", |c| {
+    let t = tables.table("which predecessors a node takes over", |c| {
         let one = Predecessors::default().after(own_predecessor(c));
         let [seven, eight, nine] =
             [6, 7, 8].map(|more| (0..more).fold(one.clone(), |all, _| all.after(own_predecessor(c))));
@@ -66,9 +66,9 @@ pub(super) fn cases(tables: &Tables<'_>) {
     });
     t.is("it knows none at first, and keeps eight at most", [false, true, false, true, false, true]);
     tables
-        .ask("at which levels writes may be given up", |_| [1, 2].map(may_accept_lost_writes))
+        .table("at which levels writes may be given up", |_| [1, 2].map(may_accept_lost_writes))
         .is("1 and 2", [true, false]);
-    let t = tables.ask("from which disks a cluster descends", |c| {
+    let t = tables.table("from which disks a cluster descends", |c| {
         Predecessors::default()
             .after(own_predecessor(c))
             .after(Predecessor { store: OTHER, ..own_predecessor(c) })
@@ -84,7 +84,7 @@ fn lone_initial_members(tables: &Tables<'_>) {
         |c: &mut Case| (c.view.history, c.view.is_restored, c.record.origin) = (History::Blank, true, Origin::Implicit);
     // Each answer consists of a node and the number of initial members that it reports. Only node 3
     // has voted.
-    let t = tables.ask("whether an initial member waits after each answer", |c| {
+    let t = tables.table("whether an initial member waits after each answer", |c| {
         let mut identity = c.identity();
         [(1, 3), (1, 0), (1, 1), (2, 3), (1, 3), (1, 1), (3, 0), (3, 3)].map(|(node, initial_members): (usize, u64)| {
             identity.compare_initial_members((node.into(), node == 3), [3, initial_members], &c.view);
@@ -95,7 +95,7 @@ fn lone_initial_members(tables: &Tables<'_>) {
     t.is("it is restored, and has not voted", [false, false, true, true, false, true, true, false]);
     t.case("it has voted", |c| c.view.history = History::Voted, [false; 8]);
     t.case("it has no snapshot", |c| c.view.is_restored = false, [false; 8]);
-    let t = tables.ask("whether its disk may be erased", |c| Identity::has_nothing_to_lose(&c.view));
+    let t = tables.table("whether its disk may be erased", |c| Identity::has_nothing_to_lose(&c.view));
     t.is("it has data", false);
     t.case("it has only a snapshot", restored, false);
     t.case("it has only a vote", |c| c.view.history = History::Voted, false);

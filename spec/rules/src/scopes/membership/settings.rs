@@ -236,7 +236,7 @@ impl Space for Operations {
         salted(salt, &(&pair.executor, pair.first, pair.depth))
     }
 
-    fn tell(&self, step: &SettingsStep) -> String {
+    fn describe(&self, step: &SettingsStep) -> String {
         match step {
             SettingsStep::Act { act, .. } => format!("{} ({act:?})", display::act::<Audit>(act)),
             SettingsStep::NoopsUntil(end) => format!("no-ops up to slot {end}"),

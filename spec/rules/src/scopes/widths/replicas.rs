@@ -5,7 +5,7 @@ use crate::properties::audit::{Audit, Tagged};
 use crate::properties::participants::{Msg, Stored};
 use crate::properties::specified::Specified;
 use crate::scopes::cluster::current_replica;
-use crate::scopes::probe::{Broken, Tally, change_members, configuration, tell};
+use crate::scopes::probe::{Broken, Tally, change_members, configuration, describe};
 use crate::scopes::{cluster, fields};
 use paxos_model::kv::Kv;
 use paxos_model::replica::ballot::Ballot;
@@ -35,8 +35,9 @@ pub(super) fn runs(tally: &Tally) -> Result<(), Broken> {
             path.push(inputs[1].clone());
             tally.step(path.len());
             let [first, second] = inputs;
-            compare(&[narrow.take(first), wide.take(second)])
-                .map_err(|why| (path.iter().map(|it| tell(it.0, &it.1)).collect(), format!("in run {run}, {why}")))?;
+            compare(&[narrow.take(first), wide.take(second)]).map_err(|why| {
+                (path.iter().map(|it| describe(it.0, &it.1)).collect(), format!("in run {run}, {why}"))
+            })?;
         }
     }
     Ok(())

@@ -36,7 +36,7 @@ enum Action {
 }
 
 impl Step for Action {
-    fn tell(&self) -> String {
+    fn describe(&self) -> String {
         match *self {
             Action::Pass(None) => "3 s pass".into(),
             Action::Pass(Some(node)) => format!("3 s pass, while node {node} is paused"),

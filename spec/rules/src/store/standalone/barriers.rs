@@ -20,7 +20,7 @@ enum Event {
 }
 
 impl Step for Event {
-    fn tell(&self) -> String {
+    fn describe(&self) -> String {
         match self {
             Event::Write => "another node answers a write".into(),
             Event::Read => "a read arrives".into(),

@@ -16,7 +16,7 @@ enum Event {
 }
 
 impl Step for Event {
-    fn tell(&self) -> String {
+    fn describe(&self) -> String {
         match self {
             Event::Second => "a second passes",
             Event::Quorum(true) => "a quorum connects",

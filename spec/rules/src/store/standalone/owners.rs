@@ -86,11 +86,11 @@ pub(super) fn stays_with_owner() -> Found {
         for request in [Request::Renew(vec![LEASE]), attach("a"), Request::Revoke(LEASE)] {
             let command = call_by("alice", request);
             let is_free = store.lease(LEASE).is_none() || is_done(&mut store.clone(), &command);
-            ensure!(is_free, "the owner is locked out of its lease: {} and refuses it", command.tell());
+            ensure!(is_free, "the owner is locked out of its lease: {} and refuses it", command.describe());
         }
         Ok(())
     };
-    let start = (users().iter().map(Step::tell).collect(), Ok((store, Vec::new())));
+    let start = (users().iter().map(Step::describe).collect(), Ok((store, Vec::new())));
     Commands { steps: uses(), depth: 6, last: Vec::new() }.search(vec![start], apply, inspect)
 }
 

@@ -40,7 +40,7 @@ enum Ticks {
 }
 
 impl Step for Ticks {
-    fn tell(&self) -> String {
+    fn describe(&self) -> String {
         match *self {
             Ticks::With(applied) => format!("1 ms passes, and the node has applied {:?}", &log()[..applied]),
             Ticks::Allow(ms) => format!("the allowance becomes {ms} ms"),

@@ -21,7 +21,7 @@ enum Call {
 }
 
 impl Step for Call {
-    fn tell(&self) -> String {
+    fn describe(&self) -> String {
         match self {
             Call::Insert(number, it) => format!("watch {number} of {} waits for revision {}", it.keys, it.next),
             Call::Remove(number) => format!("watch {number} ends its wait"),
@@ -123,7 +123,7 @@ pub(super) fn explore() -> Found {
     steps.push(Call::RemoveAll);
     let mut node = WatchesWithReference::default();
     let first = Call::Advance(1);
-    let start = (vec![first.tell()], node.apply(&first, &stores).map(|()| node));
+    let start = (vec![first.describe()], node.apply(&first, &stores).map(|()| node));
     let commands = Commands { steps, depth: usize::MAX, last: Vec::new() };
     commands.search(vec![start], move |node, call| node.apply(call, &stores), |_, _| Ok(()))
 }

@@ -285,7 +285,7 @@ impl Space for AllSteps {
         (0..self.parts.len()).map(|part| u8::from(part == own)).collect()
     }
 
-    fn tell(&self, selection: &Selection) -> String {
+    fn describe(&self, selection: &Selection) -> String {
         match *selection {
             Selection::Start => "no node is picked yet".into(),
             Selection::Part(part) => {
@@ -301,7 +301,7 @@ impl Space for AllSteps {
     }
 
     fn show(&self, selection: &Selection) -> String {
-        self.tell(selection)
+        self.describe(selection)
     }
 }
 

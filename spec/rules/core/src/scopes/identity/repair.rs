@@ -40,9 +40,9 @@ impl World {
         self.ghost.latest_runs.push(None);
         self.held.retain(|held| held.to != host);
         let state = Some(self.seats[host].replica.on_start(node, &None, &mut Out::new()));
-        let (calling, barriers) = Default::default();
+        let (dialing, barriers) = Default::default();
         let repairs = Repairs { successor: Some(successor), ..Repairs::default() };
-        self.hosts[host].process = Some(Process { state, identity, calling, barriers, repairs });
+        self.hosts[host].process = Some(Process { state, identity, dialing, barriers, repairs });
     }
 
     /// Whether the store of `host` has asked for a repair, and the log has registered another
@@ -79,15 +79,15 @@ impl World {
 }
 
 impl Transport<'_> {
-    /// Records the repair request, if any, in the `greeting` with which `peer` answered `host`.
-    pub(super) fn note_request(&mut self, host: usize, peer: usize, greeting: &Greeting, is_at_its_address: bool) {
-        if greeting.successor.is_none() {
+    /// Records the repair request, if any, in the `handshake` with which `peer` answered `host`.
+    pub(super) fn note_request(&mut self, host: usize, peer: usize, handshake: &Greeting, is_at_its_address: bool) {
+        if handshake.successor.is_none() {
             return;
         }
-        let original_answers = self.peers(host).any(|other| self.world.node(other) == greeting.node);
+        let original_answers = self.peers(host).any(|other| self.world.node(other) == handshake.node);
         let world = &*self.world;
         let asker = self.world.history(peer);
-        let last_admitted = world.history(host).last_admitted.get(&greeting.node);
+        let last_admitted = world.history(host).last_admitted.get(&handshake.node);
         let objections = [
             (original_answers, "while the original answers"),
             (!is_at_its_address, "at another address than the member's"),
@@ -101,9 +101,9 @@ impl Transport<'_> {
         let objection = objections.into_iter().find(|(applies, _)| *applies).map(|(_, what)| what);
         let dialed_at = world.view(host).settings.map_or(0, |settings| settings.since);
         let store = asker.store;
-        let request = Request { peer: greeting.clone(), is_at_its_address, original_answers, dialed_at };
+        let request = Request { peer: handshake.clone(), is_at_its_address, original_answers, dialed_at };
         self.world.site_mut(peer).alarms.insert(store);
-        self.world.hosts[host].process_mut().repairs.requests.insert(greeting.node, (request, objection));
+        self.world.hosts[host].process_mut().repairs.requests.insert(handshake.node, (request, objection));
     }
 
     /// The background task for repairs, both at a damaged host and at its peers. Returns whether it

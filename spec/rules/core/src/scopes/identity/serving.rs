@@ -115,7 +115,7 @@ impl World {
 
     /// Whether `host` has voted in a cluster that it knows to be above level 0.
     pub(super) fn is_immune(&self, host: usize) -> bool {
-        let is_founding = self.seat(host).is_marked && self.hosts[host].state().executor.applied == 0;
-        !self.has_empty_store(host) && (self.history(host).knows_cluster || is_founding)
+        let is_bootstrapping = self.seat(host).is_marked && self.hosts[host].state().executor.applied == 0;
+        !self.has_empty_store(host) && (self.history(host).knows_cluster || is_bootstrapping)
     }
 }

@@ -36,7 +36,7 @@ const IDLE_TICKS: usize = 2;
 pub(super) struct DelayedMessage {
     pub(super) to: usize,
     /// The handshake message with which the sender opened the connection.
-    greeting: Greeting,
+    handshake: Greeting,
     is_at_its_address: bool,
     message: Msg,
 }
@@ -59,7 +59,7 @@ pub(super) struct RecordedStep {
 struct ConnectionEnd {
     host: usize,
     /// The handshake message from the other end.
-    greeting: Greeting,
+    handshake: Greeting,
     contact: Contact,
 }
 
@@ -147,8 +147,8 @@ impl<'a> Transport<'a> {
         let is_known = view.standing(node, false) == Standing::Member || view.file == 0 && view.settings.is_none();
         let is_called_by_log = || {
             let in_log = view.settings.as_ref().and_then(|settings| settings.registration(node));
-            let calling = &self.world.hosts[caller].process().calling;
-            in_log.is_some_and(|at| at.rpc.parse() == Ok(callee) && calling.calls(usize::from(node) as u64, &at.rpc))
+            let dialing = &self.world.hosts[caller].process().dialing;
+            in_log.is_some_and(|at| at.rpc.parse() == Ok(callee) && dialing.calls(usize::from(node) as u64, &at.rpc))
         };
         let has_address = is_known && (self.is_at_its_address(caller, callee) || is_called_by_log());
         node != self.world.node(caller) && (has_address || self.admitted.contains(&(caller, callee)))
@@ -177,12 +177,12 @@ impl<'a> Transport<'a> {
         }
         let identity = &self.world.hosts[caller].process().identity;
         let contact_at_peer = Contact::new(true, false);
-        let mut greeting = identity.greet(self.world.node(meant), contact_at_peer, &self.world.view(caller));
-        greeting.lacks_quorum = self.lacks_quorum(caller, meant);
+        let mut handshake = identity.greet(self.world.node(meant), contact_at_peer, &self.world.view(caller));
+        handshake.lacks_quorum = self.lacks_quorum(caller, meant);
         self.note_claim(caller, callee, meant);
         self.world.note_stray_call(caller, callee, meant);
         let view = self.world.view(callee);
-        self.world.hosts[callee].process_mut().identity.handle_misdirected_dial(&greeting, true, &view);
+        self.world.hosts[callee].process_mut().identity.handle_misdirected_dial(&handshake, true, &view);
     }
 
     fn lacks_quorum(&self, caller: usize, meant: usize) -> bool {
@@ -208,7 +208,7 @@ impl<'a> Transport<'a> {
         let answer = self.end(caller, callee);
         let own = self.handle_handshake(&answer, callee, Some(verdict));
         self.world.findings.events.push(Event::Handshake([caller, callee], [own, verdict]));
-        self.note_request(caller, callee, &answer.greeting, answer.contact.is_at_its_address);
+        self.note_request(caller, callee, &answer.handshake, answer.contact.is_at_its_address);
         if own.is_ok() && verdict.is_ok() {
             self.links.push(Connection { caller: answer, callee: hello });
         }
@@ -220,17 +220,17 @@ impl<'a> Transport<'a> {
     fn end(&self, host: usize, peer: usize) -> ConnectionEnd {
         let world = &*self.world;
         let contact_at_peer = Contact::new(self.is_at_its_address(peer, host), false);
-        let mut greeting =
+        let mut handshake =
             world.hosts[peer].process().identity.greet(world.node(host), contact_at_peer, &world.view(peer));
-        greeting.lacks_quorum = self.lacks_quorum(peer, host);
+        handshake.lacks_quorum = self.lacks_quorum(peer, host);
         if world.hosts[host].is_release || world.hosts[peer].is_release {
-            greeting.testimony = None;
+            handshake.testimony = None;
         }
-        let rival = world.hosts[host].process().identity.rival_of(&greeting);
+        let rival = world.hosts[host].process().identity.rival_of(&handshake);
         let is_rival =
             |other: usize| rival.is_some() && world.hosts[other].process().identity.record().runs.latest() == rival;
         let contact = Contact::new(self.is_at_its_address(host, peer), self.answering(host).any(is_rival));
-        ConnectionEnd { host, greeting, contact }
+        ConnectionEnd { host, handshake, contact }
     }
 
     /// Lets the host at `end` handle the handshake message of `peer`, and returns its verdict. If
@@ -241,7 +241,7 @@ impl<'a> Transport<'a> {
         peer: usize,
         verdict: Option<Result<(), Refusal>>,
     ) -> Result<(), Refusal> {
-        let ConnectionEnd { host, ref greeting, contact } = *end;
+        let ConnectionEnd { host, ref handshake, contact } = *end;
         let view = self.world.view(host);
         let peers = self.answering(host).collect::<Vec<_>>();
         let is_release = self.world.hosts[host].is_release;
@@ -249,29 +249,29 @@ impl<'a> Transport<'a> {
         self.world.note_handshake(host, peer, verdict);
         let Process { identity, repairs, .. } = self.world.hosts[host].process_mut();
         let own = match verdict {
-            _ if is_release => identity.admit(greeting, contact, &view),
-            None => identity.meet(greeting, contact, &view),
-            Some(verdict) => identity.answered((greeting, verdict), contact, &view),
+            _ if is_release => identity.admit(handshake, contact, &view),
+            None => identity.meet(handshake, contact, &view),
+            Some(verdict) => identity.answered((handshake, verdict), contact, &view),
         };
-        if let Some(record) = repairs.successor.and_then(|now| identity.successor(greeting, now)) {
+        if let Some(record) = repairs.successor.and_then(|now| identity.successor(handshake, now)) {
             repairs.granted = Some(record);
         }
-        fields::note("Handshake", || (greeting.node, greeting.store, greeting.cluster, &greeting.testimony));
+        fields::note("Handshake", || (handshake.node, handshake.store, handshake.cluster, &handshake.testimony));
         fields::note("Record", || identity.record());
         match own {
             Ok(()) => {
                 self.admitted.insert((host, peer));
-                let advertised = self.world.hosts[peer].process().calling.told();
+                let advertised = self.world.hosts[peer].process().dialing.told();
                 let node = usize::from(self.world.node(peer)) as u64;
-                let calling = &mut self.world.hosts[host].process_mut().calling;
-                if calling.follow(&advertised) | calling.met_at(node, &peer.to_string()) {
-                    let abandoned = calling.abandoned().clone();
+                let dialing = &mut self.world.hosts[host].process_mut().dialing;
+                if dialing.follow(&advertised) | dialing.met_at(node, &peer.to_string()) {
+                    let abandoned = dialing.abandoned().clone();
                     self.world.hosts[host].disk_mut().abandoned = abandoned;
                 }
                 self.world.check_admission(host, peer, &peers);
             }
             Err(Refusal::NotAdmittedYet) => {
-                _ = self.waiting.insert(WaitingPeer { host, node: greeting.node, store: greeting.store })
+                _ = self.waiting.insert(WaitingPeer { host, node: handshake.node, store: handshake.store })
             }
             Err(_) => {}
         }
@@ -303,7 +303,7 @@ impl<'a> Transport<'a> {
     pub(super) fn admit_again(&mut self, host: usize) {
         let view = self.world.view(host);
         let identity = &mut self.world.hosts[host].process_mut().identity;
-        let mut admits = |end: &ConnectionEnd| end.host != host || identity.admit_again(&end.greeting, &view).is_ok();
+        let mut admits = |end: &ConnectionEnd| end.host != host || identity.admit_again(&end.handshake, &view).is_ok();
         self.links.retain(|link| admits(&link.caller) && admits(&link.callee));
         for peer in self.peers(host).collect::<Vec<_>>() {
             self.world.note_connection(host, peer);
@@ -530,27 +530,27 @@ impl<'a> Transport<'a> {
         let link = self.links.iter().find(|link| link.caller.host == from && link.callee.host == to);
         let Some(Connection { callee: end, .. }) = link else { return };
         let is_duplicate =
-            |held: &DelayedMessage| held.to == to && held.greeting == end.greeting && held.message == message;
+            |held: &DelayedMessage| held.to == to && held.handshake == end.handshake && held.message == message;
         if !self.world.held.iter().any(is_duplicate) {
             self.world.check_delivery(from, to, &message);
-            let greeting = end.greeting.clone();
+            let handshake = end.handshake.clone();
             let is_at_its_address = end.contact.is_at_its_address;
-            self.world.held.push(DelayedMessage { to, greeting, is_at_its_address, message });
+            self.world.held.push(DelayedMessage { to, handshake, is_at_its_address, message });
         }
     }
 
     /// See [`super::Action::Arrive`].
     pub(super) fn deliver_delayed(&mut self) {
-        for DelayedMessage { to, greeting, is_at_its_address, message } in std::mem::take(&mut self.world.held) {
+        for DelayedMessage { to, handshake, is_at_its_address, message } in std::mem::take(&mut self.world.held) {
             if !self.world.is_up(to) {
                 continue;
             }
             let view = self.world.view(to);
             let contact = Contact::new(is_at_its_address, false);
-            if self.world.hosts[to].process().identity.clone().admit(&greeting, contact, &view).is_ok() {
-                self.world.check_not_removed(greeting.node, to);
+            if self.world.hosts[to].process().identity.clone().admit(&handshake, contact, &view).is_ok() {
+                self.world.check_not_removed(handshake.node, to);
                 self.group = vec![to];
-                self.receive(to, None, greeting.node, message);
+                self.receive(to, None, handshake.node, message);
                 self.deliver();
             }
         }

@@ -80,7 +80,7 @@ pub(super) struct Process {
     /// `None` only while a handler runs.
     pub(super) state: Option<State<Audit>>,
     pub(super) identity: Identity,
-    pub(super) calling: Calling,
+    pub(super) dialing: Calling,
     /// For each new store that waits for admission, the slot of a read that began after it first
     /// connected.
     pub(super) barriers: VecMap<StoreNumber, Slot>,
@@ -297,14 +297,14 @@ impl World {
         let run = scrambled(1000 * host as u64 + self.hosts[host].starts);
         self.note_start(host, run);
         let state = self.replica_from_disk(host);
-        let calling = self.start_dialing(host, &state);
+        let dialing = self.start_dialing(host, &state);
         let node = self.node(host);
         let at = &mut self.hosts[host];
         let identity = Identity::start(node, at.disk().record.clone(), (!at.is_release).then_some(run));
         at.process = Some(Process {
             state: Some(state),
             identity,
-            calling,
+            dialing,
             barriers: VecMap::new(),
             repairs: Repairs::default(),
         });
@@ -363,7 +363,7 @@ impl World {
                 self.hosts[host].process_mut().identity.listened();
                 let view = self.view(host);
                 self.hosts[host].process_mut().identity.end_listening_period(&view);
-                self.hosts[host].process_mut().calling.listened();
+                self.hosts[host].process_mut().dialing.listened();
                 self.note_listened(host);
             }
         }

@@ -87,7 +87,7 @@ impl Space for Operator {
         salted(salt, world)
     }
 
-    fn tell(&self, action: &Action) -> String {
+    fn describe(&self, action: &Action) -> String {
         action.to_string()
     }
 

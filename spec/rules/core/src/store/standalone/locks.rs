@@ -27,7 +27,7 @@ enum LockAction {
 }
 
 impl Step for (usize, LockAction) {
-    fn tell(&self) -> String {
+    fn describe(&self) -> String {
         let what = match self.1 {
             LockAction::Enter => "puts its key",
             LockAction::Look => "looks whether it is first",

@@ -122,7 +122,7 @@ pub fn run_cases(cases: &[Case]) -> Found {
 }
 
 impl Step for Command {
-    fn tell(&self) -> String {
+    fn describe(&self) -> String {
         format!("the machine applies {}", brief(self))
     }
 }

@@ -103,7 +103,7 @@ fn runs(seeds: std::ops::Range<u64>, is_wide: bool) -> Found {
                 if is_wide { format!("; a restart follows every {RESTART_EVERY} commands") } else { "".into() };
             let story = [format!("the keys of seed {seed} are written, and the level is raised to 2{restarts}")];
             return Found {
-                broken: Some((story.into_iter().chain(commands.iter().map(Step::tell)).collect(), why)),
+                broken: Some((story.into_iter().chain(commands.iter().map(Step::describe)).collect(), why)),
                 ..found
             };
         }

@@ -120,7 +120,10 @@ impl Search {
             Ok(SearchState { pair, stage, restarted: OnceLock::new() })
         });
         let raise = format!("the level is raised to {level}");
-        (early.into_iter().map(Step::tell).chain([raise]).chain(late.into_iter().map(Step::tell)).collect(), state)
+        (
+            early.into_iter().map(Step::describe).chain([raise]).chain(late.into_iter().map(Step::describe)).collect(),
+            state,
+        )
     }
 
     fn callers(&self) -> &[&str] {
@@ -214,8 +217,8 @@ impl Space for Search {
         }
     }
 
-    fn tell(&self, (command, _): &Self::Action) -> String {
-        command.tell()
+    fn describe(&self, (command, _): &Self::Action) -> String {
+        command.describe()
     }
 
     fn show(&self, SearchState { pair, .. }: &SearchState) -> String {

@@ -43,7 +43,7 @@ enum StreamAction {
 }
 
 impl Step for StreamAction {
-    fn tell(&self) -> String {
+    fn describe(&self) -> String {
         match self {
             StreamAction::Advance(slot) => {
                 format!("the node has slot {slot}, at revision {}", REVISIONS[*slot as usize])

@@ -291,8 +291,8 @@ impl Cluster {
         let admits = |host: usize, peer: usize| {
             let mut identity = self.identity(host).clone();
             let contact = Contact::new(true, false);
-            let greeting = self.identity(peer).greet(self.world.node(host), contact, &self.world.view(peer));
-            identity.admit(&greeting, contact, &self.world.view(host)).is_ok()
+            let handshake = self.identity(peer).greet(self.world.node(host), contact, &self.world.view(peer));
+            identity.admit(&handshake, contact, &self.world.view(host)).is_ok()
         };
         let keeps_connection =
             |host: usize, peer: usize| self.shakes_hands(peer) && !self.shakes_hands(host) || admits(host, peer);
