@@ -5,9 +5,9 @@
 
 mod agreement;
 mod clauses;
+mod documentation;
 mod engine;
 mod explorer;
-mod ledger;
 mod levels;
 mod members;
 mod readme;

@@ -6,7 +6,7 @@ mod identity;
 mod store;
 mod values;
 
-use crate::ledger::{read, root};
+use crate::documentation::{read, root};
 use paxos_rules::scopes::{fields, standalone};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;

@@ -6,17 +6,17 @@
 
 mod elections;
 mod flows;
+mod free_space;
 mod leading;
 mod levels;
 mod limits;
 mod members;
 mod request_fields;
 mod requests;
-mod room;
 mod shortcuts;
 mod sizes;
 mod stores;
-mod threes;
+mod three_elements;
 mod transfers;
 
 use super::probe::{Broken, Probe, Sends, Tally, applied, change_members, configuration, receivers, session_openings};
@@ -153,11 +153,18 @@ fn explore(tally: &Tally) -> Result<(), Broken> {
     for mode in [Mode::CURRENT, Mode::V0_3] {
         run(
             mode,
-            &[limits::CASES, request_fields::CASES, threes::CASES, members::CASES, stores::CASES, levels::CASES],
+            &[
+                limits::CASES,
+                request_fields::CASES,
+                three_elements::CASES,
+                members::CASES,
+                stores::CASES,
+                levels::CASES,
+            ],
         )?;
         run(mode, &[elections::CASES, leading::CASES, requests::CASES, transfers::CASES, sizes::CASES, flows::CASES])?;
     }
     run(Mode::V0_3, &[limits::WITHOUT_FLOW, requests::WITHOUT_FLOW, transfers::WITHOUT_FLOW])?;
     run(Mode::CURRENT, &[shortcuts::CASES])?;
-    room::cases(tally)
+    free_space::cases(tally)
 }

@@ -8,8 +8,8 @@ use super::requests::{
 };
 use super::search::{Search, USERS};
 use super::{
-    Questions, ages, bulk, capacity, cases, listings, locks, odd_member, operators, owners, quotas, random, released,
-    roles, run_cases, seeded_runs, several, streams, timers, waiting,
+    Questions, ages, bulk, capacity, cases, listings, locks, operators, outlier_member, owners, quotas, random,
+    released, roles, run_cases, seeded_runs, similar_elements, streams, timers, waiting,
 };
 use crate::scopes::standalone::Method::{self, Cases, Seeded, SingleSteps};
 use crate::scopes::standalone::{Alone, Found, ListedScope};
@@ -138,28 +138,28 @@ pub(crate) static SCOPES: &[ListedScope] = &[
         "store-three-compares",
         "Each of several compares, operations and listed versions counts, wherever it stands.",
         "no replicas; 3 keys, up to 3 writes; after up to 2, every list of 3 of 6 compares, 7 operations or 3 versions",
-        || several::compares(true),
+        || similar_elements::compares(true),
     ),
     scope(
         SingleSteps,
         "store-three-leases",
         "Leases with similar or chosen IDs stay apart, and a chosen ID never returns.",
         "no replicas; 3 keys, 3 named leases and chosen ones, serial numbers around 2^32; up to 3 commands",
-        || several::leases(true),
+        || similar_elements::leases(true),
     ),
     scope(
         SingleSteps,
         "store-three-ranges",
         "Each range and lease of a request is authorized, whatever it shares with the others.",
         "no replicas; 1 user with 3 permissions in each order, 3 leases; every pair of 27 accesses, every 3 of 5",
-        several::ranges,
+        similar_elements::ranges,
     ),
     scope(
         SingleSteps,
         "store-similar-users",
         "Users whose names, tokens or idempotency keys are nearly equal stay apart.",
         "no replicas; 4 users, 3 idempotency keys, first tokens of 3 nodes; up to 2 commands",
-        several::users,
+        similar_elements::users,
     ),
     scope(
         SingleSteps,
@@ -180,7 +180,7 @@ pub(crate) static SCOPES: &[ListedScope] = &[
         "store-unswept",
         "Commands and restarts meet a history that is compacted and not yet swept.",
         "no replicas; 3 keys with 3 to 5 records, revisions around 2^31 and 2^32; up to 3 commands",
-        several::unswept,
+        similar_elements::unswept,
     ),
     larger(scope(
         SingleSteps,
@@ -194,14 +194,14 @@ pub(crate) static SCOPES: &[ListedScope] = &[
         "store-three-compares-longer",
         "As store-three-compares, with its lists after the third write, too.",
         "no replicas; 3 keys, up to 3 writes; then every list of 3 of 6 compares, 7 operations or 3 versions",
-        || several::compares(false),
+        || similar_elements::compares(false),
     )),
     larger(scope(
         SingleSteps,
         "store-three-leases-longer",
         "As store-three-leases, with its lists after the third command, too.",
         "no replicas; 3 keys, 3 named leases and chosen ones; up to 3 commands, then every 3 renewals or expiries",
-        || several::leases(false),
+        || similar_elements::leases(false),
     )),
     scope(
         Seeded,
@@ -304,7 +304,7 @@ pub(crate) static SCOPES: &[ListedScope] = &[
             "store-small-members",
             "Voters and a learner have any memory quotas, or have declared none.",
             "no replicas; fixed cases of 1 to 5 voters and a learner, each with any of 5 quotas; a new and an upgraded store",
-            || run_cases(&odd_member::QUOTAS),
+            || run_cases(&outlier_member::QUOTAS),
         ),
     ),
     checking(
@@ -314,7 +314,7 @@ pub(crate) static SCOPES: &[ListedScope] = &[
             "store-login-ages",
             "A node checks a token while the wall clocks are right, or wrong in either direction.",
             "no replicas; fixed cases of 1 login at any of 24 times; 3 paces of barriers, 5 offsets; with and without a restart",
-            || run_cases(&odd_member::CLOCKS),
+            || run_cases(&outlier_member::CLOCKS),
         ),
     ),
     checking(

@@ -9,11 +9,11 @@ mod catalogue;
 mod generated;
 mod listings;
 mod local_backups;
-mod odd_member;
 mod operators;
+mod outlier_member;
 mod owners;
 mod quotas;
-mod several;
+mod similar_elements;
 mod timers;
 mod waiting;
 
