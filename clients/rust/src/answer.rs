@@ -54,7 +54,7 @@ impl Failure {
 
 /// The maximum number of characters that an error message quotes from a response that is not from a
 /// node.
-const SHOWN: usize = 200;
+const EXCERPT_CHARS_MAX: usize = 200;
 
 /// Returns `body` if the answer shows that a node carried out the request, and otherwise the kind
 /// of failure. `expected` tests whether a body has the form that a node sends for this request with
@@ -104,7 +104,7 @@ pub fn own_error(body: &Value) -> Option<&str> {
 fn describe_foreign_response(status: u16, body: &Value) -> String {
     let text = body.as_str().map_or_else(|| body.to_string(), str::to_owned);
     let single_line = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    let excerpt: String = single_line.chars().take(SHOWN).collect();
+    let excerpt: String = single_line.chars().take(EXCERPT_CHARS_MAX).collect();
     format!("a proxy or other intermediary, not the node, answered with status {status}: {excerpt:?}")
 }
 

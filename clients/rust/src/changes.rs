@@ -5,7 +5,7 @@
 //! stream can resume at any node without missing or repeating an event.
 
 use crate::answer::{self, Failure};
-use crate::nodes::{Opened, RESPONSE_MAX};
+use crate::nodes::{OpenedStream, RESPONSE_MAX};
 use crate::records::{HistoryError, Keys, Record};
 use crate::store::{Error, RETRY_PAUSE_MAX, RETRY_PAUSE_MIN, Store};
 use serde_json::Value;
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// How long a stream may be silent before the watch switches to another node. A node sends a line
 /// every 2 s even if there are no events.
-const SILENCE_MAX: Duration = Duration::from_secs(6);
+const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// A put or a deletion of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,9 +31,9 @@ pub struct Event {
 }
 
 impl Event {
-    fn of(body: &Value) -> Option<Event> {
+    fn from_json(body: &Value) -> Option<Event> {
         let deleted = body["type"].as_str()? == "delete";
-        Some(Event { deleted, record: Record::of(body)?, previous: Record::of(&body["previous"]) })
+        Some(Event { deleted, record: Record::from_json(body)?, previous: Record::from_json(&body["previous"]) })
     }
 }
 
@@ -57,7 +57,7 @@ fn read_line(lines: &mut Lines) -> Option<Value> {
 }
 
 /// The start of a node's response to a watch request.
-struct Begun {
+struct WatchStart {
     /// The first line of the stream, or the body of an error response.
     first: Value,
     /// The rest of the stream. `None` after an error response.
@@ -65,11 +65,11 @@ struct Begun {
     cluster: Option<String>,
 }
 
-impl Begun {
-    fn read(opened: Opened) -> Result<Begun, Failure> {
+impl WatchStart {
+    fn read(opened: OpenedStream) -> Result<WatchStart, Failure> {
         let (body, cluster) = match opened {
-            Opened::Stream { body, cluster } => (body, cluster),
-            Opened::Error(first) => return Ok(Begun { first, lines: None, cluster: None }),
+            OpenedStream::Stream { body, cluster } => (body, cluster),
+            OpenedStream::Error(first) => return Ok(WatchStart { first, lines: None, cluster: None }),
         };
         let mut lines: Lines = BufReader::new(Box::new(body));
         let first = read_line(&mut lines).unwrap_or_default();
@@ -78,7 +78,7 @@ impl Begun {
                 answer::own_error(&first).unwrap_or("the response is not a watch stream").into(),
             ));
         }
-        Ok(Begun { first, lines: Some(lines), cluster })
+        Ok(WatchStart { first, lines: Some(lines), cluster })
     }
 }
 
@@ -129,7 +129,7 @@ impl Changes {
                         // if the error is permanent, the next node returns it too.
                         self.lines = None;
                         HistoryError::check(&line)?;
-                        self.store.client.move_on();
+                        self.store.client.switch_to_next_node();
                     }
                 }
             }
@@ -141,8 +141,8 @@ impl Changes {
     /// if the cluster's ID has changed.
     fn connect(&mut self) -> Result<(), HistoryError> {
         let path = format!("{}&revision={}", self.path, self.next);
-        let Begun { first, lines, cluster } =
-            self.store.client.open(&path, SILENCE_MAX, &["compacted"], Begun::read)?;
+        let WatchStart { first, lines, cluster } =
+            self.store.client.open(&path, STREAM_IDLE_TIMEOUT, &["compacted"], WatchStart::read)?;
         HistoryError::check(&first)?;
         if self.cluster.is_some() && cluster.is_some() && self.cluster != cluster {
             return Err(HistoryError::Restored);
@@ -156,7 +156,8 @@ impl Changes {
     /// changes nothing, if `line` is not a valid line of a watch stream.
     fn receive(&mut self, line: &Value) -> Option<()> {
         let next = line["next"].as_i64()?;
-        let events: Vec<_> = line["events"].as_array().into_iter().flatten().map(Event::of).collect::<Option<_>>()?;
+        let events: Vec<_> =
+            line["events"].as_array().into_iter().flatten().map(Event::from_json).collect::<Option<_>>()?;
         for event in events {
             let revision = event.record.mod_revision;
             match self.received.back_mut() {

@@ -16,12 +16,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// How many times a lease is renewed per TTL.
-const RENEWALS: u32 = 4;
+const RENEWALS_PER_TTL: u32 = 4;
 /// The pause before a failed renewal is retried.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The client does not rely on the last `ttl / CLOCK_DRIFT_DIVISOR` of a lease, because a node's
 /// clock may run faster than its own.
-const DRIFT: u32 = 100;
+const CLOCK_DRIFT_DIVISOR: u32 = 100;
 
 /// A lease, as one node sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,11 +96,11 @@ impl Store {
     pub fn keep_alive(&self, lease: i64) -> Result<Option<KeptLease>, Error> {
         let sent = Instant::now();
         let Some(ttl) = self.renew(lease)? else { return Ok(None) };
-        let renewed = Arc::new(Mutex::new(Some(sent)));
+        let last_renewal_sent = Arc::new(Mutex::new(Some(sent)));
         let (stop, stopped) = mpsc::channel();
-        let handle = KeptLease { id: lease, ttl, renewed: renewed.clone(), _stop: stop };
+        let handle = KeptLease { id: lease, ttl, last_renewal_sent: last_renewal_sent.clone(), _stop: stop };
         let store = self.clone();
-        let period = ttl / RENEWALS;
+        let period = ttl / RENEWALS_PER_TTL;
         let timeout_ms = u32::try_from((ttl / 2).as_millis()).unwrap_or(u32::MAX).min(self.client.timeout_ms).max(1);
         let renew = move || {
             let mut pause = period.saturating_sub(sent.elapsed());
@@ -110,11 +110,11 @@ impl Store {
                     Ok(Some(_)) => Some(sent),
                     Ok(None) | Err(Error::Wrong(_)) => None,
                     Err(_) => {
-                        pause = RETRY;
+                        pause = RETRY_PAUSE;
                         continue;
                     }
                 };
-                *renewed.lock().unwrap_or_else(PoisonError::into_inner) = last_renewal;
+                *last_renewal_sent.lock().unwrap_or_else(PoisonError::into_inner) = last_renewal;
                 if last_renewal.is_none() {
                     return;
                 }
@@ -135,7 +135,7 @@ pub struct KeptLease {
     id: i64,
     ttl: Duration,
     /// When the last successful renewal was sent. `None` once the lease can no longer be renewed.
-    renewed: Arc<Mutex<Option<Instant>>>,
+    last_renewal_sent: Arc<Mutex<Option<Instant>>>,
     /// Dropping this sender stops the renewing thread.
     _stop: mpsc::Sender<()>,
 }
@@ -154,16 +154,17 @@ impl KeptLease {
     /// Returns how much longer the lease is guaranteed not to expire. Zero means that it may have
     /// expired; the result rises again if a later renewal succeeds.
     pub fn remaining(&self) -> Duration {
-        self.renewed().map_or(Duration::ZERO, |sent| (self.ttl - self.ttl / DRIFT).saturating_sub(sent.elapsed()))
+        self.last_renewal_sent()
+            .map_or(Duration::ZERO, |sent| (self.ttl - self.ttl / CLOCK_DRIFT_DIVISOR).saturating_sub(sent.elapsed()))
     }
 
     /// Returns whether the renewals have stopped, because the lease has ended or the user may no
     /// longer renew it.
     pub fn has_ended(&self) -> bool {
-        self.renewed().is_none()
+        self.last_renewal_sent().is_none()
     }
 
-    fn renewed(&self) -> Option<Instant> {
-        *self.renewed.lock().unwrap_or_else(PoisonError::into_inner)
+    fn last_renewal_sent(&self) -> Option<Instant> {
+        *self.last_renewal_sent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

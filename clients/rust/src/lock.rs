@@ -15,18 +15,18 @@ use std::thread;
 use std::time::Duration;
 
 /// How often a waiting contender calls its `give_up` callback.
-const TICK: Duration = Duration::from_millis(50);
+const GIVE_UP_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause before a failed request is retried.
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// A handle to a thread that watches for the deletion of a key, and then sets the flag. The thread
 /// ends within seconds after the handle is dropped.
-struct Deletion(Arc<AtomicBool>);
+struct DeletionWatcher(Arc<AtomicBool>);
 
-impl Deletion {
+impl DeletionWatcher {
     /// Starts to watch the key that was created at revision `created`. When the key is deleted, the
     /// watcher unparks the calling thread.
-    fn spawn(store: &Store, key: &[u8], created: i64) -> Result<Deletion, Error> {
+    fn spawn(store: &Store, key: &[u8], created: i64) -> Result<DeletionWatcher, Error> {
         let happened = Arc::new(AtomicBool::new(false));
         let store = store.clone();
         let keys = Keys::from(key);
@@ -37,7 +37,7 @@ impl Deletion {
             while is_wanted() {
                 match store.range(&keys) {
                     Ok(found) if found.records.iter().any(|record| record.create_revision == created) => {
-                        if until_deleted(&store, &keys, found.revision + 1, is_wanted).is_ok() {
+                        if wait_until_deleted(&store, &keys, found.revision + 1, is_wanted).is_ok() {
                             break;
                         }
                     }
@@ -46,7 +46,7 @@ impl Deletion {
                     Ok(_) | Err(Error::Wrong(_)) => break,
                     Err(_) => {}
                 }
-                thread::park_timeout(RETRY);
+                thread::park_timeout(RETRY_PAUSE);
             }
             if let Some(flag) = flag.upgrade() {
                 flag.store(true, Ordering::SeqCst);
@@ -56,7 +56,7 @@ impl Deletion {
         thread::Builder::new()
             .spawn(watch)
             .map_err(|error| Error::NotDone(format!("cannot start a thread to watch the lock: {error}")))?;
-        Ok(Deletion(happened))
+        Ok(DeletionWatcher(happened))
     }
 
     fn has_happened(&self) -> bool {
@@ -66,7 +66,7 @@ impl Deletion {
 
 /// Watches `key` from revision `from`, and blocks until the key is deleted or `is_wanted` returns
 /// false.
-fn until_deleted(store: &Store, key: &Keys, from: i64, is_wanted: impl Fn() -> bool) -> Result<(), HistoryError> {
+fn wait_until_deleted(store: &Store, key: &Keys, from: i64, is_wanted: impl Fn() -> bool) -> Result<(), HistoryError> {
     let mut changes = store.watch_keys(key, from, false)?;
     while is_wanted() && !changes.poll()?.is_some_and(|change| change.events.iter().any(|event| event.deleted)) {}
     Ok(())
@@ -82,16 +82,16 @@ pub struct Lock {
     key: String,
     token: i64,
     /// Watches this lock's own key. `None` until the lock is acquired.
-    deletion: Option<Deletion>,
+    deletion: Option<DeletionWatcher>,
     is_released: bool,
 }
 
 /// A contender's position in the lock's queue.
-enum Position {
+enum QueuePosition {
     /// No other contender is ahead, so this one holds the lock.
     First,
     /// Another contender is ahead. The watcher waits for the deletion of that contender's key.
-    Behind(Deletion),
+    Behind(DeletionWatcher),
     /// The contender's key no longer exists: its lease has ended, or another client has deleted it.
     Gone,
 }
@@ -124,29 +124,29 @@ impl Store {
             let requeued = match lock.position(name) {
                 // Check the lease too: if this process was paused, the lease may have expired since
                 // the node answered.
-                Ok(Position::First) if lock.lease.remaining() > lock.ttl() / 2 => {
-                    lock.deletion = Some(Deletion::spawn(self, lock.key.as_bytes(), lock.token)?);
+                Ok(QueuePosition::First) if lock.lease.remaining() > lock.ttl() / 2 => {
+                    lock.deletion = Some(DeletionWatcher::spawn(self, lock.key.as_bytes(), lock.token)?);
                     return Ok(Some(lock));
                 }
-                Ok(Position::Behind(deletion)) => {
+                Ok(QueuePosition::Behind(deletion)) => {
                     while !deletion.has_happened() && !lock.lease.has_ended() {
                         if give_up() {
                             return Ok(None);
                         }
-                        thread::park_timeout(TICK);
+                        thread::park_timeout(GIVE_UP_CHECK_INTERVAL);
                     }
                     if !lock.lease.has_ended() {
                         continue;
                     }
                     Lock::enqueue(self, name, ttl).map(Some)
                 }
-                Ok(Position::First) if !lock.lease.has_ended() => Ok(None),
-                Ok(Position::First | Position::Gone) => Lock::enqueue(self, name, ttl).map(Some),
+                Ok(QueuePosition::First) if !lock.lease.has_ended() => Ok(None),
+                Ok(QueuePosition::First | QueuePosition::Gone) => Lock::enqueue(self, name, ttl).map(Some),
                 Err(error) => Err(error),
             };
             match requeued {
                 Ok(Some(new_lock)) => lock = new_lock,
-                Ok(None) | Err(Error::NotDone(_)) => thread::park_timeout(RETRY),
+                Ok(None) | Err(Error::NotDone(_)) => thread::park_timeout(RETRY_PAUSE),
                 Err(error) => return Err(error),
             }
             if give_up() {
@@ -174,13 +174,13 @@ impl Lock {
             Err(Error::Wrong(_)) if store.renew(lock.lease.id()) == Ok(None) => return Err(expired()),
             result => result.map_err(unknown_as_not_done)?,
         };
-        lock.token = last_read(&result.responses).ok_or_else(expired)?.create_revision;
+        lock.token = record_of_last_read(&result.responses).ok_or_else(expired)?.create_revision;
         Ok(lock)
     }
 
     /// Looks up this contender's position in the queue. If another contender is ahead, starts to
     /// watch that contender's key.
-    fn position(&self, name: &str) -> Result<Position, Error> {
+    fn position(&self, name: &str) -> Result<QueuePosition, Error> {
         let predecessor = Operation::get(Keys::prefix(format!("{name}/")))
             .with("max_create_revision", self.token - 1)
             .with("sort", "create")
@@ -188,10 +188,12 @@ impl Lock {
             .with("limit", 1)
             .with("keys_only", true);
         let found = self.store.txn(&Txn::new().when(self.guard()).then(predecessor))?;
-        Ok(match last_read(&found.responses) {
-            _ if !found.succeeded => Position::Gone,
-            Some(record) => Position::Behind(Deletion::spawn(&self.store, &record.key, record.create_revision)?),
-            None => Position::First,
+        Ok(match record_of_last_read(&found.responses) {
+            _ if !found.succeeded => QueuePosition::Gone,
+            Some(record) => {
+                QueuePosition::Behind(DeletionWatcher::spawn(&self.store, &record.key, record.create_revision)?)
+            }
+            None => QueuePosition::First,
         })
     }
 
@@ -226,7 +228,11 @@ impl Lock {
     /// be lost. The result also becomes zero soon after another client deletes the key or revokes
     /// the lease.
     pub fn remaining(&self) -> Duration {
-        if self.deletion.as_ref().is_some_and(Deletion::has_happened) { Duration::ZERO } else { self.lease.remaining() }
+        if self.deletion.as_ref().is_some_and(DeletionWatcher::has_happened) {
+            Duration::ZERO
+        } else {
+            self.lease.remaining()
+        }
     }
 
     /// Releases the lock, and returns whether it was still held. If this fails, the lock becomes
@@ -249,7 +255,7 @@ impl Lock {
 }
 
 /// Returns the first record of a transaction's last response, if that response is to a read.
-fn last_read(responses: &[Response]) -> Option<&Record> {
+fn record_of_last_read(responses: &[Response]) -> Option<&Record> {
     match responses.last() {
         Some(Response::Get(records)) => records.first(),
         _ => None,

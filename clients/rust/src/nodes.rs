@@ -7,7 +7,7 @@
 
 use crate::answer::{self, Failure, judge};
 use crate::no_answer::{self, InWords};
-use crate::renewal::Renewal;
+use crate::renewal::TokenRenewal;
 use crate::{not_sent, proxies};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::Value;
@@ -26,15 +26,15 @@ pub(crate) const RESPONSE_MAX: u64 = 1 << 30;
 /// The maximum time to wait for the next part of a streamed response.
 const STREAM_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// How long the client waits for the answer to a read before it also asks the next node.
-const READ_PATIENCE: Duration = Duration::from_millis(250);
+const READ_FAILOVER_DELAY: Duration = Duration::from_millis(250);
 /// How long the client waits for the answer to a write before it also asks the next node. It waits
 /// longer than for a read, for two reasons. First, a write that is sent to two nodes may enter the
 /// log twice, although it is applied only once. Second, the first node is likely to answer, because
 /// the client found a responsive node when it opened the session.
-const WRITE_PATIENCE: Duration = Duration::from_secs(1);
+const WRITE_FAILOVER_DELAY: Duration = Duration::from_secs(1);
 /// The timeout for ending a session, in milliseconds. It can be short, because nodes expire unused
 /// sessions anyway.
-const END_SESSION_MS: u32 = 1000;
+const END_SESSION_TIMEOUT_MS: u32 = 1000;
 /// The maximum [`Allowance`] that the client accepts from a node, in milliseconds.
 const ALLOWANCE_MS_MAX: u32 = 120_000;
 
@@ -54,9 +54,9 @@ pub struct Endpoint {
     pub address: String,
     agent: Agent,
     /// Whether the latest request got a response, which shows that TLS handshakes succeed.
-    responds: Arc<AtomicBool>,
+    last_request_answered: Arc<AtomicBool>,
     allowance: Arc<Allowance>,
-    renewal: Arc<OnceLock<Renewal>>,
+    renewal: Arc<OnceLock<TokenRenewal>>,
 }
 
 /// Extra time that a slow cluster asks its clients to add to their default timeout. Nodes send it
@@ -71,7 +71,7 @@ struct Allowance {
 }
 
 /// A response whose body has been read completely.
-struct Received {
+struct FullResponse {
     status: u16,
     body: Value,
     /// The cluster's ID, if the node reports it.
@@ -86,7 +86,7 @@ pub(crate) struct Answer {
 }
 
 /// The result of opening a streamed response.
-pub(crate) enum Opened {
+pub(crate) enum OpenedStream {
     /// The node has started to stream the body.
     Stream {
         body: InWords<ureq::BodyReader<'static>>,
@@ -187,7 +187,7 @@ impl Endpoint {
             config.timeout_connect(timeout).timeout_recv_response(timeout).timeout_per_read(pause_max)
         };
         let response = self.agent.run(config.build());
-        self.responds.store(response.is_ok(), Ordering::Relaxed);
+        self.last_request_answered.store(response.is_ok(), Ordering::Relaxed);
         let response = response.map_err(|error| classify_unanswered(&error, self.response_timeout(request)))?;
         let allowance = response.headers().get("paxos-allowance-ms").and_then(|ms| ms.to_str().ok()?.parse().ok());
         self.allowance.extra_ms.store(ALLOWANCE_MS_MAX.min(allowance.unwrap_or(0)), Ordering::Relaxed);
@@ -195,12 +195,12 @@ impl Endpoint {
     }
 
     /// Sends a request and reads the whole response.
-    fn exchange(&self, request: &Request, path: &str) -> Result<Received, Failure> {
+    fn exchange(&self, request: &Request, path: &str) -> Result<FullResponse, Failure> {
         let mut response = self.send_with_login(request, path, None)?;
         let bytes = response.body_mut().with_config().limit(RESPONSE_MAX).read_to_vec();
         let bytes = bytes.map_err(|error| classify_unanswered(&error, self.response_timeout(request)))?;
         let body = parse_body(&bytes);
-        Ok(Received { status: response.status().as_u16(), body, cluster: cluster_of(&response) })
+        Ok(FullResponse { status: response.status().as_u16(), body, cluster: cluster_id_header(&response) })
     }
 
     /// Sends a request to a server that need not be a node. Returns the status, and the body unless
@@ -216,19 +216,19 @@ impl Endpoint {
     }
 
     /// Sends a request whose response is a stream. If the node answers with an error whose code is
-    /// in `codes`, returns that error as [`Opened::Error`].
-    fn open(&self, request: &Request, pause_max: Duration, codes: &[&str]) -> Result<Opened, Failure> {
+    /// in `codes`, returns that error as [`OpenedStream::Error`].
+    fn open(&self, request: &Request, pause_max: Duration, codes: &[&str]) -> Result<OpenedStream, Failure> {
         let mut response = self.send_with_login(request, &request.path, Some(pause_max))?;
         if response.status() == 200 {
-            let cluster = cluster_of(&response);
+            let cluster = cluster_id_header(&response);
             let body = InWords { body: response.into_body().into_reader(), pause_max };
-            return Ok(Opened::Stream { body, cluster });
+            return Ok(OpenedStream::Stream { body, cluster });
         }
         let body = parse_body(&response.body_mut().read_to_vec().unwrap_or_default());
         if has_code(&body, codes) {
-            return Ok(Opened::Error(body));
+            return Ok(OpenedStream::Error(body));
         }
-        judge(response.status().as_u16(), body, request.expected).map(Opened::Error)
+        judge(response.status().as_u16(), body, request.expected).map(OpenedStream::Error)
     }
 
     /// Sends a request, and returns the body of the answer if the node carried out the request.
@@ -270,7 +270,7 @@ impl Endpoint {
     /// has read the TLS alert. For a write, that would look like a lost answer, with an unknown
     /// outcome.
     fn confirm_handshake(&self, write: &Request) -> Result<(), Failure> {
-        if !self.address.starts_with("https:") || self.responds.load(Ordering::Relaxed) {
+        if !self.address.starts_with("https:") || self.last_request_answered.load(Ordering::Relaxed) {
             return Ok(());
         }
         let path = "/healthz".to_owned();
@@ -293,7 +293,7 @@ fn has_code(body: &Value, codes: &[&str]) -> bool {
     answer::own_error(body).is_some() && codes.iter().any(|code| body["code"] == *code)
 }
 
-fn cluster_of(response: &Response<ureq::Body>) -> Option<String> {
+fn cluster_id_header(response: &Response<ureq::Body>) -> Option<String> {
     response.headers().get("paxos-cluster-id").and_then(|id| id.to_str().ok()).map(str::to_owned)
 }
 
@@ -356,7 +356,7 @@ pub struct Client {
     /// The HTTP client that uses the proxy named in the environment variables.
     proxied: Agent,
     allowance: Arc<Allowance>,
-    renewal: Arc<OnceLock<Renewal>>,
+    renewal: Arc<OnceLock<TokenRenewal>>,
 }
 
 impl Client {
@@ -400,7 +400,7 @@ impl Client {
         token: Option<String>,
         log_in: impl Fn() -> Result<Option<String>, Failure> + Send + Sync + 'static,
     ) -> Client {
-        self.renewal.get_or_init(|| Renewal::new(token, Box::new(log_in)));
+        self.renewal.get_or_init(|| TokenRenewal::new(token, Box::new(log_in)));
         self
     }
 
@@ -418,7 +418,7 @@ impl Client {
         Endpoint {
             address: address.to_owned(),
             agent: agent.clone(),
-            responds: Arc::default(),
+            last_request_answered: Arc::default(),
             allowance: self.allowance.clone(),
             renewal: self.renewal.clone(),
         }
@@ -522,14 +522,14 @@ impl Client {
 
     /// Sends a read to the nodes until one of them answers.
     pub fn read(&self, request: Request) -> Result<Value, Failure> {
-        self.try_each(Effect::Harmless, READ_PATIENCE, move |endpoint| endpoint.ask(&request))
+        self.try_each(Effect::Harmless, READ_FAILOVER_DELAY, move |endpoint| endpoint.ask(&request))
             .map_err(Failure::without_effect)
     }
 
     /// Like [`Client::read`], but an error response whose code is in `codes` is returned as a body,
     /// not as a failure.
     pub fn read_or_error(&self, request: Request, codes: &'static [&str]) -> Result<Value, Failure> {
-        self.try_each(Effect::Harmless, READ_PATIENCE, move |endpoint| endpoint.ask_with_cluster(&request, codes))
+        self.try_each(Effect::Harmless, READ_FAILOVER_DELAY, move |endpoint| endpoint.ask_with_cluster(&request, codes))
             .map(|answer| answer.body)
             .map_err(Failure::without_effect)
     }
@@ -543,7 +543,7 @@ impl Client {
     /// Like [`Client::read`], or like [`Client::poll`] if `is_long_poll` is set. Also returns the
     /// cluster's ID.
     pub(crate) fn read_with_cluster(&self, request: Request, is_long_poll: bool) -> Result<Answer, Failure> {
-        let failover_delay = if is_long_poll { Duration::MAX } else { READ_PATIENCE };
+        let failover_delay = if is_long_poll { Duration::MAX } else { READ_FAILOVER_DELAY };
         self.try_each(Effect::Harmless, failover_delay, move |endpoint| endpoint.ask_with_cluster(&request, &[]))
             .map_err(Failure::without_effect)
     }
@@ -551,8 +551,8 @@ impl Client {
     /// Streams the response body from the first node that starts to respond.
     pub fn stream(&self, path: &str) -> Result<impl Read + use<>, Failure> {
         self.open(path, STREAM_PAUSE_MAX, &[], |opened| match opened {
-            Opened::Stream { body, .. } => Ok(body),
-            Opened::Error(body) => Err(Failure::Refused(body.to_string())),
+            OpenedStream::Stream { body, .. } => Ok(body),
+            OpenedStream::Error(body) => Err(Failure::Refused(body.to_string())),
         })
     }
 
@@ -563,15 +563,15 @@ impl Client {
         path: &str,
         pause_max: Duration,
         codes: &'static [&str],
-        accept: fn(Opened) -> Result<T, Failure>,
+        accept: fn(OpenedStream) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let request = self.request("GET", path, |_| false);
         let attempt = move |endpoint: &Endpoint| accept(endpoint.open(&request, pause_max, codes)?);
-        self.try_each(Effect::Harmless, WRITE_PATIENCE, attempt).map_err(Failure::without_effect)
+        self.try_each(Effect::Harmless, WRITE_FAILOVER_DELAY, attempt).map_err(Failure::without_effect)
     }
 
     /// Makes the next request start at the node after the one that answered last.
-    pub(crate) fn move_on(&self) {
+    pub(crate) fn switch_to_next_node(&self) {
         let next = self.last_answered.load(Ordering::Relaxed) + 1;
         self.last_answered.store(if next < self.endpoints.len() { next } else { 0 }, Ordering::Relaxed);
     }
@@ -595,7 +595,7 @@ impl Client {
     /// Opens a session and returns its ID. A write in a session can be retried, and is applied at
     /// most once.
     pub fn open_session(&self) -> Result<String, Failure> {
-        self.open_session_if_ready(self.endpoints.len() > 1)
+        self.open_session_at_any_node(self.endpoints.len() > 1)
     }
 
     /// Like [`Client::open_session`], but does not look for a ready node first. Use it after a
@@ -603,12 +603,12 @@ impl Client {
     /// works during an unfinished restore, when no node reports that it is ready.
     #[doc(hidden)]
     pub fn open_session_after_read(&self) -> Result<String, Failure> {
-        self.open_session_if_ready(false)
+        self.open_session_at_any_node(false)
     }
 
     /// Opens a session. If `find_ready_node` is set, first looks for a node that reports that it is
     /// ready.
-    fn open_session_if_ready(&self, find_ready_node: bool) -> Result<String, Failure> {
+    fn open_session_at_any_node(&self, find_ready_node: bool) -> Result<String, Failure> {
         let explain_failure = |failure: Failure| match failure.without_effect() {
             Failure::Refused(why) => {
                 Failure::Refused(format!("nothing was written, since no session could be opened: {why}"))
@@ -626,7 +626,7 @@ impl Client {
         }
         let request = self.request("POST", "/session", answer::is_session);
         let opened = self
-            .try_each(Effect::Harmless, WRITE_PATIENCE, move |endpoint| endpoint.ask(&request))
+            .try_each(Effect::Harmless, WRITE_FAILOVER_DELAY, move |endpoint| endpoint.ask(&request))
             .map_err(explain_failure)?;
         Ok(opened["session"].as_str().unwrap_or_default().to_owned())
     }
@@ -634,7 +634,7 @@ impl Client {
     /// Ends a session. A failure is ignored, because nodes expire unused sessions anyway.
     pub fn end_session(&self, session: &str) {
         let mut request = self.request("DELETE", &format!("/session/{session}"), answer::is_session);
-        request.timeout_ms = self.timeout_ms.min(END_SESSION_MS);
+        request.timeout_ms = self.timeout_ms.min(END_SESSION_TIMEOUT_MS);
         let _ = self.try_each(Effect::Harmless, Duration::MAX, move |endpoint| endpoint.ask(&request));
     }
 
@@ -643,7 +643,7 @@ impl Client {
         request.headers.retain(|(name, _)| !name.starts_with("paxos-"));
         request.headers.push(("paxos-session", session.to_owned()));
         request.headers.push(("paxos-sequence", sequence.to_string()));
-        self.try_each(Effect::Writes, WRITE_PATIENCE, move |endpoint| endpoint.ask(&request))
+        self.try_each(Effect::Writes, WRITE_FAILOVER_DELAY, move |endpoint| endpoint.ask(&request))
     }
 
     /// Opens a session, sends one write in it, and ends the session.

@@ -14,7 +14,7 @@ use ureq::{Agent, Error};
 
 /// Builds an HTTP client that marks its connection errors, so that [`cause`] can recognize them.
 pub(crate) fn agent(config: Config) -> Agent {
-    Agent::with_parts(config, Marking(DefaultConnector::new()), Marking(DefaultResolver::default()))
+    Agent::with_parts(config, MarkNotSent(DefaultConnector::new()), MarkNotSent(DefaultResolver::default()))
 }
 
 /// Returns the underlying error if the request certainly reached no node, and `None` if it may
@@ -24,7 +24,7 @@ pub(crate) fn cause(error: &Error) -> Option<&Error> {
         // With a proxy, an error can be wrapped twice: once for the connection to the proxy, and
         // once for the tunnel through it.
         Error::Other(other) => other.downcast_ref().map(|NotSent(inner)| cause(inner).unwrap_or(inner)),
-        Error::Io(io) => io.get_ref()?.downcast_ref().is_some_and(refuses_handshake).then_some(error),
+        Error::Io(io) => io.get_ref()?.downcast_ref().is_some_and(is_handshake_rejection).then_some(error),
         Error::BadUri(_) | Error::InvalidProxyUrl | Error::TlsRequired => Some(error),
         _ => None,
     }
@@ -33,7 +33,7 @@ pub(crate) fn cause(error: &Error) -> Option<&Error> {
 /// Returns whether `error` is an alert with which the server rejects the TLS handshake. In TLS 1.3,
 /// a client sends its request before it learns that its certificate was refused, but the server
 /// never reads that request.
-fn refuses_handshake(error: &rustls::Error) -> bool {
+fn is_handshake_rejection(error: &rustls::Error) -> bool {
     matches!(
         error,
         rustls::Error::AlertReceived(
@@ -63,24 +63,24 @@ impl fmt::Display for NotSent {
 
 impl std::error::Error for NotSent {}
 
-fn mark(error: Error) -> Error {
+fn mark_not_sent(error: Error) -> Error {
     Error::Other(Box::new(NotSent(error)))
 }
 
 /// A connector or a resolver that wraps all its errors in [`NotSent`].
 #[derive(Debug)]
-struct Marking<T>(T);
+struct MarkNotSent<T>(T);
 
-impl<C: Connector> Connector for Marking<C> {
+impl<C: Connector> Connector for MarkNotSent<C> {
     type Out = C::Out;
 
     fn connect(&self, details: &ConnectionDetails, chained: Option<()>) -> Result<Option<C::Out>, Error> {
-        self.0.connect(details, chained).map_err(mark)
+        self.0.connect(details, chained).map_err(mark_not_sent)
     }
 }
 
-impl<R: Resolver> Resolver for Marking<R> {
+impl<R: Resolver> Resolver for MarkNotSent<R> {
     fn resolve(&self, uri: &Uri, config: &Config, timeout: NextTimeout) -> Result<ResolvedSocketAddrs, Error> {
-        self.0.resolve(uri, config, timeout).map_err(mark)
+        self.0.resolve(uri, config, timeout).map_err(mark_not_sent)
     }
 }

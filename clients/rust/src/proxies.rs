@@ -15,12 +15,12 @@ pub(crate) fn is_direct(host: &str) -> bool {
 
 /// Returns the host in lowercase, without a trailing dot and without the brackets of an IPv6
 /// address.
-fn plain(host: &str) -> String {
+fn normalize_host(host: &str) -> String {
     host.trim_matches(['[', ']']).trim_end_matches('.').to_ascii_lowercase()
 }
 
 fn is_loopback(host: &str) -> bool {
-    let host = plain(host);
+    let host = normalize_host(host);
     let address = host.parse().map(|address: IpAddr| address.to_canonical());
     host == "localhost"
         || host.ends_with(".localhost")
@@ -30,9 +30,9 @@ fn is_loopback(host: &str) -> bool {
 /// Returns whether `list`, the value of `no_proxy`, matches the host: by `*`, name, domain suffix,
 /// address, or a network such as `10.0.0.0/8`.
 fn is_listed(host: &str, list: &str) -> bool {
-    let host = plain(host);
+    let host = normalize_host(host);
     list.split(',').map(str::trim).filter(|entry| !entry.is_empty()).any(|entry| {
-        let name = plain(entry.trim_start_matches('*').trim_start_matches('.'));
+        let name = normalize_host(entry.trim_start_matches('*').trim_start_matches('.'));
         let is_in_domain = || host.strip_suffix(&name).is_some_and(|before| before.is_empty() || before.ends_with('.'));
         entry == "*" || !name.is_empty() && is_in_domain() || is_in_network(&host, entry).unwrap_or(false)
     })

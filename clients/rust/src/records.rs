@@ -12,12 +12,12 @@ use std::fmt;
 use std::time::Duration;
 
 /// The number of records requested for the first page of a listing.
-const FIRST_PAGE: usize = 1000;
+const FIRST_PAGE_RECORDS: usize = 1000;
 /// The target size of the later pages, in bytes. Pages are large because, for each page, the node
 /// counts all remaining keys in the range.
 const PAGE_BYTES: usize = 4 << 20;
 /// The approximate size of a record in a response, excluding its key and value, in bytes.
-const RECORD_BYTES: usize = 100;
+const RECORD_OVERHEAD_BYTES: usize = 100;
 /// The maximum length of a read's URL path, in bytes. Nodes accept 64 KiB, but proxies accept less.
 const PATH_BYTES_MAX: usize = 4000;
 /// The maximum key length that a node accepts, in bytes.
@@ -49,7 +49,7 @@ pub struct Record {
 impl Record {
     /// Parses a record. Only `key` and `mod_revision` are required, because a deletion event may
     /// have no other fields.
-    pub(crate) fn of(body: &Value) -> Option<Record> {
+    pub(crate) fn from_json(body: &Value) -> Option<Record> {
         let number = |name: &str| body[name].as_i64().unwrap_or_default();
         Some(Record {
             key: from_base64(&body["key"])?,
@@ -104,7 +104,7 @@ impl<T: AsRef<[u8]>> From<T> for Keys {
 
 /// Returns the smallest key that is greater than all keys with this prefix. If there is none,
 /// returns a single zero byte, which means "no upper bound".
-fn end_of(prefix: &[u8]) -> Vec<u8> {
+fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     match prefix.iter().rposition(|byte| *byte < u8::MAX) {
         Some(last) => [&prefix[..last], &[prefix[last] + 1]].concat(),
         None => vec![0],
@@ -123,8 +123,8 @@ pub struct Listing {
 }
 
 impl Listing {
-    pub(crate) fn of(body: &Value) -> Option<Listing> {
-        let records = body["records"].as_array()?.iter().map(Record::of).collect::<Option<_>>()?;
+    pub(crate) fn from_json(body: &Value) -> Option<Listing> {
+        let records = body["records"].as_array()?.iter().map(Record::from_json).collect::<Option<_>>()?;
         Some(Listing { revision: body["revision"].as_i64()?, records })
     }
 }
@@ -183,7 +183,7 @@ impl From<HistoryError> for Error {
 }
 
 /// Returns the failure for a response that looks like a node's, but contains a malformed record.
-fn unreadable() -> Failure {
+fn malformed_record() -> Failure {
     Failure::Refused("the answer has a record that cannot be read".into())
 }
 
@@ -204,7 +204,7 @@ impl Store {
 
     /// Reads the records of `keys` in a single request.
     pub fn range(&self, keys: &Keys) -> Result<Listing, Error> {
-        Ok(Listing::of(&self.read_range(keys, 0, 0, &[])?).ok_or_else(unreadable)?)
+        Ok(Listing::from_json(&self.read_range(keys, 0, 0, &[])?).ok_or_else(malformed_record)?)
     }
 
     /// Reads up to `limit` records at `revision`; 0 means no limit, or the current revision.
@@ -241,9 +241,9 @@ impl Store {
     /// current revision.
     pub fn list_at(&self, prefix: impl AsRef<[u8]>, revision: i64) -> Result<Listing, HistoryError> {
         let mut keys = Keys::prefix(&prefix);
-        let end = end_of(prefix.as_ref());
+        let end = prefix_end(prefix.as_ref());
         let mut listing = Listing { revision, records: Vec::new() };
-        let mut limit = FIRST_PAGE;
+        let mut limit = FIRST_PAGE_RECORDS;
         loop {
             // A page that is too large is requested again with fewer records, down to one.
             let codes: &[&str] = if limit > 1 { &["compacted", "too_large"] } else { &["compacted"] };
@@ -253,21 +253,22 @@ impl Store {
                 limit = limit.div_ceil(16);
                 continue;
             }
-            let page = Listing::of(&body).ok_or_else(unreadable)?;
+            let page = Listing::from_json(&body).ok_or_else(malformed_record)?;
             // A response always reports the current revision, even for a read of an earlier one. So
             // use it only if no revision has been fixed yet.
             if listing.revision <= 0 {
                 listing.revision = page.revision;
             }
             let bytes: usize =
-                page.records.iter().map(|record| record.key.len() + record.val.len() + RECORD_BYTES).sum();
+                page.records.iter().map(|record| record.key.len() + record.val.len() + RECORD_OVERHEAD_BYTES).sum();
             let Some(last) = page.records.last().filter(|_| body["more"] == true) else {
                 listing.records.extend(page.records);
                 return Ok(listing);
             };
             // The next page starts at the smallest possible key after the last one. A key of the
             // maximum length cannot be extended by a zero byte.
-            let next = if last.key.len() < KEY_BYTES_MAX { [&last.key[..], &[0]].concat() } else { end_of(&last.key) };
+            let next =
+                if last.key.len() < KEY_BYTES_MAX { [&last.key[..], &[0]].concat() } else { prefix_end(&last.key) };
             keys = Keys::between(next, &end);
             limit = PAGE_BYTES.div_ceil(bytes / page.records.len());
             listing.records.extend(page.records);
@@ -305,8 +306,8 @@ mod tests {
 
     #[test]
     fn a_prefix_ends_at_the_first_key_without_it() {
-        assert_eq!(end_of(b"a/"), b"a0");
-        assert_eq!(end_of(b"a\xff\xff"), b"b");
-        assert_eq!([end_of(b""), end_of(b"\xff")], [[0], [0]]);
+        assert_eq!(prefix_end(b"a/"), b"a0");
+        assert_eq!(prefix_end(b"a\xff\xff"), b"b");
+        assert_eq!([prefix_end(b""), prefix_end(b"\xff")], [[0], [0]]);
     }
 }

@@ -10,14 +10,14 @@ use std::sync::{Mutex, PoisonError};
 type LogIn = Box<dyn Fn() -> Result<Option<String>, Failure> + Send + Sync>;
 
 /// The current login token, and the callback that obtains a new one.
-pub(crate) struct Renewal {
+pub(crate) struct TokenRenewal {
     token: Mutex<Option<String>>,
     log_in: LogIn,
 }
 
-impl Renewal {
-    pub(crate) fn new(token: Option<String>, log_in: LogIn) -> Renewal {
-        Renewal { token: Mutex::new(token), log_in }
+impl TokenRenewal {
+    pub(crate) fn new(token: Option<String>, log_in: LogIn) -> TokenRenewal {
+        TokenRenewal { token: Mutex::new(token), log_in }
     }
 
     pub(crate) fn token(&self) -> Option<String> {

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// The pause before a write is sent again.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// A session deduplicates writes. A write whose response is lost is retried at any node until it
 /// times out, and is applied at most once.
@@ -22,14 +22,14 @@ pub struct Session {
     name: Option<String>,
     /// The ID of an earlier session that was abandoned because a write's outcome was unknown. That
     /// session still has to be ended.
-    left: Option<String>,
+    abandoned: Option<String>,
     /// The sequence number of the latest write.
     sequence: u64,
 }
 
 impl Session {
     pub(crate) fn new(store: Store) -> Session {
-        Session { store, name: None, left: None, sequence: 0 }
+        Session { store, name: None, abandoned: None, sequence: 0 }
     }
 
     /// Returns the ID by which the nodes know the session, or `None` before its first write.
@@ -81,12 +81,12 @@ impl Session {
                     let opened = client
                         .open_session()
                         .map_err(|failure| unknown_if_session_lost(&lost_session, failure.into()))?;
-                    // `left` is an earlier session that was abandoned because a write's outcome was
+                    // `abandoned` is an earlier session that was abandoned because a write's outcome was
                     // unknown. Now that a node answers, try to end that session, so that its write
                     // cannot be applied late. If ending it fails, carry on: that write may then
                     // still be applied, but only if its version is still higher than the key's.
-                    if let Some(left) = self.left.take() {
-                        client.end_session(&left);
+                    if let Some(abandoned) = self.abandoned.take() {
+                        client.end_session(&abandoned);
                     }
                     self.sequence = 0;
                     self.name.insert(opened).clone()
@@ -101,7 +101,7 @@ impl Session {
                 // After a lost session, the write may be in conflict with its own earlier attempt.
                 // That is ruled out if the key has this write's version, but a different value.
                 Err(Failure::Conflict(body)) if body["val"].is_string() => {
-                    let current = Entry::of(&body);
+                    let current = Entry::from_json(&body);
                     let is_real_conflict = lost_session.is_none() || current.ver == ver && current.val != val;
                     return Err(if is_real_conflict {
                         Error::Conflict(current)
@@ -113,7 +113,7 @@ impl Session {
                     match failure {
                         // Abandon the session, because its next write would acknowledge this one,
                         // whose outcome is still unknown.
-                        Failure::Unknown(_) => self.left = self.name.take(),
+                        Failure::Unknown(_) => self.abandoned = self.name.take(),
                         Failure::SessionLost(_) => self.name = None,
                         Failure::Refused(_) | Failure::Declined(_) | Failure::Usage(_) | Failure::Conflict(_) => {}
                     }
@@ -134,7 +134,7 @@ impl Session {
             let mut request = client.key_request("PUT", key);
             request.body = json!({"val": val, "ver": ver}).to_string();
             let failure = match client.write_in(name, self.sequence, request) {
-                Ok(body) => return Ok(Entry::of(&body)),
+                Ok(body) => return Ok(Entry::from_json(&body)),
                 Err(failure) => failure,
             };
             match &failure {
@@ -144,10 +144,10 @@ impl Session {
                     return Err(failure.after_unknown(unknown_reason.as_deref()));
                 }
             }
-            if Instant::now() + PAUSE >= deadline {
+            if Instant::now() + RETRY_PAUSE >= deadline {
                 return Err(failure.after_unknown(unknown_reason.as_deref()));
             }
-            thread::park_timeout(PAUSE);
+            thread::park_timeout(RETRY_PAUSE);
         }
     }
 }
@@ -163,7 +163,7 @@ fn unknown_if_session_lost(lost_session: &Option<String>, error: Error) -> Error
 
 impl Drop for Session {
     fn drop(&mut self) {
-        for name in self.left.iter().chain(&self.name) {
+        for name in self.abandoned.iter().chain(&self.name) {
             self.store.client.end_session(name);
         }
     }

@@ -30,7 +30,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    pub(crate) fn of(body: &Value) -> Entry {
+    pub(crate) fn from_json(body: &Value) -> Entry {
         let text = |name: &str| body[name].as_str().unwrap_or_default().to_owned();
         Entry { key: text("key"), val: text("val"), ver: body["ver"].as_u64().unwrap_or_default() }
     }
@@ -72,7 +72,7 @@ impl From<Failure> for Error {
             Failure::Conflict(body) if body["val_base64"].is_string() => {
                 Error::NotDone(format!("{} has version {}, and a value that is not text", body["key"], body["ver"]))
             }
-            Failure::Conflict(body) => Error::Conflict(Entry::of(&body)),
+            Failure::Conflict(body) => Error::Conflict(Entry::from_json(&body)),
             Failure::Unknown(why) | Failure::SessionLost(why) => Error::Unknown(why),
         }
     }
@@ -146,19 +146,19 @@ impl Store {
     /// Reads a key. The read is linearizable: it sees every write that was acknowledged before this
     /// call.
     pub fn get(&self, key: &str) -> Result<Entry, Error> {
-        Ok(Entry::of(&self.client.read(self.client.key_request("GET", key))?))
+        Ok(Entry::from_json(&self.client.read(self.client.key_request("GET", key))?))
     }
 
     /// Writes a value. The write is applied at most once. An empty value deletes the key.
     pub fn put(&self, key: &str, val: &str) -> Result<Entry, Error> {
         let mut request = self.client.key_request("PUT", key);
         request.body = json!({"val": val}).to_string();
-        Ok(Entry::of(&self.client.write(request)?))
+        Ok(Entry::from_json(&self.client.write(request)?))
     }
 
     /// Deletes a key.
     pub fn delete(&self, key: &str) -> Result<Entry, Error> {
-        Ok(Entry::of(&self.client.write(self.client.key_request("DELETE", key))?))
+        Ok(Entry::from_json(&self.client.write(self.client.key_request("DELETE", key))?))
     }
 
     /// Returns the keys that have this prefix and a value, in sorted order.
@@ -203,7 +203,7 @@ impl Iterator for Watch {
         let mut pause = RETRY_PAUSE_MIN;
         loop {
             match self.poller.poll(client) {
-                Ok(Polled::Changed(entry)) => return Some(Ok(Entry::of(&entry))),
+                Ok(Polled::Changed(entry)) => return Some(Ok(Entry::from_json(&entry))),
                 Ok(Polled::Restored(why)) => return Some(Err(Error::NotDone(why))),
                 Ok(Polled::Unchanged) => pause = RETRY_PAUSE_MIN,
                 Err(Failure::Refused(_) | Failure::Unknown(_) | Failure::SessionLost(_)) => {

@@ -11,7 +11,7 @@ use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
 
 /// Loads the CA certificates that the operating system trusts. Fails if the system has no such
 /// list.
-fn of_system() -> Result<Vec<CertificateDer<'static>>, String> {
+fn system_roots() -> Result<Vec<CertificateDer<'static>>, String> {
     let file = paxos_certificates::system_ca_file();
     let file = file.ok_or("this system has no trusted CAs: name the cluster's CA with --ca")?;
     // The user cannot fix the system's file, so skip anything in it that is not a readable
@@ -28,7 +28,7 @@ pub fn of_node(
     chain: &[CertificateDer<'static>],
     key: &str,
 ) -> Result<TlsConfig, String> {
-    let fallback_roots = if roots.is_empty() { of_system().unwrap_or_default() } else { Vec::new() };
+    let fallback_roots = if roots.is_empty() { system_roots().unwrap_or_default() } else { Vec::new() };
     config(if roots.is_empty() { &fallback_roots } else { roots }, Some(ClientIdentity { chain, key }))
 }
 
@@ -69,7 +69,7 @@ pub fn of_files(ca: Option<&Path>, own: Option<(&Path, &Path)>) -> Result<TlsCon
         let all = pem::certificates(&texts[file]).and_then(|all| root_store(&all).map(|_| all));
         all.map_err(|why| file_error(file, why))
     };
-    let roots = ca.map_or_else(of_system, certificates)?;
+    let roots = ca.map_or_else(system_roots, certificates)?;
     let Some((certificate, key)) = own else { return config(&roots, None) };
     let chain = certificates(certificate)?;
     let parsed = pem::key(&texts[key]).map_err(|why| file_error(key, why))?;

@@ -200,8 +200,8 @@ pub enum Response {
 }
 
 impl TxnResult {
-    fn of(body: &Value, revision: i64) -> Option<TxnResult> {
-        let responses = body["responses"].as_array()?.iter().map(|response| Response::of(response, revision));
+    fn from_json(body: &Value, revision: i64) -> Option<TxnResult> {
+        let responses = body["responses"].as_array()?.iter().map(|response| Response::from_json(response, revision));
         Some(TxnResult {
             revision,
             succeeded: body["succeeded"].as_bool()?,
@@ -211,33 +211,33 @@ impl TxnResult {
 }
 
 impl Response {
-    fn of(body: &Value, revision: i64) -> Option<Response> {
+    fn from_json(body: &Value, revision: i64) -> Option<Response> {
         let (name, fields) = body.as_object()?.iter().next()?;
         let previous = &fields["previous"];
         Some(match name.as_str() {
-            "get" => Response::Get(Listing::of(fields)?.records),
-            "put" => Response::Put(Record::of(previous)),
+            "get" => Response::Get(Listing::from_json(fields)?.records),
+            "put" => Response::Put(Record::from_json(previous)),
             "delete" => Response::Delete {
                 deleted: fields["deleted"].as_u64()?,
-                previous: previous.as_array().into_iter().flatten().map(Record::of).collect::<Option<_>>()?,
+                previous: previous.as_array().into_iter().flatten().map(Record::from_json).collect::<Option<_>>()?,
             },
-            "txn" => Response::Txn(TxnResult::of(fields, revision)?),
+            "txn" => Response::Txn(TxnResult::from_json(fields, revision)?),
             _ => return None,
         })
     }
 }
 
-fn result_of(body: &Value) -> Option<TxnResult> {
-    TxnResult::of(body, body["revision"].as_i64()?)
+fn parse_txn_result(body: &Value) -> Option<TxnResult> {
+    TxnResult::from_json(body, body["revision"].as_i64()?)
 }
 
 impl Store {
     /// Runs a transaction, which is applied at most once. A transaction without writes is sent as a
     /// read.
     pub fn txn(&self, txn: &Txn) -> Result<TxnResult, Error> {
-        let mut request = self.client.request("POST", "/txn?encoding=base64", |body| result_of(body).is_some());
+        let mut request = self.client.request("POST", "/txn?encoding=base64", |body| parse_txn_result(body).is_some());
         request.body = txn.body().to_string();
         let body = if txn.writes() { self.client.write(request) } else { self.client.read(request) }?;
-        Ok(result_of(&body).expect("the client has already checked that the body parses"))
+        Ok(parse_txn_result(&body).expect("the client has already checked that the body parses"))
     }
 }

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 /// How long a node may wait for a change, in milliseconds. This also limits how long the client
 /// waits for a hung node.
-const POLL_MS: u32 = 2000;
+const POLL_TIMEOUT_MS: u32 = 2000;
 
 /// The result of one poll.
 #[derive(Clone, Debug, PartialEq)]
@@ -47,7 +47,7 @@ impl Poller {
         let mut request = client.key_request("GET", &self.key);
         if let Some(seen) = &self.seen {
             request.add_parameter(&format!("wait_ver_gt={}", seen["ver"]));
-            request.timeout_ms = client.timeout_ms.min(POLL_MS);
+            request.timeout_ms = client.timeout_ms.min(POLL_TIMEOUT_MS);
         }
         let Answer { body: entry, cluster } = client.read_with_cluster(request, self.seen.is_some())?;
         let Some(seen) = self.seen.take() else {
@@ -57,7 +57,7 @@ impl Poller {
         };
         let evidence = match (&self.cluster, &cluster) {
             (Some(before), Some(now)) if before != now => Some(format!("its ID was {before}, and is {now}")),
-            _ => contradiction(&seen, &entry),
+            _ => find_contradiction(&seen, &entry),
         };
         if let Some(evidence) = evidence {
             return Ok(Polled::Restored(format!("the cluster was restored or rebuilt: {evidence}")));
@@ -70,7 +70,7 @@ impl Poller {
 }
 
 /// Explains why `entry` cannot follow `seen` within one cluster. Returns `None` if it can.
-fn contradiction(seen: &Value, entry: &Value) -> Option<String> {
+fn find_contradiction(seen: &Value, entry: &Value) -> Option<String> {
     /// The highest version. Deleting a key that has this version does not change the version.
     const VERSION_MAX: u64 = (1 << 53) - 1;
     let before = seen["ver"].as_u64()?;
