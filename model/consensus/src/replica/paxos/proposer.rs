@@ -39,12 +39,12 @@ impl<C: Value> Proposer<C> {
     /// Starts a candidacy, and counts the candidate's own promise.
     pub fn new(ballot: Ballot, node: Id, decided: Slot, votes: Vec<Vote<C>>) -> Self {
         let mut this = Proposer { ballot, promised: BTreeSet::new(), votes: BTreeMap::new(), first: 0, source: node };
-        this.take(node, decided, votes);
+        this.add_promise(node, decided, votes);
         this
     }
 
     /// Records the promise of `src`. For each slot, keeps only the vote with the highest ballot.
-    fn take(&mut self, src: Id, first: Slot, votes: Vec<Vote<C>>) {
+    fn add_promise(&mut self, src: Id, first: Slot, votes: Vec<Vote<C>>) {
         self.promised.insert(src);
         if first > self.first {
             self.first = first;
@@ -118,7 +118,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
         if let Role::Preparing(proposer) = &mut self.state.to_mut().role {
             proposer.apply_bootstrap_marker(&votes);
-            proposer.take(src, first, votes);
+            proposer.add_promise(src, first, votes);
         }
         if self.awaits_initial_members() {
             self.arm_resend();
