@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 const SIZES: [u64; 3] = [10, 100_000, 1_000_000];
 /// The number of writes to one node before the client moves to the next. It is chosen so that no
 /// snapshot coincides with the end of a turn.
-const TURN: u64 = 4096;
+const WRITES_PER_TURN: u64 = 4096;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Names(BTreeMap<u64, String>);
@@ -93,13 +93,13 @@ async fn main() -> Result<ExitCode, Box<dyn Error>> {
         for (size, node, measured) in &mut runs {
             let before = cpu()?;
             let status = node.status();
-            for write in measured.writes..measured.writes + TURN {
+            for write in measured.writes..measured.writes + WRITES_PER_TURN {
                 let begin = Instant::now();
                 node.write((write * 2_654_435_761 % *size, format!("name {write}"))).await?;
                 measured.longest = measured.longest.max(begin.elapsed());
                 measured.snapshots.insert(status.borrow().snapshot);
             }
-            measured.writes += TURN;
+            measured.writes += WRITES_PER_TURN;
             measured.cpu += cpu()? - before;
         }
     }

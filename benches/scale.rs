@@ -37,14 +37,14 @@ use std::time::{Duration, Instant};
 
 const VALUE_BYTES: usize = 100;
 /// The maximum size of the database, in bytes.
-const ROOM: usize = 16 << 30;
+const STORE_BYTES_MAX: usize = 16 << 30;
 const SECONDS_MAX: f64 = 5.0;
 const RATIO_MAX: f64 = 3.0;
 
 /// A network that drops all messages, because the measured node runs alone.
-struct Nobody;
+struct NoPeers;
 
-impl Peers for Nobody {
+impl Peers for NoPeers {
     fn send(&self, _: Id, _: Msg) {}
 }
 
@@ -59,7 +59,7 @@ fn main() -> Result<ExitCode, Box<dyn Error>> {
     let directory = tempfile::tempdir()?;
     let (stored, live) = data(keys, per_slot);
     let slots = stored.decided;
-    let mut store = DiskStore::open(directory.path(), "scale", 0, ROOM)?;
+    let mut store = DiskStore::open(directory.path(), "scale", 0, STORE_BYTES_MAX)?;
     store.load()?;
     store.commit(&stored)?;
     drop(store);
@@ -119,12 +119,12 @@ fn data(keys: u64, per_slot: u64) -> (Stored, u64) {
 /// Starts a node as the program `node` does, and measures the time and the memory.
 fn start(directory: &Path, slots: u64, live: u64) -> Result<ExitCode, Box<dyn Error>> {
     let begin = Instant::now();
-    let store = DiskStore::open(directory, "scale", 0, ROOM)?;
+    let store = DiskStore::open(directory, "scale", 0, STORE_BYTES_MAX)?;
     let opened = begin.elapsed();
     let hour = Duration::from_secs(3600);
     let options = Options { election: hour..2 * hour, ..Options::default() };
     let settings = Settings { id: 0.into(), configuration: Configuration::of_voters(3), options, inputs_max: 1024 };
-    let (node, thread) = node::start(settings, store, Arc::new(Nobody), None)?;
+    let (node, thread) = node::start(settings, store, Arc::new(NoPeers), None)?;
     let loaded = begin.elapsed();
     let mut status = node.status();
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;

@@ -16,9 +16,9 @@ use tokio::time::{sleep, timeout};
 
 const NODES: usize = 3;
 /// How long to wait for a cluster to have a leader.
-const START_TIME: Duration = Duration::from_secs(30);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for asking a node whether it is the leader.
-const STATUS_TIME: Duration = Duration::from_secs(1);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum size of a node's database in both systems, in MiB. No benchmark reaches it.
 const STORE_MAX_MIB: u64 = 8192;
 /// The flag that lets clients enable authentication on our node, as they can on etcd.
@@ -112,19 +112,19 @@ impl Cluster {
     /// Waits until a node reports that it is the leader. Returns whether the leader has changed.
     pub(crate) async fn find_leader(&mut self) -> Result<bool> {
         let begin = Instant::now();
-        while begin.elapsed() < START_TIME {
+        while begin.elapsed() < LEADER_TIMEOUT {
             for index in self.launcher.running() {
                 if let Some(status) = self.launcher.collect(index)? {
                     bail!("node {index} of {:?} ended with {status}{}", self.system, self.launcher.log_tail(index));
                 }
-                let asked = timeout(STATUS_TIME, leads(self.system, self.tls, &self.addresses[index]));
+                let asked = timeout(STATUS_TIMEOUT, is_leader(self.system, self.tls, &self.addresses[index]));
                 if matches!(asked.await, Ok(Ok(true))) {
                     return Ok(std::mem::replace(&mut self.leader, index) != index);
                 }
             }
             sleep(Duration::from_millis(20)).await;
         }
-        bail!("the {:?} cluster has no leader after {START_TIME:?}", self.system)
+        bail!("the {:?} cluster has no leader after {LEADER_TIMEOUT:?}", self.system)
     }
 
     pub(crate) fn has_tls(&self) -> bool {
@@ -246,7 +246,7 @@ pub(crate) fn check_etcd(program: &Path) -> Result<()> {
 }
 
 /// Asks the node at `address` whether it is the leader.
-async fn leads(system: System, tls: bool, address: &str) -> Result<bool> {
+async fn is_leader(system: System, tls: bool, address: &str) -> Result<bool> {
     let mut connection = Connection::open(address, tls).await?;
     let request = if system != System::Etcd {
         crate::http::request("GET", "/status", "")

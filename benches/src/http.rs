@@ -28,7 +28,7 @@ pub(crate) struct Connection {
 }
 
 /// How an answer marks the end of its body.
-enum Length {
+enum BodyLength {
     Bytes(usize),
     Chunked,
 }
@@ -70,13 +70,13 @@ impl Connection {
             }
         };
         match length {
-            Length::Bytes(length) => {
+            BodyLength::Bytes(length) => {
                 while self.answer.len() < begin + length {
                     self.read().await?;
                 }
                 Ok((status, &self.answer[begin..begin + length]))
             }
-            Length::Chunked => {
+            BodyLength::Chunked => {
                 self.read_chunks(begin).await?;
                 Ok((status, &self.body))
             }
@@ -128,7 +128,7 @@ struct Head {
     status: u16,
     /// The offset of the body from the start of the response, in bytes.
     body_start: usize,
-    length: Length,
+    length: BodyLength,
 }
 
 /// Parses the head of the response in `bytes`. Returns `None` if it has not arrived completely.
@@ -136,12 +136,12 @@ fn parse_head(bytes: &[u8]) -> Result<Option<Head>> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut response = httparse::Response::new(&mut headers);
     let httparse::Status::Complete(begin) = response.parse(bytes)? else { return Ok(None) };
-    let mut length = Length::Bytes(0);
+    let mut length = BodyLength::Bytes(0);
     for header in response.headers.iter() {
         if header.name.eq_ignore_ascii_case("content-length") {
-            length = Length::Bytes(std::str::from_utf8(header.value)?.trim().parse()?);
+            length = BodyLength::Bytes(std::str::from_utf8(header.value)?.trim().parse()?);
         } else if header.name.eq_ignore_ascii_case("transfer-encoding") {
-            length = Length::Chunked;
+            length = BodyLength::Chunked;
         }
     }
     let status = response.code.context("a response has no HTTP status")?;

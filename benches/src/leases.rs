@@ -25,21 +25,21 @@ const GRANTERS: usize = 128;
 const TTL_SECONDS: i64 = 10;
 const TICK: Duration = Duration::from_millis(500);
 /// The number of ticks between two renewals of a lease.
-const PERIOD: usize = 7;
+const TICKS_PER_RENEWAL: usize = 7;
 /// The number of ticks that are measured. They last longer than the TTL, so a lease whose renewals
 /// have no effect expires.
-const TICKS: usize = 3 * PERIOD + 1;
+const MEASURED_TICKS: usize = 3 * TICKS_PER_RENEWAL + 1;
 
 /// etcd's `LeaseKeepAliveRequest`.
 #[derive(Message)]
-struct Renewal {
+struct KeepAliveRequest {
     #[prost(int64, tag = "1")]
     id: i64,
 }
 
 /// The fields of `LeaseKeepAliveResponse` that are verified.
 #[derive(Message)]
-struct Renewed {
+struct KeepAliveResponse {
     #[prost(int64, tag = "2")]
     id: i64,
     #[prost(int64, tag = "3")]
@@ -49,37 +49,37 @@ struct Renewed {
 /// A `LeaseKeepAlive` stream that renews many leases. The crate `etcd-client` opens a separate
 /// stream for each lease, so this one is opened directly with `tonic`, on which that crate is
 /// built.
-struct Keeper {
+struct KeepAliveStream {
     leases: Vec<i64>,
-    requests: mpsc::Sender<Renewal>,
-    answers: Streaming<Renewed>,
+    requests: mpsc::Sender<KeepAliveRequest>,
+    answers: Streaming<KeepAliveResponse>,
 }
 
-impl Keeper {
-    async fn open(cluster: &Cluster, leases: Vec<i64>) -> Result<Keeper> {
+impl KeepAliveStream {
+    async fn open(cluster: &Cluster, leases: Vec<i64>) -> Result<KeepAliveStream> {
         let mut client = grpc(cluster.has_tls(), cluster.address()).await?;
         let (requests, queue) = mpsc::channel(leases.len());
         // etcd sends the headers of the stream only with its first answer.
-        requests.send(Renewal { id: leases[0] }).await?;
+        requests.send(KeepAliveRequest { id: leases[0] }).await?;
         let path = PathAndQuery::from_static("/etcdserverpb.Lease/LeaseKeepAlive");
         let call = client.streaming(Request::new(ReceiverStream::new(queue)), path, ProstCodec::default());
         let mut answers = call.await?.into_inner();
-        renewed(&mut answers).await?;
-        Ok(Keeper { leases, requests, answers })
+        await_renewal(&mut answers).await?;
+        Ok(KeepAliveStream { leases, requests, answers })
     }
 
     /// Renews one batch of leases per tick, starting at the time `begin`. Returns the latencies.
     async fn run(mut self, begin: Instant) -> Result<Vec<Duration>> {
         let mut latencies = Vec::new();
-        let batches = self.leases.chunks(self.leases.len().div_ceil(PERIOD)).cycle();
-        for (tick, batch) in (0..).zip(batches.take(TICKS)) {
+        let batches = self.leases.chunks(self.leases.len().div_ceil(TICKS_PER_RENEWAL)).cycle();
+        for (tick, batch) in (0..).zip(batches.take(MEASURED_TICKS)) {
             sleep_until((begin + TICK * tick).into()).await;
             let sent = Instant::now();
             for id in batch {
-                self.requests.send(Renewal { id: *id }).await?;
+                self.requests.send(KeepAliveRequest { id: *id }).await?;
             }
             for _ in batch {
-                renewed(&mut self.answers).await?;
+                await_renewal(&mut self.answers).await?;
                 latencies.push(sent.elapsed());
             }
         }
@@ -88,7 +88,7 @@ impl Keeper {
 }
 
 /// Waits for the response to one renewal. Fails if the lease has expired.
-async fn renewed(answers: &mut Streaming<Renewed>) -> Result<()> {
+async fn await_renewal(answers: &mut Streaming<KeepAliveResponse>) -> Result<()> {
     let answer = answers.message().await?.context("a keep-alive stream ended unexpectedly")?;
     ensure!(answer.ttl > 0, "lease {} has expired", answer.id);
     Ok(())
@@ -96,7 +96,7 @@ async fn renewed(answers: &mut Streaming<Renewed>) -> Result<()> {
 
 /// Grants `leases` leases, and measures their renewals. Fails if a lease expires.
 pub(crate) async fn keep_alive(cluster: &Cluster, leases: usize) -> Result<Measured> {
-    let limit = TICK * u32::try_from(TICKS)? + 4 * REQUEST_TIME;
+    let limit = TICK * u32::try_from(MEASURED_TICKS)? + 4 * REQUEST_TIME;
     timeout(limit, grant_and_renew(cluster, leases)).await.context("timed out granting and renewing the leases")?
 }
 
@@ -122,7 +122,7 @@ async fn grant_and_renew(cluster: &Cluster, leases: usize) -> Result<Measured> {
     ensure!(seconds < TTL_SECONDS as f64, "granting took {seconds:.0} s, longer than the TTL: is the machine busy?");
     let mut keepers = Vec::new();
     for stream in 0..STREAMS {
-        keepers.push(Keeper::open(cluster, share(stream, STREAMS).collect()).await?);
+        keepers.push(KeepAliveStream::open(cluster, share(stream, STREAMS).collect()).await?);
     }
     let meter = Meter::start(cluster)?;
     let begin = Instant::now();

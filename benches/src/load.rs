@@ -93,19 +93,19 @@ impl Load {
         for (number, caller) in
             (0..).zip(callers(self.protocol, cluster.has_tls(), cluster.address(), self.clients).await?)
         {
-            tasks.spawn(self.clone().client(caller, Dice::of(number), window));
+            tasks.spawn(self.clone().client(caller, Rng::from_seed(number), window));
         }
         window.measure(cluster, window.collect(tasks)).await
     }
 
-    async fn client(self, mut caller: Caller, mut dice: Dice, window: Window) -> Result<Vec<Duration>> {
+    async fn client(self, mut caller: Caller, mut rng: Rng, window: Window) -> Result<Vec<Duration>> {
         let mut sent = Instant::now();
         let mut latencies = Vec::new();
         while sent < window.end {
             match self.operation {
-                Operation::Put => caller.put(dice.below(self.keys), &self.val).await?,
+                Operation::Put => caller.put(rng.below(self.keys), &self.val).await?,
                 Operation::Read => {
-                    let bytes = caller.read(dice.below(self.keys)).await?;
+                    let bytes = caller.read(rng.below(self.keys)).await?;
                     ensure!(bytes >= self.val.len(), "an answer of {bytes} bytes is shorter than the value");
                 }
                 Operation::Keys => {
@@ -166,18 +166,18 @@ async fn write(cluster: &Cluster, clients: usize, keys: u64, keys_per_request: u
 
 /// Returns a pseudo-random value of `bytes` characters, none of which needs escaping in any API.
 pub(crate) fn value(bytes: usize) -> Arc<str> {
-    let mut dice = Dice::of(bytes as u64);
-    let letter = |_| char::from(b"abcdefghijklmnopqrstuvwxyz012345"[dice.below(32) as usize]);
+    let mut rng = Rng::from_seed(bytes as u64);
+    let letter = |_| char::from(b"abcdefghijklmnopqrstuvwxyz012345"[rng.below(32) as usize]);
     (0..bytes).map(letter).collect::<String>().into()
 }
 
 /// A pseudo-random number generator (xorshift64). The same seed gives the same numbers in every
 /// run.
-pub(crate) struct Dice(u64);
+pub(crate) struct Rng(u64);
 
-impl Dice {
-    pub(crate) fn of(seed: u64) -> Dice {
-        Dice(seed.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1)
+impl Rng {
+    pub(crate) fn from_seed(seed: u64) -> Rng {
+        Rng(seed.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1)
     }
 
     /// Returns the next pseudo-random number in `0..end`.

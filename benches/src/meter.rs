@@ -82,13 +82,13 @@ impl Meter {
             count: 0,
             latencies: Histogram::new_with_bounds(1, LATENCY_MAX_US, 3)?,
             seconds: (after.at - self.at).as_secs_f64(),
-            cpu: since(after.cpu, self.cpu),
-            threads: [0, 1].map(|role| since(after.threads[role], self.threads[role])),
+            cpu: seconds_between(after.cpu, self.cpu),
+            threads: [0, 1].map(|role| seconds_between(after.threads[role], self.threads[role])),
         })
     }
 }
 
 /// Returns, for each counter, the CPU seconds used between two readings.
-fn since<const N: usize>(after: [Duration; N], before: [Duration; N]) -> [f64; N] {
+fn seconds_between<const N: usize>(after: [Duration; N], before: [Duration; N]) -> [f64; N] {
     std::array::from_fn(|at| after[at].saturating_sub(before[at]).as_secs_f64())
 }

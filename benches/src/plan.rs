@@ -37,7 +37,7 @@ impl Plan {
     /// others.
     pub(crate) async fn run(&self, report: &mut Report) {
         for row in &self.rows {
-            self.rounds_of(report, *row, None).await;
+            self.measure_rounds(report, *row, None).await;
         }
         // An open loop ignores the number of clients, so rows that differ only in that number share
         // one open-loop measurement.
@@ -45,7 +45,7 @@ impl Plan {
             if !self.rows[index + 1..].iter().any(|later| later.has_requests_of(*row))
                 && let Some(rate) = self.rate.or_else(|| Some(report.highest_rate(*row, self.reference())? / 2.0))
             {
-                self.rounds_of(report, *row, Some(rate.round().max(1.0))).await;
+                self.measure_rounds(report, *row, Some(rate.round().max(1.0))).await;
             }
         }
     }
@@ -58,7 +58,7 @@ impl Plan {
             .unwrap_or(System::Ours)
     }
 
-    async fn rounds_of(&self, report: &mut Report, row: Row, rate: Option<f64>) {
+    async fn measure_rounds(&self, report: &mut Report, row: Row, rate: Option<f64>) {
         let mut systems: Vec<System> =
             self.systems.iter().copied().filter(|system| self.supports(*system, row)).collect();
         for _ in 0..self.rounds {

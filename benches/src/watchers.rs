@@ -23,7 +23,7 @@ const BURST: u64 = 500;
 /// The number of clients that send a burst.
 const WRITERS: usize = 16;
 /// The timeout for creating all watches, and for the arrival of all events.
-const CATCH_UP_TIME: Duration = Duration::from_secs(120);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// What a group of watchers watches.
 #[derive(Clone, Copy, Debug)]
@@ -49,7 +49,7 @@ impl Interest {
 
 /// Counts the events that all watchers together have received.
 #[derive(Default)]
-struct Tally {
+struct EventCounter {
     events: AtomicU64,
     /// `reached` is notified once there are this many events.
     awaited: AtomicU64,
@@ -60,11 +60,11 @@ struct Tally {
 /// to the store must change exactly one key.
 pub(crate) struct Watchers {
     /// The number of events that each revision causes.
-    events_each: u64,
+    events_per_revision: u64,
     /// The revision of the store when the watches were created.
-    began: i64,
+    start_revision: i64,
     client: KvClient,
-    counter: Arc<Tally>,
+    counter: Arc<EventCounter>,
     streams: JoinSet<Result<()>>,
 }
 
@@ -72,26 +72,27 @@ impl Watchers {
     /// Creates `count` watches at the leader, and waits until all are confirmed.
     pub(crate) async fn start(cluster: &Cluster, interest: Interest, count: usize) -> Result<Watchers> {
         let mut client = connect(cluster.has_tls(), cluster.address()).await?.kv_client();
-        let began = current_revision(&mut client).await?;
-        let counter = Arc::<Tally>::default();
+        let start_revision = current_revision(&mut client).await?;
+        let counter = Arc::<EventCounter>::default();
         let mut streams = JoinSet::new();
         let watches_per_stream = count.div_ceil(STREAMS);
         for first in (0..count).step_by(watches_per_stream) {
             let watches = watches_per_stream.min(count - first);
             // Watch IDs start at 1, because 0 would let the server choose the ID.
             let requests = (first..first + watches).zip(1..).map(|(number, id)| interest.request(number, id));
-            let opened = timeout(CATCH_UP_TIME, WatchStream::open(cluster, requests.collect()));
+            let opened = timeout(CATCH_UP_TIMEOUT, WatchStream::open(cluster, requests.collect()));
             let answers = opened.await.context("timed out creating the watches")??;
-            streams.spawn(verify(answers, interest, vec![began; watches], counter.clone()));
+            streams.spawn(verify(answers, interest, vec![start_revision; watches], counter.clone()));
         }
-        let events_each = if matches!(interest, Interest::OtherKeys) { 0 } else { count as u64 };
-        Ok(Watchers { events_each, began, client, counter, streams })
+        let events_per_revision = if matches!(interest, Interest::OtherKeys) { 0 } else { count as u64 };
+        Ok(Watchers { events_per_revision, start_revision, client, counter, streams })
     }
 
     /// Waits until every watcher has received all events up to the current revision, and returns
     /// the total number of events. Fails if a watcher has received a wrong event, or has ended.
     pub(crate) async fn caught_up(&mut self) -> Result<u64> {
-        let awaited = self.events_each * u64::try_from(current_revision(&mut self.client).await? - self.began)?;
+        let awaited =
+            self.events_per_revision * u64::try_from(current_revision(&mut self.client).await? - self.start_revision)?;
         self.counter.awaited.store(awaited, SeqCst);
         let arrived = async {
             while self.counter.events.load(SeqCst) < awaited {
@@ -101,7 +102,7 @@ impl Watchers {
         tokio::select! {
             biased;
             Some(ended) = self.streams.join_next() => ended?.and_then(|()| bail!("a watch stream ended unexpectedly")),
-            arrived = timeout(CATCH_UP_TIME, arrived) => {
+            arrived = timeout(CATCH_UP_TIMEOUT, arrived) => {
                 let events = self.counter.events.load(SeqCst);
                 arrived.with_context(|| format!("only {events} of {awaited} events arrived"))?;
                 Ok(awaited)
@@ -116,7 +117,12 @@ async fn current_revision(client: &mut KvClient) -> Result<i64> {
 
 /// Checks the events of a stream, and returns only on an error. `seen` holds the last revision that
 /// each watch of the stream has received.
-async fn verify(mut answers: WatchStream, interest: Interest, mut seen: Vec<i64>, counter: Arc<Tally>) -> Result<()> {
+async fn verify(
+    mut answers: WatchStream,
+    interest: Interest,
+    mut seen: Vec<i64>,
+    counter: Arc<EventCounter>,
+) -> Result<()> {
     loop {
         let answer = answers.next().await?;
         for event in &answer.events {

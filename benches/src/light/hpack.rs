@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use std::collections::VecDeque;
 
 /// The index of the newest entry of the dynamic table.
-const NEWEST: usize = 62;
+const NEWEST_DYNAMIC_INDEX: usize = 62;
 /// The most entries that fit in a dynamic table of the default size.
 const ENTRIES_MAX: usize = 128;
 const STATUS: &[u8] = b"grpc-status";
@@ -25,7 +25,7 @@ pub(super) fn encode(tls: bool, headers: &[(&str, &str)]) -> [Vec<u8>; 2] {
             put_integer(&mut first, 0, text.len());
             first.extend(text.bytes());
         }
-        put_integer(&mut later, 0x80, NEWEST + headers.len() - 1 - index);
+        put_integer(&mut later, 0x80, NEWEST_DYNAMIC_INDEX + headers.len() - 1 - index);
     }
     [first, later]
 }
@@ -72,7 +72,7 @@ impl Decoder {
     /// Returns the status code in the table entry `index`, or `None` if the entry is another
     /// header.
     fn entry(&self, index: usize) -> Result<Option<u8>> {
-        let Some(age) = index.checked_sub(NEWEST) else { return Ok(None) };
+        let Some(age) = index.checked_sub(NEWEST_DYNAMIC_INDEX) else { return Ok(None) };
         self.table.get(age).copied().context("a header refers to an index that is not in the HPACK table")
     }
 

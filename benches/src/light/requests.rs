@@ -4,7 +4,7 @@
 use super::channel::Channel;
 use super::{Load, Operation};
 use crate::api::name;
-use crate::load::Dice;
+use crate::load::Rng;
 use anyhow::{Result, ensure};
 use prost::Message;
 use prost::bytes::Bytes;
@@ -101,7 +101,7 @@ pub(super) struct Requests {
     operation: Operation,
     keys: u64,
     value: Bytes,
-    dice: Dice,
+    rng: Rng,
     /// The highest revision that was acknowledged on this connection.
     revision: i64,
     /// The numbers of the keys that may be updated next, each with its revision. Each key belongs
@@ -127,7 +127,7 @@ impl Requests {
             operation: load.operation,
             keys: load.keys,
             value: Bytes::copy_from_slice(load.val.as_bytes()),
-            dice: Dice::of(number as u64),
+            rng: Rng::from_seed(number as u64),
             revision: 0,
             updatable: (0..).zip(load.revisions.iter().copied()).skip(number).step_by(connections).collect(),
         }
@@ -137,9 +137,9 @@ impl Requests {
         let (key, known_revision) = match self.operation {
             Operation::Update => {
                 ensure!(!self.updatable.is_empty(), "updates need more keys than clients: raise --keys");
-                self.updatable.swap_remove(self.dice.below(self.updatable.len() as u64) as usize)
+                self.updatable.swap_remove(self.rng.below(self.updatable.len() as u64) as usize)
             }
-            _ => (self.dice.below(self.keys), 0),
+            _ => (self.rng.below(self.keys), 0),
         };
         let call = Call { due, key, acknowledged_revision: self.revision };
         let put = || PutRequest { key: name(key), value: self.value.clone() };
