@@ -5,7 +5,7 @@ use crate::monitoring::metrics::sample;
 use paxos_harness::{Cluster, until};
 use serde_json::{Value, json};
 
-fn logged(level: u32) -> Cluster {
+fn start_with_audit_log(level: u32) -> Cluster {
     let mut cluster = Cluster::new(1, &[("initial_feature_level", json!(level))]);
     cluster.start_as(0, cluster.command(0).arg("--log-json").env("RUST_LOG", "warn,paxos::audit=info"));
     cluster
@@ -20,7 +20,7 @@ fn audit_trail(cluster: &Cluster, last: &str) -> Vec<Value> {
     lines.filter(|line| line["target"] == "paxos::audit").map(|line| line["fields"].clone()).collect()
 }
 
-fn in_short(trail: &[Value]) -> Vec<String> {
+fn summarize_remote_requests(trail: &[Value]) -> Vec<String> {
     let remote = trail.iter().filter(|line| line["from"].as_str().is_some_and(|from| from.starts_with("127.")));
     remote.map(|line| ["user", "action", "outcome"].map(|name| line[name].as_str().unwrap_or("-")).join(", ")).collect()
 }
@@ -28,7 +28,7 @@ fn in_short(trail: &[Value]) -> Vec<String> {
 #[test]
 fn the_audit_trail_records_administrative_actions_without_secrets() {
     for level in [1, 2] {
-        let mut cluster = logged(level);
+        let mut cluster = start_with_audit_log(level);
         let learner = json!({"rpc": cluster.address(), "http": cluster.address(), "role": "learner"}).to_string();
         let admin = Client::admin(&cluster);
         let ann = admin.user("ann", "admin");
@@ -49,7 +49,7 @@ fn the_audit_trail_records_administrative_actions_without_secrets() {
             "admin, take backup",
             "ann, change users",
         ];
-        assert_eq!(in_short(&trail), wanted.map(|line| format!("{line}, done")));
+        assert_eq!(summarize_remote_requests(&trail), wanted.map(|line| format!("{line}, done")));
         let text = json!(trail).to_string();
         assert!(["node token", "[admin]", "window=16", "add a learner"].iter().all(|it| text.contains(it)), "{text}");
         assert!(!["secret", &admin.token, &ann.token].iter().any(|secret| text.contains(secret)), "{text}");
@@ -58,7 +58,7 @@ fn the_audit_trail_records_administrative_actions_without_secrets() {
 
 #[test]
 fn denials_of_both_apis_are_counted_and_a_flood_does_not_hide_other_users_in_the_log() {
-    let mut cluster = logged(2);
+    let mut cluster = start_with_audit_log(2);
     let admin = Client::admin(&cluster);
     let stranger = Client::anonymous(&cluster);
     let shop = admin.user("shop", "read:shop/");
@@ -83,6 +83,6 @@ fn denials_of_both_apis_are_counted_and_a_flood_does_not_hide_other_users_in_the
         "shop, PUT /kvstore/{key}",
         "shop, /etcdserverpb.KV/Range",
     ];
-    assert_eq!(in_short(&trail)[1..], wanted.map(|line| format!("{line}, denied")));
+    assert_eq!(summarize_remote_requests(&trail)[1..], wanted.map(|line| format!("{line}, denied")));
     assert!(!json!(trail).to_string().contains("secret"));
 }

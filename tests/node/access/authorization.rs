@@ -2,7 +2,7 @@
 //! node still had an outdated user table when the request arrived.
 
 use super::security::{ask, node};
-use crate::levels::raised;
+use crate::levels::start_registered_cluster;
 use paxos_harness::{Answer, Cluster, until};
 use serde_json::{Value, json};
 
@@ -12,7 +12,7 @@ fn url(cluster: &Cluster, node: usize, path: &str) -> String {
 
 #[test]
 fn an_anonymous_caller_is_denied_even_while_the_first_token_takes_effect() {
-    let cluster = raised(&[]);
+    let cluster = start_registered_cluster(&[]);
     let guest = url(&cluster, 0, "/users/guest");
     let users = url(&cluster, 0, "/users");
     node(&cluster, &["token", "config.json", "0"]);
@@ -27,7 +27,7 @@ fn an_anonymous_caller_is_denied_even_while_the_first_token_takes_effect() {
 
 /// Sends local reads to node `late` while it starts and the others hang, so that each arrives
 /// before the node has caught up. Returns the answers.
-fn first_answers(cluster: &Cluster, late: usize, token: &str, admin: &str) -> Vec<Answer> {
+fn reads_before_catch_up(cluster: &Cluster, late: usize, token: &str, admin: &str) -> Vec<Answer> {
     let paths = ["/kvstore/secret?", "/kvstore/?", "/kvstore/secret?wait_ver_gt=0&"];
     let urls = paths.map(|path| url(cluster, late, &format!("{path}consistency=local&timeout_ms=60000")));
     std::thread::scope(|scope| {
@@ -44,7 +44,7 @@ fn first_answers(cluster: &Cluster, late: usize, token: &str, admin: &str) -> Ve
 
 #[test]
 fn a_starting_node_authorizes_reads_against_the_state_after_its_catch_up() {
-    let mut cluster = raised(&[]);
+    let mut cluster = start_registered_cluster(&[]);
     let admin = node(&cluster, &["token", "config.json", "0"]);
     let done = |cluster: &Cluster, method: &str, path: &str, body: Value| {
         let body = if body.is_null() { String::new() } else { body.to_string() };
@@ -64,7 +64,7 @@ fn a_starting_node_authorizes_reads_against_the_state_after_its_catch_up() {
 
     (0..2).for_each(|node| cluster.hang(node));
     cluster.start(2);
-    for Answer { status, body } in first_answers(&cluster, 2, shop, &admin) {
+    for Answer { status, body } in reads_before_catch_up(&cluster, 2, shop, &admin) {
         assert_eq!(status, 401, "a removed user at a node that was down: {body}");
     }
 
@@ -72,7 +72,7 @@ fn a_starting_node_authorizes_reads_against_the_state_after_its_catch_up() {
     let added = done(&cluster, "POST", "/members", json!({"rpc": rpc, "http": http}));
     (0..3).for_each(|node| cluster.hang(node));
     cluster.join(added["command"].as_str().expect("a command"));
-    for Answer { status, body } in first_answers(&cluster, 3, "", &admin) {
+    for Answer { status, body } in reads_before_catch_up(&cluster, 3, "", &admin) {
         assert_eq!(status, 401, "no token at a node that joins: {body}");
     }
 }
@@ -80,7 +80,7 @@ fn a_starting_node_authorizes_reads_against_the_state_after_its_catch_up() {
 #[test]
 fn a_conflict_shows_no_entry_to_a_user_who_was_removed_while_the_write_waited() {
     for level in [1, 2] {
-        let cluster = raised(&[("initial_feature_level", json!(level))]);
+        let cluster = start_registered_cluster(&[("initial_feature_level", json!(level))]);
         let admin = node(&cluster, &["token", "config.json", "0"]);
         let done = |node: usize, method: &str, path: &str, body: &str| {
             until(path, || {

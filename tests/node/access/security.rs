@@ -24,7 +24,7 @@ pub(crate) fn node(cluster: &Cluster, arguments: &[&str]) -> String {
 
 /// Makes certificates for the nodes of a cluster that has not started yet, and for two users. One
 /// user's certificate is revoked, so that a revocation list exists.
-pub(crate) fn certify(cluster: &Cluster) {
+pub(crate) fn create_certificates(cluster: &Cluster) {
     node(cluster, &["certs", "config.json", "--user", "ada", "--user", "gone"]);
     node(cluster, &["certs", "config.json", "--revoke", "tls/user-gone.pem"]);
 }
@@ -67,7 +67,7 @@ impl Kv<'_> {
 #[test]
 fn an_encrypted_cluster_serves_its_users_while_all_authorities_are_replaced() {
     let mut cluster = Cluster::new(3, &[("tls", tls("required", "required"))]);
-    certify(&cluster);
+    create_certificates(&cluster);
     let token = node(&cluster, &["token", "config.json", "1"]);
     (0..3).for_each(|node| cluster.start(node));
     let admin = Kv { cluster: &cluster, scheme: "https", token: &token, extra_arguments: &[] };
@@ -117,7 +117,7 @@ fn an_encrypted_cluster_serves_its_users_while_all_authorities_are_replaced() {
 #[ignore = "takes long: `.ci/run slow`"]
 fn a_running_cluster_changes_to_encrypted_connections_and_back() {
     let mut cluster = Cluster::new(3, &[]);
-    certify(&cluster);
+    create_certificates(&cluster);
     (0..3).for_each(|node| cluster.start(node));
     let load = Load::new("tls");
     let config: Value = serde_json::from_slice(&std::fs::read(&cluster.config).unwrap()).unwrap();
@@ -156,7 +156,7 @@ fn a_running_cluster_changes_to_encrypted_connections_and_back() {
 /// Nodes query each other over HTTP, which must also work while permissions are enforced.
 #[test]
 fn a_lost_disk_is_replaced_in_a_cluster_with_users() {
-    let mut cluster = crate::levels::raised(&[]);
+    let mut cluster = crate::levels::start_registered_cluster(&[]);
     let token = node(&cluster, &["token", "config.json", "1"]);
     let admin = Kv { cluster: &cluster, scheme: "http", token: &token, extra_arguments: &[] };
     until("the token to count", || admin.run(&["user", "list"]).output.contains("admin").then_some(()));

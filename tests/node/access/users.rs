@@ -1,8 +1,8 @@
 //! Tests how changes to users affect tokens, sessions, idempotency keys and probes.
 
 use super::security::node;
-use crate::levels::raised;
 use crate::levels::released::send;
+use crate::levels::start_registered_cluster;
 use paxos_harness::{Answer, Cluster, until};
 use serde_json::{Value, json};
 
@@ -64,7 +64,7 @@ impl<'a> Client<'a> {
     }
 
     /// Sends the first operation of a session.
-    pub(crate) fn first_in(&self, session: &Value, method: &str, path: &str, body: &str) -> Answer {
+    pub(crate) fn send_first_in_session(&self, session: &Value, method: &str, path: &str, body: &str) -> Answer {
         self.ask_with(method, path, json!({"paxos-session": session["session"], "paxos-sequence": "1"}), body)
     }
 }
@@ -93,13 +93,14 @@ fn sessions_and_idempotency_keys_outlast_a_token_but_not_their_user() {
         let shop = admin.user("shop", "write:");
         let session = shop.expect_ok("POST", "/session", "");
         let secret = r#"{"val": "secret"}"#;
-        assert_eq!(shop.first_in(&session, "PUT", "/kvstore/a", secret).status, 200);
+        assert_eq!(shop.send_first_in_session(&session, "PUT", "/kvstore/a", secret).status, 200);
         assert_eq!(shop.write_once("key", "v"), 1);
-        let other_write = |shop: &Client<'_>| shop.first_in(&session, "PUT", "/kvstore/k", r#"{"val": "v"}"#);
+        let other_write =
+            |shop: &Client<'_>| shop.send_first_in_session(&session, "PUT", "/kvstore/k", r#"{"val": "v"}"#);
 
         let shop = admin.user("shop", "write:");
         assert_eq!(other_write(&shop).body["val"], "secret");
-        let other_kind = shop.first_in(&session, "POST", "/restore", r#"{"floor": 1}"#);
+        let other_kind = shop.send_first_in_session(&session, "POST", "/restore", r#"{"floor": 1}"#);
         assert!(other_kind.status == 500 && !other_kind.body.to_string().contains("secret"), "{other_kind:?}");
 
         // The cached reply shows a key that the user may not read any more.
@@ -134,7 +135,7 @@ fn the_last_administrator_who_can_authenticate_stays() {
 
 #[test]
 fn without_enough_time_or_a_quorum_admin_requests_are_refused_and_probes_get_no_details() {
-    let cluster = raised(&[("initial_feature_level", json!(1))]);
+    let cluster = start_registered_cluster(&[("initial_feature_level", json!(1))]);
     let admin = Client::admin(&cluster);
     let probe = Client::anonymous(&cluster);
     // 500 ms is shorter than the lifetime of the other nodes' auth caches. The response must
@@ -191,7 +192,8 @@ fn users_are_prepared_and_tokens_rotated_without_an_outage() {
         |client: &Client<'_>, on: bool| client.ask("PUT", "/users", &json!({"enforce": on}).to_string()).status;
     assert_eq!([enforce(&anonymous, true), enforce(&shop, true)], [401, 403], "only an administrator changes users");
     let session = shop.expect_ok("POST", "/session", "");
-    let in_session = |client: &Client<'_>| client.first_in(&session, "PUT", "/kvstore/k", r#"{"val": "v"}"#);
+    let in_session =
+        |client: &Client<'_>| client.send_first_in_session(&session, "PUT", "/kvstore/k", r#"{"val": "v"}"#);
     let first = in_session(&shop);
 
     assert_eq!(enforce(&admin, true), 200);
@@ -213,7 +215,7 @@ fn users_are_prepared_and_tokens_rotated_without_an_outage() {
 
 #[test]
 fn a_user_change_applies_at_every_node_once_it_is_acknowledged() {
-    let cluster = raised(&[]);
+    let cluster = start_registered_cluster(&[]);
     let admin = Client::admin(&cluster);
     let ask = |node, method: &str, client: &Client<'_>| {
         let headers = json!({"authorization": format!("Bearer {}", client.token)});

@@ -2,7 +2,7 @@
 //! follows the advice in a message.
 
 use super::FENCES;
-use crate::identity::until_whole;
+use crate::identity::until_all_voting;
 use paxos_harness::programs::{directory, kv, workspace};
 use paxos_harness::{Cluster, text, until};
 use serde_json::{Value, json};
@@ -21,12 +21,12 @@ pub(super) struct Hosts {
     /// The address at which each host listens for peers.
     pub(super) peers: Vec<String>,
     /// The command that starts each host's node.
-    pub(super) units: Vec<String>,
+    pub(super) start_commands: Vec<String>,
 }
 
 /// Returns the texts in backquotes between the words `from` and the end of their sentence.
 #[track_caller]
-pub(super) fn quoted<'a>(message: &'a str, from: &str) -> Vec<&'a str> {
+pub(super) fn quoted_commands<'a>(message: &'a str, from: &str) -> Vec<&'a str> {
     let (_, rest) = message.split_once(from).unwrap_or_else(|| panic!("{from:?} is not in: {message}"));
     rest.split(". ").next().unwrap().split('`').skip(1).step_by(2).collect()
 }
@@ -53,11 +53,11 @@ impl Hosts {
                 peers[n], cluster.stores[n]
             ),
         };
-        Hosts { units: (0..count).map(unit).collect(), cluster, peers }
+        Hosts { start_commands: (0..count).map(unit).collect(), cluster, peers }
     }
 
     /// Starts a cluster with the data that must survive: the key `owner` with the value "real".
-    pub(super) fn serving(binary: Binary, count: usize, fields: &[(&str, Value)]) -> Hosts {
+    pub(super) fn start_with_data(binary: Binary, count: usize, fields: &[(&str, Value)]) -> Hosts {
         let mut hosts = Hosts::new(binary, count, fields);
         if binary == Binary::Node {
             (0..count).for_each(|host| hosts.cluster.init(host));
@@ -68,11 +68,11 @@ impl Hosts {
 
     /// Starts all hosts, and writes the key `owner`.
     pub(super) fn bootstrap(&mut self, owner: &str) {
-        let all = 0..self.units.len();
+        let all = 0..self.start_commands.len();
         self.start(all.clone());
         all.clone().for_each(|host| self.put(host, "owner", owner));
         if self.cluster.status(0).unwrap()["level"]["present"] != 0 {
-            until_whole(&self.cluster, all.len());
+            until_all_voting(&self.cluster, all.len());
         }
         // Each node saves that the write of `owner` is decided only when it votes on a later write.
         all.for_each(|host| self.put(host, "probe", "1"));
@@ -101,7 +101,7 @@ impl Hosts {
     }
 
     /// Runs `command`, which must fail. Returns all that it prints.
-    pub(super) fn refused(&self, command: &str) -> String {
+    pub(super) fn run_failing(&self, command: &str) -> String {
         let output = self.shell(command).output().unwrap();
         assert!(matches!(output.status.code(), Some(1 | 2)), "{command}: {output:?}");
         text(&[output.stdout, output.stderr].concat())
@@ -109,7 +109,7 @@ impl Hosts {
 
     pub(super) fn start(&mut self, hosts: impl IntoIterator<Item = usize>) {
         for host in hosts {
-            self.cluster.start_as(host, &mut self.shell(&format!("exec {}", self.units[host])));
+            self.cluster.start_as(host, &mut self.shell(&format!("exec {}", self.start_commands[host])));
         }
     }
 
@@ -149,31 +149,33 @@ impl Hosts {
     }
 
     /// Stops `host`, runs the commands that follow the words `from`, and starts it as they say.
-    pub(super) fn follow(&mut self, host: usize, message: &str, from: &str) {
+    pub(super) fn follow_advice(&mut self, host: usize, message: &str, from: &str) {
         self.stop([host]);
-        let member = (host + 1) % self.units.len();
+        let member = (host + 1) % self.start_commands.len();
         let message = message.replace("URL-OF-A-SERVING-MEMBER", &format!("http://{}", self.cluster.stores[member]));
-        let printed: String = quoted(&message, from).into_iter().map(|command| self.run(command)).collect();
+        let printed: String = quoted_commands(&message, from).into_iter().map(|command| self.run(command)).collect();
         for line in printed.lines() {
             match line.split_once('=') {
-                Some(("ETCD_INITIAL_CLUSTER", list)) => self.units[host] += &format!(" --initial-cluster {list}"),
+                Some(("ETCD_INITIAL_CLUSTER", list)) => {
+                    self.start_commands[host] += &format!(" --initial-cluster {list}")
+                }
                 Some(("ETCD_INITIAL_CLUSTER_STATE", it)) => {
-                    self.units[host] += &format!(" --initial-cluster-state {it}")
+                    self.start_commands[host] += &format!(" --initial-cluster-state {it}")
                 }
                 _ => {}
             }
             if let Some(command) = serde_json::from_str::<Value>(line).unwrap_or_default()["command"].as_str() {
-                self.units[host] = command.into();
+                self.start_commands[host] = command.into();
             }
         }
         self.start([host]);
     }
 
-    /// Like `follow`, but for advice in which `host` keeps its node number. Runs the
+    /// Like `follow_advice`, but for advice in which `host` keeps its node number. Runs the
     /// first command at `host`, and one of the remaining commands at each peer.
-    pub(super) fn follow_at_each(&mut self, host: usize, message: &str, from: &str) {
-        let order = [host].into_iter().chain((0..self.units.len()).filter(|peer| *peer != host));
-        for (at, command) in order.zip(quoted(message, from)) {
+    pub(super) fn follow_advice_at_each_host(&mut self, host: usize, message: &str, from: &str) {
+        let order = [host].into_iter().chain((0..self.start_commands.len()).filter(|peer| *peer != host));
+        for (at, command) in order.zip(quoted_commands(message, from)) {
             self.stop([at]);
             self.run(command);
             self.start([at]);
@@ -183,15 +185,15 @@ impl Hosts {
     /// Stops all hosts, runs this `node recover` and the commands that it prints, and returns the
     /// hosts of the new cluster.
     pub(super) fn recover(&mut self, command: &str) -> Vec<usize> {
-        self.stop(0..self.units.len());
-        let asked = self.refused(command);
+        self.stop(0..self.start_commands.len());
+        let asked = self.run_failing(command);
         let printed = self.run(asked.lines().find(|line| line.starts_with("node recover ")).expect(&asked));
         let mut hosts = Vec::new();
         for (line, host) in printed.lines().flat_map(|line| (0..self.peers.len()).map(move |host| (line, host))) {
             if line.starts_with("node join") && line.contains(&self.peers[host])
                 || line.starts_with("paxos-etcd") && line.contains(&format!("/data{host}/"))
             {
-                self.units[host] = line.replace("paxos-etcd ITS-OTHER-FLAGS", &self.units[host]);
+                self.start_commands[host] = line.replace("paxos-etcd ITS-OTHER-FLAGS", &self.start_commands[host]);
                 hosts.push(host);
             }
         }
@@ -202,7 +204,7 @@ impl Hosts {
 
     /// Asserts that the hosts vote, have the real data and accept writes, and that `kv doctor`
     /// reports no critical finding.
-    pub(super) fn serve_the_data(&self, hosts: impl IntoIterator<Item = usize>) {
+    pub(super) fn assert_data_is_served(&self, hosts: impl IntoIterator<Item = usize>) {
         let hosts = Vec::from_iter(hosts);
         for host in hosts.iter().copied() {
             self.put(host, "probe", "2");

@@ -24,15 +24,15 @@ const FENCES: [(&str, &str); 9] = [
 ];
 
 /// Returns the contents of all files in a directory, concatenated and without white space.
-fn source(directory: &str) -> String {
+fn concatenated_source(directory: &str) -> String {
     let files = fs::read_dir(workspace().join(directory)).unwrap().map(|file| file.unwrap().path());
     files.filter_map(|file| fs::read_to_string(file).ok()).collect::<String>().split_whitespace().collect()
 }
 
 #[test]
 fn each_fence_and_each_critical_finding_has_a_test() {
-    let tests = source("tests/node/advice");
-    let doctor = source("src/service/monitor/diagnosis");
+    let tests = concatenated_source("tests/node/advice");
+    let doctor = concatenated_source("src/service/monitor/diagnosis");
     let model = fs::read_to_string(workspace().join("model/consensus/src/identity/fencing.rs")).unwrap();
     let lines = model.lines().skip_while(|line| *line != "pub enum Fence {").take_while(|line| *line != "}");
     let names = lines.filter_map(|line| line.trim().split(|it: char| !it.is_alphanumeric()).next());

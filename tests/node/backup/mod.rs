@@ -14,7 +14,7 @@ use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-const MANY: u64 = 3000;
+const KEY_COUNT: u64 = 3000;
 
 /// Writes entries by the same requests as `kv restore`.
 fn write_entries(cluster: &Cluster, entries: &[Value]) {
@@ -50,7 +50,7 @@ fn backup(cluster: &Cluster, file: &Path) -> Vec<Value> {
 }
 
 /// Runs `kv restore`, which must fail with exit status `status` and a message that contains `why`.
-fn refused(cluster: &Cluster, arguments: &[&str], status: i32, why: &str) {
+fn assert_restore_fails(cluster: &Cluster, arguments: &[&str], status: i32, why: &str) {
     let (found, out, err) = kv(&cluster.stores, &[&["restore"], arguments].concat());
     assert!(found == status && out.is_empty() && err.contains(why), "{found} {out} {err}: not {why:?}");
 }
@@ -61,9 +61,10 @@ fn refused(cluster: &Cluster, arguments: &[&str], status: i32, why: &str) {
 fn fill(cluster: &Cluster) {
     let entry =
         |number: u64, val: String, ver: u64| json!({"key": format!("key \"{number}\""), "val": val, "ver": ver});
-    let written: Vec<Value> = (0..MANY).map(|number| entry(number, format!("val {number}"), number + 1)).collect();
+    let written: Vec<Value> = (0..KEY_COUNT).map(|number| entry(number, format!("val {number}"), number + 1)).collect();
     write_entries(cluster, &written);
-    let deleted: Vec<Value> = (0..MANY).step_by(10).map(|number| entry(number, String::new(), 5000 + number)).collect();
+    let deleted: Vec<Value> =
+        (0..KEY_COUNT).step_by(10).map(|number| entry(number, String::new(), 5000 + number)).collect();
     write_entries(cluster, &deleted);
     until("the lowest deleted keys to be forgotten", || {
         (cluster.status(0)?["sizes"]["tombstones"].as_u64()? == 100).then_some(())
@@ -72,17 +73,17 @@ fn fill(cluster: &Cluster) {
 
 #[test]
 fn a_restored_backup_of_format_1_answers_as_the_original_does() {
-    answers_as_the_original_does(1);
+    assert_restore_matches_original(1);
 }
 
 #[test]
 fn a_restored_backup_of_format_2_answers_as_the_original_does() {
-    answers_as_the_original_does(2);
+    assert_restore_matches_original(2);
 }
 
 /// Backs up a cluster and restores it into another. Both run at the feature level whose number is
 /// `format`, and so use that backup format.
-fn answers_as_the_original_does(format: u64) {
+fn assert_restore_matches_original(format: u64) {
     let level = ("initial_feature_level", json!(format));
     let from = Cluster::started(3, &[("tombstones_max", json!(100)), ("cluster", json!("from")), level.clone()]);
     fill(&from);
@@ -100,7 +101,7 @@ fn answers_as_the_original_does(format: u64) {
         summary["users"] = "none".into();
     }
     assert_eq!(answer, summary);
-    assert_eq!(entries(&file).len() as u64, MANY - 200);
+    assert_eq!(entries(&file).len() as u64, KEY_COUNT - 200);
     assert_eq!(head["floor"], 5000 + 1990);
 
     let before = fs::read(&file).expect("a backup");
@@ -122,11 +123,11 @@ fn answers_as_the_original_does(format: u64) {
         ("damaged", [&before[..], b"{}\n"].concat()),
     ] {
         fs::write(&bad, bytes).expect("the file can be written");
-        refused(&to, &[path(&bad)], 1, what);
-        refused(&to, &["--resume", path(&bad)], 1, what);
+        assert_restore_fails(&to, &[path(&bad)], 1, what);
+        assert_restore_fails(&to, &["--resume", path(&bad)], 1, what);
     }
-    refused(&to, &[path(&directory.path().join("none"))], 1, "cannot be read");
-    refused(&from, &[path(&file)], 1, "not empty");
+    assert_restore_fails(&to, &[path(&directory.path().join("none"))], 1, "cannot be read");
+    assert_restore_fails(&from, &[path(&file)], 1, "not empty");
     assert!(backup(&to, &bad).is_empty(), "nothing was written");
 
     // An earlier restore was interrupted after 700 entries.
@@ -140,12 +141,12 @@ fn answers_as_the_original_does(format: u64) {
             });
         }
     }
-    refused(&to, &[path(&file)], 1, "not empty");
+    assert_restore_fails(&to, &[path(&file)], 1, "not empty");
     let (status, out, err) = kv(&to.stores, &["restore", "--resume", path(&file)]);
     assert!(status == 0 && if format == 1 { err.contains("open to everybody") } else { err.is_empty() }, "{err}");
     let answer: Value = serde_json::from_str(&out).expect("JSON");
     let floor = &head["floor"];
-    assert_eq!(answer, json!({"cluster": "from", "restored": MANY - 900, "present": 700, "floor": floor}));
+    assert_eq!(answer, json!({"cluster": "from", "restored": KEY_COUNT - 900, "present": 700, "floor": floor}));
 
     assert_eq!(backup(&to, &bad), entries(&file));
     for key in ["absent", "key%20%220%22", "key%20%2217%22", "key%20%222990%22"] {
@@ -166,7 +167,7 @@ fn a_backup_is_a_consistent_snapshot_while_clients_write() {
     let mut cluster = Cluster::started(3, &[]);
     write_entries(
         &cluster,
-        &(0..MANY).map(|number| json!({"key": format!("m{number}"), "val": "v", "ver": 1})).collect::<Vec<_>>(),
+        &(0..KEY_COUNT).map(|number| json!({"key": format!("m{number}"), "val": "v", "ver": 1})).collect::<Vec<_>>(),
     );
     let stop = AtomicBool::new(false);
     let done = AtomicU64::new(0);
@@ -220,7 +221,7 @@ fn a_backup_is_a_consistent_snapshot_while_clients_write() {
 
 /// Starts a fake node that sends `bytes` as the beginning of a backup, and then closes the
 /// connection. Returns its address.
-fn breaks_off(bytes: &[u8]) -> String {
+fn start_truncating_node(bytes: &[u8]) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
     let answer = [b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n7fffffff\r\n", bytes].concat();
@@ -267,7 +268,7 @@ fn a_slow_backup_reader_blocks_only_further_backups() {
     // `kv` does not keep an incomplete backup.
     let part = fs::read(&file).expect("a backup");
     for length in [0, 40, part.len() / 2] {
-        let (status, _, err) = kv(&[breaks_off(&part[..length])], &["backup", "--force", path(&file)]);
+        let (status, _, err) = kv(&[start_truncating_node(&part[..length])], &["backup", "--force", path(&file)]);
         assert!(status == 1 && !err.is_empty(), "{status} {err}");
         assert_eq!(fs::read(&file).expect("a backup"), part);
     }

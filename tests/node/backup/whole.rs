@@ -57,7 +57,7 @@ impl<'a> Caller<'a> {
     }
 }
 
-pub(super) fn at_level(level: u64) -> Cluster {
+pub(super) fn start_at_level(level: u64) -> Cluster {
     let cluster = Cluster::started(1, &[("initial_feature_level", json!(level))]);
     // Members register from feature level 1 on.
     if level == 0 {
@@ -69,7 +69,7 @@ pub(super) fn at_level(level: u64) -> Cluster {
 }
 
 /// Returns the path of the file that [`Caller::backup`] writes.
-pub(super) fn file_of(cluster: &Cluster) -> String {
+pub(super) fn backup_path(cluster: &Cluster) -> String {
     path(&cluster.directory.path().join("backup")).to_owned()
 }
 
@@ -83,8 +83,8 @@ pub(super) fn create_first_admin(cluster: &Cluster, options: &[&str]) -> String 
 
 #[test]
 fn a_restored_cluster_has_the_keys_leases_settings_and_users_of_the_old_one() {
-    let from = at_level(2);
-    let to = at_level(2);
+    let from = start_at_level(2);
+    let to = start_at_level(2);
     let token = create_first_admin(&from, &[]);
     let admin = Caller::new(&from, &token);
     let reader = admin.add_user("reader", "read:");
@@ -95,7 +95,7 @@ fn a_restored_cluster_has_the_keys_leases_settings_and_users_of_the_old_one() {
     admin.expect_ok("PUT", "/config", json!({"history_mib": 5}));
     admin.expect_ok("PUT", "/config", json!({"window": 7, "snapshot_every": 99}));
     let before = admin.backup();
-    let file = file_of(&from);
+    let file = backup_path(&from);
     let [head, state, _, _, lease, a, gone, leased, binary, _] = &before[..] else { panic!("{before:?}") };
     assert_eq!((&head["format"], &state["users"], &state["revision"]), (&json!(2), &json!("enforced"), &json!(7)));
     assert_eq!((&state["settings"]["history_mib"], &state["settings"]["window"]), (&json!(5), &json!(7)));
@@ -132,10 +132,10 @@ fn a_restored_cluster_has_the_keys_leases_settings_and_users_of_the_old_one() {
 
 #[test]
 fn a_backup_without_its_users_warns_twice() {
-    let from = at_level(2);
-    let to = at_level(2);
+    let from = start_at_level(2);
+    let to = start_at_level(2);
     let reader = Caller::new(&from, &create_first_admin(&from, &[])).add_user("reader", "read:");
-    let file = file_of(&from);
+    let file = backup_path(&from);
     let output = Caller::new(&from, &reader).kv(&["backup", &file], 0);
     assert!(output.contains("users are not in this backup"), "{output}");
     let found = lines(file.as_ref());
@@ -150,18 +150,18 @@ fn a_backup_without_its_users_warns_twice() {
 
 #[test]
 fn a_cluster_with_keys_takes_users_only_from_its_administrator() {
-    let from = at_level(2);
-    let to = at_level(2);
+    let from = start_at_level(2);
+    let to = start_at_level(2);
     let old = create_first_admin(&from, &["--prepare"]);
     let shop = Caller::new(&from, &old).add_user("shop", "write:");
     Caller::new(&from, &old).expect_ok("PUT", "/kvstore/own", json!({"val": "1"}));
     let lines = Caller::new(&from, &old).backup();
     assert_eq!(lines[1]["users"], "prepared");
-    let file = file_of(&from);
+    let file = backup_path(&from);
     let begin = json!({"begin": {"revision": lines[1]["revision"]}});
     let (users, keys): (Vec<_>, Vec<_>) = lines[2..lines.len() - 1].iter().partition(|line| line["key"].is_null());
 
-    let used = at_level(2);
+    let used = start_at_level(2);
     Caller::new(&used, "").expect_ok("PUT", "/kvstore/own", json!({"val": "1"}));
     Caller::new(&used, "").expect_ok("POST", "/restore", begin.clone());
     let end = json!({"end": {"users": users, "enforced": true}});
@@ -208,9 +208,9 @@ fn kv_falls_back_to_format_1_only_if_the_node_lacks_format_2() {
 
 #[test]
 fn format_1_is_restored_at_both_levels_and_format_2_only_at_level_2() {
-    let old = at_level(1);
-    let new = at_level(2);
-    let other = at_level(1);
+    let old = start_at_level(1);
+    let new = start_at_level(2);
+    let other = start_at_level(1);
     Caller::new(&old, "").expect_ok("PUT", "/kvstore/k", json!({"val": "v", "ver": 7}));
     let before = Caller::new(&old, "").backup();
     assert_eq!(before[0]["format"], 1);
@@ -218,23 +218,23 @@ fn format_1_is_restored_at_both_levels_and_format_2_only_at_level_2() {
     assert_eq!((refused.status, &refused.body["code"]), (403, &json!("level_too_low")));
     assert_eq!(Caller::new(&new, "").ask("GET", "/backup?format=3", Value::Null).status, 400);
 
-    let output = Caller::new(&new, "").kv(&["restore", &file_of(&old)], 0);
+    let output = Caller::new(&new, "").kv(&["restore", &backup_path(&old)], 0);
     assert!(output.contains("is open to everybody"), "{output}");
     let after = Caller::new(&new, "").backup();
     assert!(after[2]["ver"] == 7 && after[2]["create_revision"].as_i64() > Some(1 << 30), "{after:?}");
     let legacy_backup = Caller::new(&new, "").expect_ok("GET", "/backup", Value::Null);
     assert!(legacy_backup.as_str().is_some_and(|text| text.contains(&before[1].to_string())), "{legacy_backup}");
 
-    let output = Caller::new(&other, "").kv(&["restore", &file_of(&new)], 1);
+    let output = Caller::new(&other, "").kv(&["restore", &backup_path(&new)], 1);
     assert!(output.contains("nothing was written") && output.contains("kv upgrade finish"), "{output}");
     let token = create_first_admin(&other, &[]);
-    assert_eq!(Caller::new(&other, &token).kv(&["restore", &file_of(&old)], 0), "", "it is empty, and not open");
+    assert_eq!(Caller::new(&other, &token).kv(&["restore", &backup_path(&old)], 0), "", "it is empty, and not open");
     assert_eq!(Caller::new(&other, &token).backup()[1..2], before[1..2]);
 }
 
 #[test]
 fn a_restore_of_format_2_rejects_invalid_parts() {
-    let cluster = at_level(2);
+    let cluster = start_at_level(2);
     let restore = |body: Value| Caller::new(&cluster, "").ask("POST", "/restore", body);
     let record = json!({"key": "k", "val": "v", "ver": 3, "create_revision": 2, "mod_revision": 5, "version": 2});
     let with = |name: &str, value: Value| {

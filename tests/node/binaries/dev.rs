@@ -7,21 +7,21 @@ use std::net::TcpListener;
 use std::process::{Child, Command};
 use tempfile::NamedTempFile;
 
-struct Dev {
+struct DevProcess {
     child: Option<Child>,
     output: NamedTempFile,
 }
 
-impl Dev {
-    fn start(command: &mut Command) -> Dev {
+impl DevProcess {
+    fn start(command: &mut Command) -> DevProcess {
         let output = NamedTempFile::new().expect("a temporary file");
         let file = || output.as_file().try_clone().expect("a descriptor");
         let child = command.env_remove("RUST_LOG").stdout(file()).stderr(file()).spawn().expect("the program runs");
-        Dev { child: Some(child), output }
+        DevProcess { child: Some(child), output }
     }
 
-    fn with(arguments: &[&str]) -> Dev {
-        Dev::start(Command::new(program("node")).args(["dev", "--nodes=1"]).args(arguments))
+    fn start_with_arguments(arguments: &[&str]) -> DevProcess {
+        DevProcess::start(Command::new(program("node")).args(["dev", "--nodes=1"]).args(arguments))
     }
 
     fn output(&self) -> String {
@@ -29,12 +29,12 @@ impl Dev {
     }
 
     /// Waits for a line with `label`, and returns its rest.
-    fn after(&self, label: &str) -> String {
+    fn wait_for_text_after(&self, label: &str) -> String {
         until(label, || Some(self.output().split_once(label)?.1.split_once('\n')?.0.trim().to_owned()))
     }
 }
 
-impl Drop for Dev {
+impl Drop for DevProcess {
     fn drop(&mut self) {
         if let Some(child) = self.child.take() {
             send_signal(&child, "TERM");
@@ -46,7 +46,7 @@ impl Drop for Dev {
 /// Starts `node dev` in its own network namespace, where port 4000 is free. Returns `None` if the
 /// system does not allow namespaces.
 #[cfg(target_os = "linux")]
-fn in_own_network(arguments: &[&str]) -> Option<Dev> {
+fn start_in_network_namespace(arguments: &[&str]) -> Option<DevProcess> {
     let unshare = || {
         let mut command = Command::new("unshare");
         command.args(["--map-root-user", "--net", "sh", "-ec", r#"ip link set lo up; exec "$@""#, "-"]);
@@ -56,32 +56,32 @@ fn in_own_network(arguments: &[&str]) -> Option<Dev> {
         eprintln!("SKIPPED: this test needs `ip`, and root or user namespaces");
         return None;
     }
-    Some(Dev::start(unshare().arg(program("node")).args(["dev", "--nodes=1"]).args(arguments)))
+    Some(DevProcess::start(unshare().arg(program("node")).args(["dev", "--nodes=1"]).args(arguments)))
 }
 
 #[test]
 #[cfg(target_os = "linux")]
 fn the_first_dev_cluster_uses_the_default_port_and_a_second_reports_that_it_is_taken() {
-    let Some(first) = in_own_network(&[]) else { return };
-    assert_eq!(first.after("Open the console:"), "http://127.0.0.1:4000/");
-    assert_eq!(first.after("Read it with"), "`kv get hello`.");
+    let Some(first) = start_in_network_namespace(&[]) else { return };
+    assert_eq!(first.wait_for_text_after("Open the console:"), "http://127.0.0.1:4000/");
+    assert_eq!(first.wait_for_text_after("Read it with"), "`kv get hello`.");
     assert!(!first.output().contains("INSECURE"));
 
     let target = format!("--target={}", first.child.as_ref().expect("it runs").id());
     let mut beside = Command::new("nsenter");
     beside.args([&target, "--user", "--net", "--preserve-credentials"]).arg(program("node"));
-    let second = Dev::start(beside.args(["dev", "--nodes=1"]));
-    let console = second.after("Open the console:");
+    let second = DevProcess::start(beside.args(["dev", "--nodes=1"]));
+    let console = second.wait_for_text_after("Open the console:");
     assert!(second.output().contains("Port 4000 is in use"));
-    assert!(second.after("Read it with").contains(console.trim_end_matches('/')));
+    assert!(second.wait_for_text_after("Read it with").contains(console.trim_end_matches('/')));
 }
 
 #[test]
 #[cfg(target_os = "linux")]
 fn a_cluster_that_listens_everywhere_warns_and_suggests_an_address_that_a_browser_opens() {
-    let Some(dev) = in_own_network(&["--listen=0.0.0.0"]) else { return };
-    assert_eq!(dev.after("Open the console:"), "http://127.0.0.1:4000/");
-    assert!(dev.after("INSECURE:").contains("anyone who reaches 0.0.0.0:4000 can read and write"));
+    let Some(dev) = start_in_network_namespace(&["--listen=0.0.0.0"]) else { return };
+    assert_eq!(dev.wait_for_text_after("Open the console:"), "http://127.0.0.1:4000/");
+    assert!(dev.wait_for_text_after("INSECURE:").contains("anyone who reaches 0.0.0.0:4000 can read and write"));
 }
 
 #[test]
@@ -96,8 +96,8 @@ fn a_chosen_port_that_is_in_use_is_an_error() {
 #[test]
 fn the_log_is_shown_only_on_request() {
     for (flags, is_shown) in [(&[][..], false), (&["--log-level=info"], true), (&["--log-json"], true)] {
-        let dev = Dev::with(&[&["--listen=127.0.0.1:0"], flags].concat());
-        let url = format!("{}k", dev.after("node 0 serves"));
+        let dev = DevProcess::start_with_arguments(&[&["--listen=127.0.0.1:0"], flags].concat());
+        let url = format!("{}k", dev.wait_for_text_after("node 0 serves"));
         until("a write", || request(&url, "PUT", Some(json!({"val": "v"}))).filter(|answer| answer.status == 200));
         until("the log, or none", || (dev.output().contains("INFO") == is_shown).then_some(()));
     }

@@ -9,9 +9,9 @@ use std::os::unix::fs::symlink;
 use std::process::{Child, Command, Stdio};
 
 /// A node that a shell has started. It is killed when this is dropped.
-struct Started(Child);
+struct NodeProcess(Child);
 
-impl Drop for Started {
+impl Drop for NodeProcess {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -27,15 +27,16 @@ fn shell(cluster: &Cluster, command: &str) -> Command {
     shell
 }
 
-fn start(cluster: &Cluster, command: &str) -> Started {
-    let mut started = Started(shell(cluster, command).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
+fn start(cluster: &Cluster, command: &str) -> NodeProcess {
+    let mut started =
+        NodeProcess(shell(cluster, command).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
     let line = first_line(&mut started.0);
     assert!(line.contains("serves https://"), "{command}: {line:?}");
     started
 }
 
 /// Repeats `command` until it succeeds, and returns what it prints.
-fn done(cluster: &Cluster, command: &str) -> String {
+fn run_until_success(cluster: &Cluster, command: &str) -> String {
     let output = until(command, || shell(cluster, command).output().ok().filter(|output| output.status.success()));
     text(&output.stdout)
 }
@@ -58,41 +59,41 @@ fn an_encrypted_cluster_is_recovered_and_grows_with_certificates_for_hosts() {
     let http = cluster.address();
     cluster.init(0);
     cluster.start(0);
-    done(&cluster, &format!("{first} put k secret"));
+    run_until_success(&cluster, &format!("{first} put k secret"));
     cluster.terminate(0);
 
-    let output = done(&cluster, r#"paxos-node recover data0 --into "it's new" --accept-lost-writes"#);
+    let output = run_until_success(&cluster, r#"paxos-node recover data0 --into "it's new" --accept-lost-writes"#);
     assert!(output.contains("`paxos-kv member add`"), "{output}");
     let _recovered = start(&cluster, output.lines().last().unwrap());
-    let added = done(&cluster, &format!("{first} member add {rpc} --http {http}"));
+    let added = run_until_success(&cluster, &format!("{first} member add {rpc} --http {http}"));
     let added: Value = serde_json::from_str(&added).unwrap();
     let command = added["command"].as_str().unwrap().replace(" FILE", " 'the options'");
     let joined = start(&cluster, &command);
-    assert_eq!(done(&cluster, &format!("{} get --raw k", kv(&http))), "secret");
+    assert_eq!(run_until_success(&cluster, &format!("{} get --raw k", kv(&http))), "secret");
     // Only a node that has saved the key can recover it.
     until("the node to vote", || {
-        (done(&cluster, &format!("{first} member list")).matches(" voter  -").count() == 2).then_some(())
+        (run_until_success(&cluster, &format!("{first} member list")).matches(" voter  -").count() == 2).then_some(())
     });
-    done(&cluster, &format!("{first} put other v"));
+    run_until_success(&cluster, &format!("{first} put other v"));
 
     drop(joined);
-    let output = done(&cluster, "paxos-node recover data/node1 --into again --accept-lost-writes");
+    let output = run_until_success(&cluster, "paxos-node recover data/node1 --into again --accept-lost-writes");
     let _again = start(&cluster, output.lines().last().unwrap());
-    assert_eq!(done(&cluster, &format!("{} get --raw k", kv(&http))), "secret");
+    assert_eq!(run_until_success(&cluster, &format!("{} get --raw k", kv(&http))), "secret");
 }
 
 #[test]
 fn a_printed_command_demands_certificates_as_the_cluster_does() {
     let mut cluster = Cluster::new(1, &[("tls", tls("required", "required"))]);
-    crate::access::security::certify(&cluster);
+    crate::access::security::create_certificates(&cluster);
     symlink(program("kv"), cluster.directory.path().join("paxos-kv")).unwrap();
     cluster.start_with(0, &["--client-cert-auth"]);
     let kv = "paxos-kv --ca tls/ca.pem --cert tls/user-ada.pem --cert-key tls/user-ada.key";
     let kv = format!("{kv} --endpoint https://{}", cluster.stores[0]);
     let rpc = cluster.address();
     let http = cluster.address();
-    done(&cluster, &format!("{kv} put k v"));
-    let added = done(&cluster, &format!("{kv} member add {rpc} --http {http} --learner"));
+    run_until_success(&cluster, &format!("{kv} put k v"));
+    let added = run_until_success(&cluster, &format!("{kv} member add {rpc} --http {http} --learner"));
     assert!(added.contains(" --client-cert-auth "), "{added}");
     cluster.terminate(0);
     for from in [&["data0"][..], &["config.json", "0"]] {

@@ -4,7 +4,7 @@ use paxos_harness::{Cluster, kv, program, text};
 use std::process::Command;
 
 /// Asserts the exit status of each of the command lines in `lines`, which commas separate.
-fn exit_with(status: i32, lines: &str) {
+fn assert_exit_status(status: i32, lines: &str) {
     for line in lines.split(',') {
         let mut words = line.split_whitespace();
         let mut command = Command::new(program(words.next().expect("a binary")));
@@ -16,7 +16,7 @@ fn exit_with(status: i32, lines: &str) {
 
 #[test]
 fn an_argument_that_may_be_data_does_not_print_the_help() {
-    exit_with(
+    assert_exit_status(
         2,
         "kv put k -hunter2, kv put k -h, kv put k --help, kv put put -h, kv put k -h db -p 1, kv put -h v, kv put -h -h,
          kv put -hunter2, kv put k psql -h db, kv get -home, kv get --raw -h, kv delete -home, kv delete -h --ver 3,
@@ -28,7 +28,7 @@ fn an_argument_that_may_be_data_does_not_print_the_help() {
 
 #[test]
 fn a_help_or_version_option_succeeds() {
-    exit_with(
+    assert_exit_status(
         0,
         "kv -h, kv --help, kv -V, kv --help put, kv help put, kv put -h, kv get --help, kv put k v --help,
          kv --timeout-ms 5 user remove --help, kv member remove 1 -h, kv keys --prefix a -h, logcat -h, logcat -V,

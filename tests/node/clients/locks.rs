@@ -1,8 +1,8 @@
 //! Tests the distributed lock in `kv` and in the Rust and Python clients, and the examples of
 //! `docs/reference/locks.md`.
 
-use super::revisions::{Running, start_cluster, store_at};
-use super::{finished, python, urls};
+use super::revisions::{PipedProcess, start_cluster, store_at};
+use super::{python, stdout_of_success, urls};
 use crate::kv::proxy::{Way, way};
 use paxos_client::{Lock, Operation, Store, Txn};
 use paxos_harness::programs::{directory, suspend};
@@ -16,13 +16,13 @@ use std::time::Duration;
 const PAGE: &str = include_str!("../../../docs/reference/locks.md");
 const NAME: &str = "locks/counter";
 /// A TTL that does not run out in a test.
-const LONG: Duration = Duration::from_secs(600);
+const LONG_TTL: Duration = Duration::from_secs(600);
 
 fn example(language: &str) -> &'static str {
     PAGE.split("```").find_map(|block| block.strip_prefix(language)?.strip_prefix('\n')).expect("an example")
 }
 
-fn kv_lock(cluster: &Cluster, options: &[&str], script: &str) -> Running {
+fn kv_lock(cluster: &Cluster, options: &[&str], script: &str) -> PipedProcess {
     let mut command = Command::new(program("kv"));
     command.args(["lock", NAME, "--timeout-ms=20000"]).args(options).args(["--", "sh", "-c", script]);
     command.env("PATH", format!("{}:{}", directory().display(), std::env::var("PATH").unwrap_or_default()));
@@ -30,7 +30,7 @@ fn kv_lock(cluster: &Cluster, options: &[&str], script: &str) -> Running {
     command.stderr(
         std::fs::File::options().create(true).append(true).open(cluster.directory.path().join("kv.log")).unwrap(),
     );
-    Running::start(command.env("PAXOS_ENDPOINTS", urls(cluster).join(",")))
+    PipedProcess::start(command.env("PAXOS_ENDPOINTS", urls(cluster).join(",")))
 }
 
 fn until_contenders(store: &Store, count: usize) {
@@ -56,7 +56,7 @@ fn a_counter_is_exact_although_holders_and_the_leader_are_paused() {
     let mut shell = kv_lock(&cluster, &["--ttl=4"], &waits);
     let mut tokens = vec![shell.line().parse::<i64>().unwrap()];
     suspend(&shell.child);
-    let mut python = Running::start(python().args(["-c", PYTHON]).args(urls(&cluster)));
+    let mut python = PipedProcess::start(python().args(["-c", PYTHON]).args(urls(&cluster)));
     tokens.push(python.line().parse().unwrap());
     suspend(&python.child);
 
@@ -80,14 +80,14 @@ fn a_counter_is_exact_although_holders_and_the_leader_are_paused() {
         cluster.signal(leader, "CONT");
         workers.map(|worker| worker.join().unwrap()).iter().sum::<usize>()
     });
-    done += scripts.iter_mut().map(Running::status).filter(|status| *status == Some(0)).count();
+    done += scripts.iter_mut().map(PipedProcess::status).filter(|status| *status == Some(0)).count();
 
-    shell.go_on();
+    shell.send_newline();
     assert_eq!(shell.line(), "3", "the late write is refused");
     send_signal(&shell.child, "CONT");
     assert_eq!(shell.status(), Some(124));
     send_signal(&python.child, "CONT");
-    python.go_on();
+    python.send_newline();
     assert_eq!([python.line(), python.line()], ["False 0.0", "lost"]);
     // Every write has added 1, also one whose outcome its holder has not learned.
     let counter = store.record("counter").unwrap().unwrap();
@@ -117,11 +117,11 @@ fn count_with_late_writes(script: &str, rounds: usize) -> FinalCounter {
         cluster.hang(leader);
         let others: Vec<String> = (1..3).map(|place| cluster.stores[(leader + place) % 3].clone()).collect();
         let others = store_at(&others);
-        let lock = until("the lock", || others.lock(NAME, LONG).ok());
+        let lock = until("the lock", || others.lock(NAME, LONG_TTL).ok());
         until("an increment", || increment(&others, &lock).then_some(()));
         // The former leader wakes up with the old lock and an old timer.
         cluster.signal(leader, "CONT");
-        late.go_on();
+        late.send_newline();
         let status = late.line();
         assert!(["0", "3"].contains(&&*status), "the late write ends with {status}");
         send_signal(&late.child, "CONT");
@@ -167,7 +167,7 @@ fn kv_lock_has_the_status_of_its_command_and_releases_the_lock() {
     let mut holder = kv_lock(&cluster, &["--ttl=600"], "trap 'echo got; read line; exit 9' USR1; echo held; read line");
     assert_eq!(holder.line(), "held");
     assert_eq!(kv_lock(&cluster, &["--wait=0"], "echo ran").status(), Some(123));
-    assert!(store.lock_unless(NAME, LONG, || true).unwrap().is_none());
+    assert!(store.lock_unless(NAME, LONG_TTL, || true).unwrap().is_none());
     let mut leaves = kv_lock(&cluster, &["--ttl=600"], "echo ran");
     until_contenders(&store, 2);
     let mut last = kv_lock(&cluster, &["--ttl=600"], "kv list --prefix locks/ | wc -l");
@@ -177,7 +177,7 @@ fn kv_lock_has_the_status_of_its_command_and_releases_the_lock() {
     send_signal(&holder.child, "USR1");
     assert_eq!(holder.line(), "got");
     until_contenders(&store, 2);
-    holder.go_on();
+    holder.send_newline();
     assert_eq!((holder.status(), last.line().trim(), last.status()), (Some(9), "1", Some(0)));
 }
 
@@ -209,11 +209,11 @@ fn kv_lock_terminates_its_command_when_the_lock_may_be_lost() {
 fn a_contender_whose_lease_has_ended_queues_again() {
     let cluster = start_cluster(1);
     let store = store_at(&cluster.stores);
-    let holder = store.lock(NAME, LONG).unwrap();
+    let holder = store.lock(NAME, LONG_TTL).unwrap();
     let script = include_str!("python/queue_again.py");
     let mut waiting = [
         kv_lock(&cluster, &["--ttl=600"], "echo $PAXOS_LOCK_TOKEN"),
-        Running::start(python().args(["-c", script]).args(urls(&cluster))),
+        PipedProcess::start(python().args(["-c", script]).args(urls(&cluster))),
     ];
     until_contenders(&store, 3);
     let queue = store.list(NAME).unwrap();
@@ -238,7 +238,7 @@ fn a_lease_is_valid_from_when_its_renewal_was_sent() {
         let body = r#"{"lease":1,"ttl":6}"#;
         Way::Answers(format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len()))
     });
-    let mut python = Running::start(python().args(["-c", SCRIPT, &format!("http://{slow}")]));
+    let mut python = PipedProcess::start(python().args(["-c", SCRIPT, &format!("http://{slow}")]));
     let kept = store_at(&[slow]).keep_alive(1).unwrap().unwrap();
     let mut before = PATIENCE;
     until("a renewal in the background", || {
@@ -254,7 +254,7 @@ fn the_python_example_does_what_the_page_says() {
     let cluster = start_cluster(1);
     let file = cluster.directory.path().join("example");
     std::fs::write(&file, example("python").replace("http://10.0.0.1:4000", &urls(&cluster)[0])).unwrap();
-    finished(&python().args(["-m", "doctest"]).arg(file).output().unwrap());
+    stdout_of_success(&python().args(["-m", "doctest"]).arg(file).output().unwrap());
 }
 
 #[test]
@@ -270,7 +270,7 @@ fn a_terminated_kv_lock_holds_the_lock_until_all_child_processes_have_exited() {
     let log = cluster.directory.path().join("kv.log");
     until("the note", || std::fs::read_to_string(&log).ok().filter(|it| it.contains("the lock is held until")));
     until_contenders(&store, 1);
-    holder.go_on();
+    holder.send_newline();
     assert_eq!(holder.status(), Some(128 + 15));
     until_contenders(&store, 0);
 }

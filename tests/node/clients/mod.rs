@@ -23,9 +23,9 @@ use std::process::{Command, Output, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The configuration file of the Go original, unchanged.
-const ORIGINAL: &str = include_str!("../../../conf/kvstore.json");
+const ORIGINAL_CONFIG: &str = include_str!("../../../conf/kvstore.json");
 
-fn finished(output: &Output) -> String {
+fn stdout_of_success(output: &Output) -> String {
     let out = String::from_utf8_lossy(&output.stdout);
     let err = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{out}{err}");
@@ -41,7 +41,7 @@ fn python() -> Command {
 
 #[test]
 fn the_configuration_of_the_go_original_is_accepted_unchanged() {
-    let config = Config::parse(ORIGINAL).expect("the file is a configuration");
+    let config = Config::parse(ORIGINAL_CONFIG).expect("the file is a configuration");
     let found: Vec<_> = config.nodes.iter().map(|node| (node.rpc.as_str(), node.store.as_str())).collect();
     let expected = [
         ("localhost:3000", "localhost:4000"),
@@ -54,13 +54,13 @@ fn the_configuration_of_the_go_original_is_accepted_unchanged() {
 
 #[test]
 fn the_curl_examples_of_the_go_original_work() {
-    let cluster = Cluster::of_original(ORIGINAL);
+    let cluster = Cluster::of_original(ORIGINAL_CONFIG);
     (0..3).for_each(|node| until_ready(&cluster, node));
     let curl = |node: usize, path: &str, rest: &[&str]| -> Value {
         let url = format!("http://{}/kvstore/{path}", cluster.stores[node]);
         let output =
             Command::new("curl").args(["-sS", "--max-time", "20", &url]).args(rest).output().expect("there is curl");
-        serde_json::from_str(&finished(&output)).expect("the answer is JSON")
+        serde_json::from_str(&stdout_of_success(&output)).expect("the answer is JSON")
     };
     assert_eq!(curl(0, "", &["-X", "GET"]), json!([]));
     assert_eq!(curl(0, "key", &["-X", "GET"]), json!({"key": "key", "val": "", "ver": 0}));
@@ -74,11 +74,11 @@ fn the_curl_examples_of_the_go_original_work() {
 
 #[test]
 fn the_python_client_of_the_go_original_works() {
-    let cluster = Cluster::of_original(ORIGINAL);
+    let cluster = Cluster::of_original(ORIGINAL_CONFIG);
     (0..3).for_each(|node| until_ready(&cluster, node));
     let script = workspace().join("tests/original.py");
     let output = python().arg(script).args(&cluster.stores).output().expect("there is python3");
-    assert_eq!(finished(&output), "done\n");
+    assert_eq!(stdout_of_success(&output), "done\n");
 }
 
 fn urls(cluster: &Cluster) -> Vec<String> {
@@ -90,12 +90,12 @@ fn the_python_client_works_as_a_dictionary() {
     const SCRIPT: &str = include_str!("python/dictionary.py");
     let cluster = Cluster::started(3, &[]);
     let output = python().args(["-c", SCRIPT]).args(urls(&cluster)).output().expect("there is python3");
-    assert_eq!(finished(&output), "done\n");
+    assert_eq!(stdout_of_success(&output), "done\n");
 }
 
 /// Starts a fake node that replies to every request with `answer` and closes the connection.
 /// Returns its address.
-fn answering(answer: &'static str) -> String {
+fn start_fake_node(answer: &'static str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = format!("http://{}", listener.local_addr().expect("an address"));
     std::thread::spawn(move || {
@@ -124,11 +124,11 @@ fn answering(answer: &'static str) -> String {
 /// The label says how the client must interpret the answer: `unknown` (a write may have been
 /// applied), `not done` (safe to retry), `mistake` (the request was invalid), or `no node` (the
 /// refusal comes from something other than a node, such as a proxy).
-const BROKEN: &str = include_str!("python/bad_answers.py");
+const BAD_ANSWERS_SCRIPT: &str = include_str!("python/bad_answers.py");
 
 #[test]
 fn the_python_client_classifies_the_outcome_of_every_bad_answer() {
-    let good = answering("HTTP/1.1 200 OK\r\ncontent-length: 29\r\n\r\n{\"key\":\"k\",\"val\":\"1\",\"ver\":1}");
+    let good = start_fake_node("HTTP/1.1 200 OK\r\ncontent-length: 29\r\n\r\n{\"key\":\"k\",\"val\":\"1\",\"ver\":1}");
     let deep = format!("HTTP/1.1 200 OK\r\n\r\n{}", "[".repeat(100_000));
     let answers = [
         ("", "unknown"),
@@ -158,9 +158,9 @@ fn the_python_client_classifies_the_outcome_of_every_bad_answer() {
         ("HTTP/1.1 404 Not Found\r\n\r\n<html>", "no node"),
         ("HTTP/1.1 413 Content Too Large\r\n\r\n<html>", "no node"),
     ];
-    let pairs = answers.into_iter().flat_map(|(answer, outcome)| [outcome.to_owned(), answering(answer)]);
-    let output = python().args(["-c", BROKEN, &good]).args(pairs).output().expect("there is python3");
-    assert_eq!(finished(&output), "done\n");
+    let pairs = answers.into_iter().flat_map(|(answer, outcome)| [outcome.to_owned(), start_fake_node(answer)]);
+    let output = python().args(["-c", BAD_ANSWERS_SCRIPT, &good]).args(pairs).output().expect("there is python3");
+    assert_eq!(stdout_of_success(&output), "done\n");
 }
 
 /// The Python client must keep to its timeout when a node accepts connections and never answers,
@@ -170,9 +170,9 @@ fn the_python_client_gives_up_on_a_node_that_hangs() {
     const SCRIPT: &str = include_str!("python/hanging_node.py");
     let hangs = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = format!("http://{}", hangs.local_addr().expect("an address"));
-    let good = answering("HTTP/1.1 200 OK\r\ncontent-length: 29\r\n\r\n{\"key\":\"k\",\"val\":\"1\",\"ver\":1}");
+    let good = start_fake_node("HTTP/1.1 200 OK\r\ncontent-length: 29\r\n\r\n{\"key\":\"k\",\"val\":\"1\",\"ver\":1}");
     let output = python().args(["-c", SCRIPT, &address, &good]).output().expect("there is python3");
-    assert_eq!(finished(&output), "done\n");
+    assert_eq!(stdout_of_success(&output), "done\n");
 }
 
 /// Uses values that Python cannot parse as JSON, or cannot serialize.
@@ -185,7 +185,7 @@ fn the_python_client_reads_any_value_that_other_clients_wrote() {
         until("a write", put);
     }
     let output = python().args(["-c", SCRIPT]).args(urls(&cluster)).output().expect("there is python3");
-    assert_eq!(finished(&output), "done\n");
+    assert_eq!(stdout_of_success(&output), "done\n");
 }
 
 /// A proxy in front of the node drops the answer to every second write.
@@ -200,7 +200,7 @@ fn a_write_in_a_session_is_done_once_whoever_repeats_it() {
         if is_lost { Way::Loses } else { Way::Through }
     });
     let output = python().args(["-c", SCRIPT, &format!("http://{lossy}")]).output().expect("there is python3");
-    assert_eq!(finished(&output), "done\n");
+    assert_eq!(stdout_of_success(&output), "done\n");
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn the_python_package_has_the_same_version_as_the_binaries() {
 
 /// Increments a counter a given number of times. Prints how many increments were done, and how many
 /// have an unknown outcome.
-const COUNT: &str = include_str!("python/count.py");
+const COUNT_SCRIPT: &str = include_str!("python/count.py");
 
 /// Numbers of increments, by their outcome.
 #[derive(Debug, PartialEq)]
@@ -220,22 +220,31 @@ struct Increments {
     unknown: u64,
 }
 
-/// Runs `clients` copies of the script `COUNT` concurrently, and calls `meanwhile`
+/// Runs `clients` copies of the script `COUNT_SCRIPT` concurrently, and calls `meanwhile`
 /// while they run. Client `i` tries node `i % 3` first. Returns the totals of all clients.
-fn count(cluster: &mut Cluster, clients: usize, each: usize, meanwhile: impl FnOnce(&mut Cluster)) -> Increments {
+fn run_counting_clients(
+    cluster: &mut Cluster,
+    clients: usize,
+    each: usize,
+    meanwhile: impl FnOnce(&mut Cluster),
+) -> Increments {
     let running: Vec<_> = (0..clients)
         .map(|client| {
             let mut urls = urls(cluster);
             urls.rotate_left(client % 3);
             let mut command = python();
-            command.args(["-c", COUNT, &each.to_string()]).args(urls).stdout(Stdio::piped()).stderr(Stdio::piped());
+            command
+                .args(["-c", COUNT_SCRIPT, &each.to_string()])
+                .args(urls)
+                .stdout(Stdio::piped())
+                .stderr(Stdio::piped());
             command.spawn().expect("there is python3")
         })
         .collect();
     meanwhile(cluster);
     let mut total = Increments { done: 0, unknown: 0 };
     for child in running {
-        let text = finished(&child.wait_with_output().expect("the client ends"));
+        let text = stdout_of_success(&child.wait_with_output().expect("the client ends"));
         let (done, unknown) = text.trim().split_once(' ').expect("two numbers");
         total.done += done.parse::<u64>().expect("a number");
         total.unknown += unknown.parse::<u64>().expect("a number");
@@ -252,14 +261,14 @@ fn counter(cluster: &Cluster) -> u64 {
 #[test]
 fn no_increment_is_lost() {
     let mut cluster = Cluster::started(3, &[]);
-    let counted = count(&mut cluster, 3, 60, |_| ());
+    let counted = run_counting_clients(&mut cluster, 3, 60, |_| ());
     assert_eq!((counted, counter(&cluster)), (Increments { done: 180, unknown: 0 }, 180));
 }
 
 #[test]
 fn no_increment_is_lost_or_done_twice_when_the_leader_is_killed() {
     let mut cluster = Cluster::started(3, &[]);
-    let Increments { done, unknown } = count(&mut cluster, 3, 60, |cluster| {
+    let Increments { done, unknown } = run_counting_clients(&mut cluster, 3, 60, |cluster| {
         until("some increments", || (counter(cluster) > 20).then_some(()));
         let leader = cluster.leader(0);
         cluster.kill(leader);

@@ -1,8 +1,8 @@
 //! Tests that all three clients report a request that reached no node as "not done", rather than as
 //! "unknown".
 
-use super::{finished, python};
-use crate::access::security::{certify, tls};
+use super::{python, stdout_of_success};
+use crate::access::security::{create_certificates, tls};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, Credentials};
 use paxos_harness::{Cluster, kv, program, text, until};
@@ -11,7 +11,7 @@ use std::net::TcpListener;
 use std::process::Command;
 
 /// Starts a server that answers the first bytes of each connection with `answer`, and closes it.
-fn answering(answer: &'static str) -> String {
+fn start_fake_node(answer: &'static str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let address = listener.local_addr().expect("it is bound").to_string();
     std::thread::spawn(move || {
@@ -33,7 +33,7 @@ fn with_proxy<'a>(command: &'a mut Command, proxy: Option<&str>) -> &'a mut Comm
 
 /// Asserts that `kv` and the Python client report writes to `endpoint` as not done. They trust the
 /// CA in the directory `ca`, and present the certificate of `user`.
-fn is_not_done(cluster: &Cluster, endpoint: &str, ca: &str, user: &str, proxy: Option<&str>) {
+fn assert_not_done(cluster: &Cluster, endpoint: &str, ca: &str, user: &str, proxy: Option<&str>) {
     const SCRIPT: &str = include_str!("python/not_sent.py");
     let ca = format!("{ca}/ca.pem");
     let certificate = format!("{user}.pem");
@@ -48,13 +48,13 @@ fn is_not_done(cluster: &Cluster, endpoint: &str, ca: &str, user: &str, proxy: O
     let mut python = python();
     python.args(["-c", SCRIPT, endpoint, &ca, &certificate, &key]).current_dir(cluster.directory.path());
     let output = with_proxy(&mut python, proxy).output().expect("there is python3");
-    assert_eq!(finished(&output), "TimeoutError\n", "at {endpoint} through {proxy:?}");
+    assert_eq!(stdout_of_success(&output), "TimeoutError\n", "at {endpoint} through {proxy:?}");
 }
 
 #[test]
 fn a_refused_tls_handshake_is_reported_as_not_done() {
     let mut cluster = Cluster::new(1, &[("tls", tls("required", "required"))]);
-    certify(&cluster);
+    create_certificates(&cluster);
     assert!(cluster.node(&["certs", "config.json", "--into", "other", "--user", "ada"]).status.success());
     cluster.start(0);
     let node = format!("https://{}", cluster.stores[0]);
@@ -62,25 +62,25 @@ fn a_refused_tls_handshake_is_reported_as_not_done() {
     let credentials = Credentials { token: None, tls: trusted.expect("a CA") };
     let client = Client::new(std::slice::from_ref(&node), 5000, credentials);
     until("the node to answer", || client.read(client.request("GET", "/healthz", |_| true)).ok());
-    is_not_done(&cluster, &node, "other", "tls/user-ada", None);
-    is_not_done(&cluster, &node, "tls", "other/user-ada", None);
-    is_not_done(&cluster, &node, "tls", "tls/user-gone", None);
+    assert_not_done(&cluster, &node, "other", "tls/user-ada", None);
+    assert_not_done(&cluster, &node, "tls", "other/user-ada", None);
+    assert_not_done(&cluster, &node, "tls", "tls/user-gone", None);
 }
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn a_failure_before_the_request_is_sent_is_reported_as_not_done() {
     let cluster = Cluster::new(1, &[]);
-    certify(&cluster);
+    create_certificates(&cluster);
     let silent = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let silent_at = silent.local_addr().expect("it is bound").to_string();
-    let asks_for_password = answering("HTTP/1.1 407 X\r\ncontent-length: 0\r\n\r\n");
-    for server in [&silent_at, &answering(""), &asks_for_password] {
-        is_not_done(&cluster, &format!("https://{server}"), "tls", "tls/user-ada", None);
+    let asks_for_password = start_fake_node("HTTP/1.1 407 X\r\ncontent-length: 0\r\n\r\n");
+    for server in [&silent_at, &start_fake_node(""), &asks_for_password] {
+        assert_not_done(&cluster, &format!("https://{server}"), "tls", "tls/user-ada", None);
         // Only the proxy receives this name. The clients do not resolve it.
-        is_not_done(&cluster, "https://node.invalid:1", "tls", "tls/user-ada", Some(server));
+        assert_not_done(&cluster, "https://node.invalid:1", "tls", "tls/user-ada", Some(server));
     }
-    is_not_done(&cluster, "http://node.invalid:1", "tls", "tls/user-ada", Some(&asks_for_password));
+    assert_not_done(&cluster, "http://node.invalid:1", "tls", "tls/user-ada", Some(&asks_for_password));
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn a_restore_whose_first_request_finds_no_node_is_not_done() {
 
 #[test]
 fn a_connection_that_closes_after_the_request_gives_an_unknown_outcome() {
-    let client = Client::new(&[format!("http://{}", answering(""))], 20_000, Credentials::default());
+    let client = Client::new(&[format!("http://{}", start_fake_node(""))], 20_000, Credentials::default());
     let written = client.write_in("7.0", 1, client.key_request("DELETE", "k"));
     assert!(matches!(written, Err(Failure::Unknown(_))), "{written:?}");
 }
@@ -127,7 +127,10 @@ fn a_connection_that_closes_after_the_request_gives_an_unknown_outcome() {
 fn python_takes_addresses_with_and_without_tls_together() {
     const SCRIPT: &str = include_str!("python/mixed_addresses.py");
     let cluster = Cluster::started(1, &[]);
-    let closes = answering("");
+    let closes = start_fake_node("");
     let addresses = [format!("http://{closes}"), format!("https://{closes}"), format!("http://{}", cluster.stores[0])];
-    assert_eq!(finished(&python().args(["-c", SCRIPT]).args(addresses).output().expect("there is python3")), "None\n");
+    assert_eq!(
+        stdout_of_success(&python().args(["-c", SCRIPT]).args(addresses).output().expect("there is python3")),
+        "None\n"
+    );
 }

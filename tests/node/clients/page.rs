@@ -1,7 +1,7 @@
 //! Runs the examples of `docs/reference/kv.md` and `docs/reference/clients.md`, and compares their
 //! output with the pages.
 
-use super::{finished, python, urls};
+use super::{python, stdout_of_success, urls};
 use paxos_harness::background::until_registered;
 use paxos_harness::{Cluster, kv, program, send_signal, text, until, wait};
 use std::io::{BufRead, BufReader};
@@ -11,10 +11,10 @@ use std::process::{Command, Stdio};
 const KV_PAGE: &str = include_str!("../../../docs/reference/kv.md");
 const LIBRARIES_PAGE: &str = include_str!("../../../docs/reference/clients.md");
 /// The address of the second cluster on the page, into which a backup is restored.
-const OTHER: &str = "http://10.0.1.1:4000";
+const RESTORE_TARGET: &str = "http://10.0.1.1:4000";
 /// The addresses of the etcd on the page, and of the cluster into which it is imported.
 const ETCD: &str = "10.0.0.9:2379";
-const IMPORTING: &str = "http://10.0.2.1:4000";
+const IMPORT_TARGET: &str = "http://10.0.2.1:4000";
 
 /// Returns the page's code blocks in `language`.
 fn blocks(page: &'static str, language: &str) -> impl Iterator<Item = &'static str> {
@@ -44,12 +44,12 @@ fn the_commands_print_what_the_page_says() {
     let mut tried = String::new();
     for example in examples {
         let (command, expected) = example.split_once('\n').unwrap_or((example, ""));
-        let command = &command.replace(IMPORTING, &urls(&importing)[0]).replace(ETCD, &etcd);
+        let command = &command.replace(IMPORT_TARGET, &urls(&importing)[0]).replace(ETCD, &etcd);
         let is_endless = command.starts_with("kv watch");
         let replace = if is_endless { "exec " } else { "" };
         let mut shell = Command::new("sh");
         shell
-            .args(["-c", &format!("{replace}{}", command.replace(OTHER, &urls(&other)[0]))])
+            .args(["-c", &format!("{replace}{}", command.replace(RESTORE_TARGET, &urls(&other)[0]))])
             .env("PATH", &path)
             .env("PAXOS_ENDPOINTS", urls(&cluster).join(","))
             .current_dir(cluster.directory.path());
@@ -57,7 +57,7 @@ fn the_commands_print_what_the_page_says() {
         let output = if is_endless {
             first_lines(&mut shell, expected.lines().count())
         } else {
-            finished(&shell.output().expect("there is a shell"))
+            stdout_of_success(&shell.output().expect("there is a shell"))
         };
         // Addresses and roles differ from run to run, too.
         let is_table = ["kv status", "kv upgrade status"].iter().any(|table| command.starts_with(table));

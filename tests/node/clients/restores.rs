@@ -1,6 +1,6 @@
 //! Tests that the watchers of all three clients notice when their cluster was restored or rebuilt.
 
-use super::{finished, python, urls};
+use super::{python, stdout_of_success, urls};
 use paxos_client::nodes::Client;
 use paxos_client::watch::{Polled, Poller};
 use paxos_client::{Options, Store};
@@ -35,10 +35,10 @@ const ANSWERS: [MockAnswer; 13] = [
     MockAnswer { cluster_id: None, val: "", ver: (1 << 53) - 1 },
 ];
 /// What a watcher must report for [`ANSWERS`]. `!` stands for the notice of a restore.
-const SEEN: &str = "first second ! higher ! higher ! lower ! equal last ";
+const EXPECTED_EVENTS: &str = "first second ! higher ! higher ! lower ! equal last ";
 
 /// Starts a mock node that gives [`ANSWERS`], and then refuses all requests.
-fn node() -> String {
+fn start_mock_node() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let address = format!("http://{}", listener.local_addr().expect("it is bound"));
     std::thread::spawn(move || {
@@ -65,30 +65,33 @@ fn node() -> String {
 
 #[test]
 fn rust_notices_each_sign_of_a_restore() {
-    let store = Store::new([node()], Options::default()).expect("an address");
+    let store = Store::new([start_mock_node()], Options::default()).expect("an address");
     let seen = store.watch("k").filter_map(|next| match next {
         Ok(entry) => Some(entry.val),
         Err(error) => error.to_string().contains("restored").then(|| "!".to_owned()),
     });
-    assert_eq!(seen.collect::<Vec<_>>().join(" "), SEEN);
+    assert_eq!(seen.collect::<Vec<_>>().join(" "), EXPECTED_EVENTS);
 }
 
 #[test]
 fn kv_notices_each_sign_of_a_restore() {
     let mut shell = Command::new("sh");
-    shell.args(["-c", r#""$0" --endpoint "$1" watch k 2>&1"#]).arg(program("kv")).arg(node());
+    shell.args(["-c", r#""$0" --endpoint "$1" watch k 2>&1"#]).arg(program("kv")).arg(start_mock_node());
     let printed = text(&shell.output().expect("there is a shell").stdout);
     let seen = printed.lines().filter_map(|line| match serde_json::from_str::<serde_json::Value>(line) {
         Ok(entry) => entry["val"].as_str().map(str::to_owned),
         Err(_) => line.contains("restored").then(|| "!".to_owned()),
     });
-    assert_eq!(seen.collect::<Vec<_>>().join(" "), SEEN);
+    assert_eq!(seen.collect::<Vec<_>>().join(" "), EXPECTED_EVENTS);
 }
 
 #[test]
 fn python_notices_each_sign_of_a_restore() {
     const SCRIPT: &str = include_str!("python/restores.py");
-    assert_eq!(finished(&python().args(["-c", SCRIPT, &node()]).output().expect("there is python3")), SEEN);
+    assert_eq!(
+        stdout_of_success(&python().args(["-c", SCRIPT, &start_mock_node()]).output().expect("there is python3")),
+        EXPECTED_EVENTS
+    );
 }
 
 #[test]

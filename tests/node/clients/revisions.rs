@@ -1,7 +1,7 @@
 //! Tests `kv` and the Rust and Python clients with the features of level 2: listings, transactions,
 //! watches, leases and users.
 
-use super::{finished, python, urls};
+use super::{python, stdout_of_success, urls};
 use crate::access::security::node;
 use crate::kv::proxy::{Way, way};
 use paxos_client::{Compare, Error, HistoryError, Keys, Operation, Options, Relation, Response, Store, Txn};
@@ -28,18 +28,18 @@ pub(super) fn store_at(addresses: &[String]) -> Store {
 }
 
 /// A child process whose output is read line by line. It is killed when this is dropped.
-pub(super) struct Running {
+pub(super) struct PipedProcess {
     pub(super) child: Child,
     lines: Receiver<String>,
 }
 
-impl Running {
-    pub(super) fn start(command: &mut Command) -> Running {
+impl PipedProcess {
+    pub(super) fn start(command: &mut Command) -> PipedProcess {
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let output = BufReader::new(child.stdout.take().unwrap());
         let (sender, lines) = mpsc::channel();
         thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
-        Running { child, lines }
+        PipedProcess { child, lines }
     }
 
     pub(super) fn line(&self) -> String {
@@ -47,7 +47,7 @@ impl Running {
     }
 
     /// Sends a line to the standard input.
-    pub(super) fn go_on(&mut self) {
+    pub(super) fn send_newline(&mut self) {
         self.child.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
     }
 
@@ -58,7 +58,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for PipedProcess {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -66,7 +66,7 @@ impl Drop for Running {
 }
 
 /// Runs `kv`, which must succeed, and returns its lines of JSON.
-fn done(addresses: &[String], arguments: &[&str]) -> Vec<Value> {
+fn run_kv_json(addresses: &[String], arguments: &[&str]) -> Vec<Value> {
     let (status, out, err) = kv(addresses, &[&["--timeout-ms=20000"], arguments].concat());
     assert_eq!(status, 0, "{arguments:?}: {err}");
     out.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
@@ -128,7 +128,7 @@ fn the_rust_client_has_transactions_and_leases_for_any_bytes() {
 fn the_python_client_has_transactions_and_leases_for_any_bytes() {
     const SCRIPT: &str = include_str!("python/transactions_and_leases.py");
     let cluster = start_cluster(1);
-    finished(&python().args(["-c", SCRIPT]).args(urls(&cluster)).output().unwrap());
+    stdout_of_success(&python().args(["-c", SCRIPT]).args(urls(&cluster)).output().unwrap());
 }
 
 #[test]
@@ -139,23 +139,23 @@ fn kv_has_binary_values_and_leases() {
     let path = file.to_str().unwrap();
     std::fs::write(&file, b"\xff\0\n").unwrap();
     assert_eq!(kv(all, &["put", "a//b", "--file", path]).0, 2);
-    let lease = done(all, &["put", "a//b", "--binary", "--file", path, "--ttl", "600"])[0]["lease"].to_string();
+    let lease = run_kv_json(all, &["put", "a//b", "--binary", "--file", path, "--ttl", "600"])[0]["lease"].to_string();
     let entry = json!({"key": "a//b", "val_base64": "/wAK", "ver": 1});
-    assert_eq!(done(all, &["get", "a//b"])[0], entry);
-    assert_eq!(done(all, &["list"])[0]["val_base64"], "/wAK");
+    assert_eq!(run_kv_json(all, &["get", "a//b"])[0], entry);
+    assert_eq!(run_kv_json(all, &["list"])[0]["val_base64"], "/wAK");
     for stale in [&["put", "a//b", "text", "--ver=1"][..], &["put", "a//b", "--binary", "--file", path, "--ver=1"]] {
         let (status, out, err) = kv(all, stale);
         assert_eq!((status, out.trim()), (3, &*entry.to_string()), "{err}");
     }
-    assert_eq!(done(all, &["lease", "show", &lease])[0]["keys"], json!(["a//b"]));
+    assert_eq!(run_kv_json(all, &["lease", "show", &lease])[0]["keys"], json!(["a//b"]));
     let (_, table, _) = kv(all, &["status", "--wide"]);
     assert_eq!(table.lines().nth(1).unwrap().split_whitespace().skip(7).take(2).collect::<Vec<_>>(), ["4", "2"]);
 
     let mut keep = Command::new(program("kv"));
     let mut kept =
-        Running::start(keep.args(["lease", "renew", &lease, "--keep-alive", "--endpoint", &urls(&cluster)[0]]));
+        PipedProcess::start(keep.args(["lease", "renew", &lease, "--keep-alive", "--endpoint", &urls(&cluster)[0]]));
     assert!(kept.line().contains("600") && kept.child.try_wait().unwrap().is_none());
-    done(all, &["lease", "revoke", &lease]);
+    run_kv_json(all, &["lease", "revoke", &lease]);
     for task in ["show", "renew", "revoke"] {
         assert_eq!(kv(all, &["lease", task, &lease]).0, 2, "{task}");
     }
@@ -183,10 +183,13 @@ fn a_listing_of_several_pages_has_one_revision() {
     let listing = store_at(&proxy).list("k/").unwrap();
     assert_eq!(listing, store.list_at("k/", listing.revision).unwrap());
     assert_eq!((listing.records.len(), listing.records[1099].mod_revision), (1100, listing.records[0].mod_revision));
-    let lines = done(&proxy, &["list", "--prefix", "k/"]);
+    let lines = run_kv_json(&proxy, &["list", "--prefix", "k/"]);
     assert_eq!((lines.len(), &lines[1099]["mod_revision"]), (1100, &lines[0]["mod_revision"]));
     let script = include_str!("python/paged_listing.py");
-    assert_eq!(finished(&python().args(["-c", script, &format!("http://{}", proxy[0])]).output().unwrap()), "1100 0\n");
+    assert_eq!(
+        stdout_of_success(&python().args(["-c", script, &format!("http://{}", proxy[0])]).output().unwrap()),
+        "1100 0\n"
+    );
 }
 
 #[test]
@@ -201,9 +204,11 @@ fn a_transaction_whose_answer_is_lost_is_done_once() {
     let put = Txn::new().then(Operation::put("n", "v"));
     std::fs::write(&file, json!({"success": [{"put": {"key": "n", "val": "v"}}]}).to_string()).unwrap();
     store_at(&both).txn(&put).unwrap();
-    done(&both, &["txn", file.to_str().unwrap()]);
+    run_kv_json(&both, &["txn", file.to_str().unwrap()]);
     let script = include_str!("python/lost_answer.py");
-    finished(&python().args(["-c", script]).args(both.iter().map(|one| format!("http://{one}"))).output().unwrap());
+    stdout_of_success(
+        &python().args(["-c", script]).args(both.iter().map(|one| format!("http://{one}"))).output().unwrap(),
+    );
     assert_eq!(version(), 3);
     assert!(matches!(store_at(&both[..1]).txn(&put), Err(Error::Unknown(_))));
     assert_eq!(kv(&both[..1], &["--timeout-ms=20000", "txn", file.to_str().unwrap()]).0, 4);
@@ -215,10 +220,10 @@ fn a_transaction_whose_answer_is_lost_is_done_once() {
 fn watchers(addresses: impl Fn() -> Vec<String>) -> [Box<dyn FnMut() -> String>; 3] {
     const SCRIPT: &str = include_str!("python/watch.py");
     let urls = || addresses().iter().map(|address| format!("http://{address}")).collect::<Vec<_>>();
-    let python = Running::start(python().args(["-c", SCRIPT]).args(urls()));
+    let python = PipedProcess::start(python().args(["-c", SCRIPT]).args(urls()));
     let mut kv = Command::new(program("kv"));
     kv.args(["watch", "--prefix=k/", "--revision=2"]).env("PAXOS_ENDPOINTS", urls().join(","));
-    let mut kv = Running::start(&mut kv);
+    let mut kv = PipedProcess::start(&mut kv);
     let changes = store_at(&addresses()).watch_prefix("k/", 2).unwrap();
     let (sender, lines) = mpsc::channel();
     let shown = changes.flat_map(|change| match change {
@@ -258,7 +263,7 @@ fn a_watch_fails_over_when_its_node_hangs() {
 
 /// Starts a fake node whose watch streams break off within a line, end with an error, and report a
 /// compaction. Returns its address.
-fn breaking() -> String {
+fn start_node_with_broken_streams() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let connections = AtomicUsize::new(0);
@@ -293,7 +298,7 @@ fn breaking() -> String {
 
 #[test]
 fn a_watch_resumes_after_its_last_whole_line_and_reports_a_compaction() {
-    for mut next in watchers(|| vec![breaking()]) {
+    for mut next in watchers(|| vec![start_node_with_broken_streams()]) {
         assert_eq!([next(), next(), next(), next()], ["2", "3", "8", "compacted"]);
     }
 }
@@ -348,8 +353,8 @@ fn the_longest_key_and_any_bytes_break_no_listing() {
         store.txn(&keys.iter().map(|key| Operation::put(key, "v")).fold(Txn::new(), Txn::then)).unwrap();
     }
     assert_eq!((store.list("p/").unwrap().records.len(), store.record(&longest).unwrap().unwrap().version), (1001, 1));
-    finished(&python().args(["-c", SCRIPT, &format!("http://{}", cluster.stores[0])]).output().unwrap());
+    stdout_of_success(&python().args(["-c", SCRIPT, &format!("http://{}", cluster.stores[0])]).output().unwrap());
     let file = cluster.directory.path().join("txn.json");
     std::fs::write(&file, "\u{feff}{\"success\": []}\r\n").unwrap();
-    assert_eq!(done(&cluster.stores, &["txn", file.to_str().unwrap()])[0]["succeeded"], true);
+    assert_eq!(run_kv_json(&cluster.stores, &["txn", file.to_str().unwrap()])[0]["succeeded"], true);
 }

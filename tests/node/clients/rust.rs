@@ -8,7 +8,7 @@ fn store(cluster: &Cluster) -> Store {
     Store::new(endpoints, Options::default()).expect("these are addresses")
 }
 
-fn one_more(number: &str) -> String {
+fn incremented(number: &str) -> String {
     (number.parse().unwrap_or(0) + 1).to_string()
 }
 
@@ -23,15 +23,15 @@ fn a_session_writes_once_while_nodes_are_killed_and_after_it_has_ended() {
         if number % 8 == 0 {
             let leader = cluster.leader(0);
             cluster.kill(leader);
-            assert_eq!(session.update("number", one_more).map(|entry| entry.val), Ok(number.to_string()));
+            assert_eq!(session.update("number", incremented).map(|entry| entry.val), Ok(number.to_string()));
             cluster.start(leader);
         } else {
-            assert_eq!(session.update("number", one_more).map(|entry| entry.val), Ok(number.to_string()));
+            assert_eq!(session.update("number", incremented).map(|entry| entry.val), Ok(number.to_string()));
         }
     }
     let path = format!("/session/{}", session.name().expect("it has begun"));
     until("the session to end", || cluster.ask(0, "DELETE", &path, None).filter(|answer| answer.status == 200));
-    assert_eq!(session.update("number", one_more).map(|entry| entry.val), Ok("21".into()));
+    assert_eq!(session.update("number", incremented).map(|entry| entry.val), Ok("21".into()));
     assert_eq!(
         changes.find_map(|entry| entry.ok().filter(|entry| entry.ver == 21)).map(|entry| entry.val),
         Some("21".into())

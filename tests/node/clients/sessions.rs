@@ -1,6 +1,6 @@
 //! Tests how the Python client handles a session that ends while a write is in progress.
 
-use super::{finished, python};
+use super::{python, stdout_of_success};
 
 /// Tests the Python client against a fake node. When the script's variable `lost` is set, the node
 /// answers the next write with `session_lost`. The value of `lost` says whether that write was
@@ -11,5 +11,5 @@ const SCRIPT: &str = include_str!("python/sessions.py");
 #[test]
 fn a_write_whose_session_is_lost_is_done_once_or_unknown() {
     let output = python().args(["-c", SCRIPT]).output().expect("there is python3");
-    assert_eq!(finished(&output), "done\n");
+    assert_eq!(stdout_of_success(&output), "done\n");
 }

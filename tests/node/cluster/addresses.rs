@@ -47,7 +47,7 @@ impl Host {
         command.stdout(Stdio::piped()).stderr(log).spawn().expect("the shell runs")
     }
 
-    fn logs(&self, words: &str) {
+    fn until_logged(&self, words: &str) {
         until(words, || fs::read_to_string(self.0.path().join("log")).ok()?.contains(words).then_some(()));
     }
 }
@@ -62,7 +62,7 @@ fn a_node_waits_until_its_name_has_an_address() {
     let Some(host) = Host::new("127.0.0.1 localhost\n") else { return };
     for has_address in [false, true] {
         let mut node = host.start();
-        host.logs("nodes[0].rpc: hosta:3000 has no address");
+        host.until_logged("nodes[0].rpc: hosta:3000 has no address");
         if has_address {
             host.write("hosts", "127.0.0.1 hosta hostb\n");
             let line = first_line(&mut node);
@@ -80,7 +80,7 @@ fn a_node_listens_beyond_loopback_only_if_a_peer_is_on_another_host() {
         let line = first_line(&mut node);
         assert!(line.contains(listens), "{peer}: {line}");
         if peer == "10.9.0.2" {
-            host.logs("on this host hosta:4000 is the loopback address 127.0.1.1:4000");
+            host.until_logged("on this host hosta:4000 is the loopback address 127.0.1.1:4000");
         }
         stop(node);
     }
@@ -92,7 +92,7 @@ fn a_node_that_other_hosts_can_reach_warns_without_tls_and_users() {
     host.write("config.json", r#"[{"data": "data0", "rpc": "10.9.9.1:3000", "http": "10.9.9.1:4000"}]"#);
     let mut node = host.start();
     assert!(first_line(&mut node).contains("http://10.9.9.1:4000/"));
-    host.logs("INSECURE: other hosts reach this node, and TLS is not required on every connection");
-    host.logs("INSECURE: other hosts reach this node, and whoever does may read and change everything");
+    host.until_logged("INSECURE: other hosts reach this node, and TLS is not required on every connection");
+    host.until_logged("INSECURE: other hosts reach this node, and whoever does may read and change everything");
     stop(node);
 }

@@ -6,7 +6,7 @@ use paxos_harness::background::until_known;
 use paxos_harness::{Cluster, kv, text, until};
 use serde_json::{Value, json};
 
-const OPTION: &str = "initial_feature_level";
+const INITIAL_LEVEL_OPTION: &str = "initial_feature_level";
 
 /// Waits until `node` is ready, and returns its feature level.
 fn level(cluster: &Cluster, node: usize) -> u64 {
@@ -15,14 +15,14 @@ fn level(cluster: &Cluster, node: usize) -> u64 {
     config.body["level"].as_u64().expect("a level")
 }
 
-fn edit(cluster: &Cluster, change: impl FnOnce(&mut Value)) {
+fn edit_config(cluster: &Cluster, change: impl FnOnce(&mut Value)) {
     let mut config = serde_json::from_slice(&std::fs::read(&cluster.config).expect("a file")).expect("JSON");
     change(&mut config);
     std::fs::write(&cluster.config, config.to_string()).expect("a file");
 }
 
 fn remove_option(cluster: &Cluster) {
-    edit(cluster, |config| drop(config.as_object_mut().expect("an object").remove(OPTION)));
+    edit_config(cluster, |config| drop(config.as_object_mut().expect("an object").remove(INITIAL_LEVEL_OPTION)));
 }
 
 fn replace(cluster: &Cluster, arguments: &[&str]) {
@@ -75,7 +75,7 @@ fn nodes_that_crash_before_their_first_handshake_still_start_at_the_newest_level
 
 #[test]
 fn a_cluster_that_was_started_at_level_0_stays_there_until_it_is_raised() {
-    let mut cluster = Cluster::started(3, &[(OPTION, json!(0))]);
+    let mut cluster = Cluster::started(3, &[(INITIAL_LEVEL_OPTION, json!(0))]);
     assert_eq!([0, 1, 2].map(|node| level(&cluster, node)), [0, 0, 0]);
     remove_option(&cluster);
     (0..3).for_each(|node| cluster.kill(node));
@@ -89,13 +89,14 @@ fn a_cluster_that_was_started_at_level_0_stays_there_until_it_is_raised() {
 /// peer.
 #[test]
 fn new_nodes_do_not_raise_the_level_of_a_cluster_with_an_older_data_directory() {
-    let mut cluster = Cluster::new(3, &[(OPTION, json!(0)), ("election_timeout_ms", json!([600_000, 700_000]))]);
+    let mut cluster =
+        Cluster::new(3, &[(INITIAL_LEVEL_OPTION, json!(0)), ("election_timeout_ms", json!([600_000, 700_000]))]);
     cluster.start(0);
     cluster.kill(0);
     remove_option(&cluster);
     // The election timeout of node 0 is very long, so a new node becomes the leader.
     cluster.start(0);
-    edit(&cluster, |config| config["election_timeout_ms"] = json!([300, 600]));
+    edit_config(&cluster, |config| config["election_timeout_ms"] = json!([300, 600]));
     cluster.start(1);
     assert_eq!((level(&cluster, 1), cluster.leader(1)), (0, 1));
     // The level is now fixed, even if new nodes form a majority.
@@ -146,7 +147,7 @@ fn a_configuration_is_refused_if_its_added_nodes_could_bootstrap_a_second_cluste
     assert!(cluster.terminate(0).success());
     for node in 1..3 {
         let added = json!({"data": cluster.data(node), "rpc": cluster.address(), "store": cluster.address()});
-        edit(&cluster, |config| config["nodes"].as_array_mut().expect("an array").push(added));
+        edit_config(&cluster, |config| config["nodes"].as_array_mut().expect("an array").push(added));
     }
     let refused = cluster.command(0).output().expect("the node is built");
     let why = text(&refused.stderr);
@@ -164,7 +165,7 @@ fn a_survivor_does_not_join_a_cluster_that_wiped_nodes_have_bootstrapped() {
         }
         (1..3).for_each(|peer| until_known(&cluster, 0, peer));
         assert!(cluster.terminate(0).success());
-        edit(&cluster, |config| config["initial_feature_level"] = json!(2));
+        edit_config(&cluster, |config| config["initial_feature_level"] = json!(2));
         let lose_disks = |cluster: &mut Cluster| {
             for node in 1..3 {
                 cluster.kill(node);

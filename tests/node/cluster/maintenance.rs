@@ -10,12 +10,12 @@ fn size(cluster: &Cluster, node: usize, name: &str) -> u64 {
     until("a status", || cluster.status(node)?["sizes"][name].as_u64())
 }
 
-fn opened(cluster: &Cluster) -> String {
+fn open_session(cluster: &Cluster) -> String {
     let answer = until("a session", || cluster.ask(0, "POST", "/session", None).filter(|answer| answer.status == 200));
     answer.body["session"].as_str().expect("the name of the session").to_owned()
 }
 
-fn put_in(cluster: &Cluster, session: &str, sequence: u64, key: &str) -> Answer {
+fn put_in_session(cluster: &Cluster, session: &str, sequence: u64, key: &str) -> Answer {
     let request = format!(
         "PUT /kvstore/{key} HTTP/1.1\r\nhost: x\r\nconnection: close\r\npaxos-session: {session}\r\npaxos-sequence: {sequence}\r\n\
          content-length: 12\r\n\r\n{{\"val\": \"v\"}}"
@@ -29,13 +29,13 @@ fn a_session_that_is_not_used_ends_and_one_in_use_stays() {
     // Each node has opened its own session by then. Later ones are those of clients.
     until_registered(&cluster);
     until("the temporary sessions to end", || (size(&cluster, 0, "sessions") == 3).then_some(()));
-    let unused = opened(&cluster);
-    let used = opened(&cluster);
-    assert_eq!(put_in(&cluster, &unused, 1, "u").status, 200);
+    let unused = open_session(&cluster);
+    let used = open_session(&cluster);
+    assert_eq!(put_in_session(&cluster, &unused, 1, "u").status, 200);
     let mut sequence = 0;
     let mut use_it = || {
         sequence += 1;
-        let answer = put_in(&cluster, &used, sequence, "k");
+        let answer = put_in_session(&cluster, &used, sequence, "k");
         assert_eq!((answer.status, answer.body["ver"].as_u64()), (200, Some(sequence)));
     };
     until("a session to end", || {
@@ -47,7 +47,7 @@ fn a_session_that_is_not_used_ends_and_one_in_use_stays() {
         use_it();
         std::thread::park_timeout(Duration::from_millis(20));
     }
-    let answer = put_in(&cluster, &unused, 2, "u");
+    let answer = put_in_session(&cluster, &unused, 2, "u");
     let why = answer.body["error"].as_str().unwrap_or_default();
     assert!(answer.status == 504 && why.contains("not open") && why.contains("unknown"), "{answer:?}");
     assert_eq!(cluster.get(2, "u").expect("an answer").body["ver"], 1, "the write was not done");
@@ -73,8 +73,8 @@ fn rewrite(cluster: &Cluster, node: usize, key: &str, val: &str) -> u64 {
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn deleted_keys_are_forgotten_and_no_old_write_comes_back() {
-    const MOST: u64 = 20;
-    let mut cluster = Cluster::started(3, &[("tombstones_max", json!(MOST))]);
+    const TOMBSTONES_MAX: u64 = 20;
+    let mut cluster = Cluster::started(3, &[("tombstones_max", json!(TOMBSTONES_MAX))]);
     let mut alive = vec![0, 1, 2];
     for round in 0..2 {
         for number in 0..150 {
@@ -84,7 +84,7 @@ fn deleted_keys_are_forgotten_and_no_old_write_comes_back() {
             assert_eq!(rewrite(&cluster, node, &key, ""), ver + 1);
         }
         for node in &alive {
-            until("few deleted keys", || (size(&cluster, *node, "tombstones") <= MOST).then_some(()));
+            until("few deleted keys", || (size(&cluster, *node, "tombstones") <= TOMBSTONES_MAX).then_some(()));
         }
         for number in 0..150 {
             let answer = cluster.put(alive[0], &format!("{round}-{number}"), "old", Some(1)).expect("an answer");

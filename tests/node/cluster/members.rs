@@ -1,6 +1,6 @@
 //! Tests membership changes that an operator makes while the cluster serves clients.
 
-use crate::levels::{raised, until_ready};
+use crate::levels::{start_registered_cluster, until_ready};
 use paxos_harness::background::until_registered;
 use paxos_harness::{Cluster, kv, text, until};
 use serde_json::{Value, json};
@@ -13,7 +13,7 @@ pub(crate) fn member(cluster: &Cluster, arguments: &[&str]) -> Value {
 }
 
 /// Adds a member, and starts it with the command that `kv member` prints.
-pub(crate) fn add(cluster: &mut Cluster, arguments: &[&str]) {
+pub(crate) fn add_member(cluster: &mut Cluster, arguments: &[&str]) {
     let [rpc, http] = [(); 2].map(|()| cluster.address());
     let added = member(cluster, &[arguments, &[&rpc, "--http", &http]].concat());
     cluster.join(added["command"].as_str().expect("a command"));
@@ -41,7 +41,7 @@ fn a_cluster_grows_from_one_to_five_and_shrinks_again() {
     until("the level to be raised", || cluster.ask(0, "POST", "/upgrade", None).filter(|answer| answer.status == 200));
     cluster.put(0, "k", "v", None).expect("an answer");
     for _ in 0..4 {
-        add(&mut cluster, &["add"]);
+        add_member(&mut cluster, &["add"]);
         until_members_settled(&cluster);
     }
     let voters = |count: u64| (0..count).map(|node| (node, r#""voter""#.to_owned())).collect::<Vec<_>>();
@@ -83,11 +83,11 @@ fn a_cluster_grows_from_one_to_five_and_shrinks_again() {
 
 #[test]
 fn a_dead_node_is_replaced_and_refused_when_it_returns() {
-    let mut cluster = raised(&[]);
+    let mut cluster = start_registered_cluster(&[]);
     cluster.put(0, "k", "v", None).expect("an answer");
     cluster.kill(2);
     std::fs::remove_dir_all(cluster.data(2)).expect("its disk is gone");
-    add(&mut cluster, &["replace", "2"]);
+    add_member(&mut cluster, &["replace", "2"]);
     until_members_settled(&cluster);
     assert_eq!(roles(&cluster).iter().map(|(node, _)| *node).collect::<Vec<_>>(), [0, 1, 3]);
     cluster.kill(1);
@@ -120,7 +120,7 @@ fn a_leader_that_is_removed_between_two_resend_ticks_hands_over() {
 
 /// Gives each of `nodes` a new peer address (`rpc`) in the configuration file. Returns the previous
 /// text of the file.
-fn renumber(cluster: &mut Cluster, nodes: &[usize]) -> String {
+fn change_peer_addresses(cluster: &mut Cluster, nodes: &[usize]) -> String {
     let before = std::fs::read_to_string(&cluster.config).expect("a file");
     let mut file: Value = serde_json::from_str(&before).expect("it is JSON");
     for node in nodes {
@@ -132,9 +132,9 @@ fn renumber(cluster: &mut Cluster, nodes: &[usize]) -> String {
 
 #[test]
 fn a_node_that_was_off_finds_the_others_at_their_new_addresses() {
-    let mut cluster = raised(&[]);
+    let mut cluster = start_registered_cluster(&[]);
     cluster.kill(2);
-    let before = renumber(&mut cluster, &[0, 1]);
+    let before = change_peer_addresses(&mut cluster, &[0, 1]);
     for node in [0, 1] {
         cluster.kill(node);
         cluster.start(node);
@@ -156,12 +156,12 @@ fn a_node_that_was_off_finds_the_others_at_their_new_addresses() {
 fn all_nodes_change_their_addresses_at_once() {
     let mut cluster = Cluster::started(1, &[]);
     for _ in 0..2 {
-        add(&mut cluster, &["add"]);
+        add_member(&mut cluster, &["add"]);
         until_members_settled(&cluster);
     }
     until_registered(&cluster);
     (0..3).for_each(|node| cluster.kill(node));
-    renumber(&mut cluster, &[0]);
+    change_peer_addresses(&mut cluster, &[0]);
     let file: Value = serde_json::from_str(&std::fs::read_to_string(&cluster.config).expect("a file")).expect("JSON");
     let mut addresses = vec![file["nodes"][0]["rpc"].as_str().expect("an address").to_owned()];
     for node in [1, 2] {
@@ -175,7 +175,7 @@ fn all_nodes_change_their_addresses_at_once() {
     (0..3).for_each(|node| until_ready(&cluster, node));
 
     // A new node first applies the old log, which has the old addresses.
-    add(&mut cluster, &["add"]);
+    add_member(&mut cluster, &["add"]);
     until_members_settled(&cluster);
     until_ready(&cluster, 3);
 
@@ -193,8 +193,8 @@ fn all_nodes_change_their_addresses_at_once() {
 
 #[test]
 fn roles_and_addresses_are_changed() {
-    let mut cluster = raised(&[]);
-    add(&mut cluster, &["add", "--learner"]);
+    let mut cluster = start_registered_cluster(&[]);
+    add_member(&mut cluster, &["add", "--learner"]);
     until_members_settled(&cluster);
     assert_eq!(roles(&cluster)[3], (3, r#""learner""#.to_owned()));
     assert_eq!(member(&cluster, &["promote", "3", "--wait"])["voters"], json!({"before": 3, "after": 4}));
@@ -230,7 +230,7 @@ fn roles_and_addresses_are_changed() {
 
 #[test]
 fn one_node_of_three_is_recovered_into_a_new_cluster() {
-    let mut cluster = raised(&[("snapshot_every", json!(64))]);
+    let mut cluster = start_registered_cluster(&[("snapshot_every", json!(64))]);
     (0..100).for_each(|number| drop(cluster.put(1, &format!("k{number}"), "v", None)));
     let running = cluster.node(&["recover", "config.json", "1", "--into", "new"]);
     assert!(!running.status.success() && text(&running.stderr).contains("in use"), "{}", text(&running.stderr));

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 /// delay a single election, so this limits the median of three.
 const GAP_MAX: Duration = Duration::from_secs(2);
 /// A request with a short timeout ends within this time. The default timeout is 5 s.
-const LATE: Duration = Duration::from_secs(4);
+const DURATION_MAX: Duration = Duration::from_secs(4);
 
 #[test]
 fn a_cluster_serves_at_every_node() {
@@ -119,7 +119,7 @@ fn two_of_three_nodes_serve_but_one_alone_does_not() {
         let begin = Instant::now();
         let late = cluster.ask(0, method, path, body).unwrap();
         assert!(matches!(late.status, 503 | 504) && late.body["error"].is_string(), "{method}: {late:?}");
-        assert!(begin.elapsed() < LATE, "{method}: {:?}", begin.elapsed());
+        assert!(begin.elapsed() < DURATION_MAX, "{method}: {:?}", begin.elapsed());
     }
     assert_eq!(cluster.ask(0, "GET", "/readyz?timeout_ms=700", None).unwrap().status, 503);
     assert_eq!(cluster.ask(0, "GET", "/healthz", None).unwrap().status, 200);
@@ -145,7 +145,7 @@ fn requests_end_in_time_also_when_the_others_hang() {
         let begin = Instant::now();
         let late = cluster.ask(0, method, &format!("{path}?timeout_ms=600"), body).unwrap();
         assert!(matches!(late.status, 503 | 504) && late.body["error"].is_string(), "{method} {path}: {late:?}");
-        assert!(begin.elapsed() < LATE, "{method} {path}: {:?}", begin.elapsed());
+        assert!(begin.elapsed() < DURATION_MAX, "{method} {path}: {:?}", begin.elapsed());
     }
     let local = cluster.ask(0, "GET", "/kvstore/k?consistency=local", None).unwrap();
     assert_eq!((local.status, local.body["val"].as_str()), (200, Some("a")));

@@ -23,10 +23,10 @@ const LOG_MAX: u64 = SNAPSHOT_EVERY + TAIL + 64;
 const CLIENTS: usize = 8;
 const KEYS: usize = 16;
 /// How long a node may take to catch up, and how long a cluster may be without writes.
-const BROUGHT_UP: Duration = Duration::from_secs(10);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// For each key, the last value that was acknowledged.
-type Last = BTreeMap<String, String>;
+type LastValues = BTreeMap<String, String>;
 
 fn number(status: &Value, pointer: &str) -> u64 {
     status.pointer(pointer).and_then(Value::as_u64).unwrap_or_else(|| panic!("no {pointer} in {status}"))
@@ -46,13 +46,13 @@ fn write(cluster: &Cluster, first: usize, key: &str, val: &str) {
 }
 
 /// Has clients write their own keys several times over. Adds the final values to `last`.
-fn write_much(cluster: &Cluster, rounds: Range<usize>, last: &mut Last) {
+fn write_rounds(cluster: &Cluster, rounds: Range<usize>, last: &mut LastValues) {
     let written = std::thread::scope(|scope| {
         let client = |client| {
             let rounds = rounds.clone();
             let rounds = rounds.flat_map(|round| (0..KEYS).map(move |number| (round, number)));
             scope.spawn(move || {
-                let mut last = Last::new();
+                let mut last = LastValues::new();
                 for (round, number) in rounds {
                     let key = format!("key-{client}-{number}");
                     let val = format!("{round}-{number}");
@@ -63,14 +63,14 @@ fn write_much(cluster: &Cluster, rounds: Range<usize>, last: &mut Last) {
             })
         };
         let clients: Vec<_> = (0..CLIENTS).map(client).collect();
-        clients.into_iter().map(|client| client.join().expect("a client")).collect::<Vec<Last>>()
+        clients.into_iter().map(|client| client.join().expect("a client")).collect::<Vec<LastValues>>()
     });
     last.extend(written.into_iter().flatten());
 }
 
 /// Waits until the logs of nodes 0 and 1 are short. A node may keep more entries while it sends a
 /// snapshot, and truncates its log only when another slot is decided. So this keeps writing.
-fn logs_are_short(cluster: &Cluster) {
+fn until_logs_are_short(cluster: &Cluster) {
     until("short logs", || {
         write(cluster, 0, "beside", "x");
         let short = |node| status(cluster, node, "/sizes/log_slots") <= LOG_MAX;
@@ -85,7 +85,7 @@ struct ResourceUsage {
 }
 
 /// Returns the memory and the disk space that nodes 0 and 1 use.
-fn takes(cluster: &Cluster) -> [ResourceUsage; 2] {
+fn resource_usage(cluster: &Cluster) -> [ResourceUsage; 2] {
     [0, 1].map(|node| {
         let file = std::fs::metadata(cluster.data(node).join("data.mdb")).expect("a store");
         ResourceUsage { memory_bytes: cluster.memory_kib(node, "VmRSS") << 10, disk_bytes: file.len() }
@@ -96,7 +96,7 @@ fn takes(cluster: &Cluster) -> [ResourceUsage; 2] {
 /// the slot up to which the node knew the log before. The node's snapshot and its first log entry
 /// must now both be beyond that slot. Calls `slow_down` before each poll of the node's status, so
 /// that a test can pause the node.
-fn caught_up(cluster: &Cluster, node: usize, decided_before: u64, slow_down: impl Fn()) {
+fn assert_catches_up_by_snapshot(cluster: &Cluster, node: usize, decided_before: u64, slow_down: impl Fn()) {
     let decided = status(cluster, 0, "/decided");
     let begin = Instant::now();
     until("the node to catch up", || {
@@ -104,7 +104,7 @@ fn caught_up(cluster: &Cluster, node: usize, decided_before: u64, slow_down: imp
         let status = cluster.status(node)?;
         (number(&status, "/applied") >= decided).then_some(())
     });
-    assert!(begin.elapsed() < BROUGHT_UP, "caught up after {:?}", begin.elapsed());
+    assert!(begin.elapsed() < CATCH_UP_TIMEOUT, "caught up after {:?}", begin.elapsed());
     let snapshot = status(cluster, node, "/snapshot");
     let first = status(cluster, node, "/first");
     assert!(
@@ -115,7 +115,7 @@ fn caught_up(cluster: &Cluster, node: usize, decided_before: u64, slow_down: imp
 
 /// Asserts that linearizable reads at `node` show the last value of every key. Local reads at all
 /// other nodes must show the same, once those nodes have caught up.
-fn agree(cluster: &Cluster, node: usize, last: &Last) {
+fn assert_nodes_agree(cluster: &Cluster, node: usize, last: &LastValues) {
     let read = |node: usize, path: String| {
         until("a read", || cluster.ask(node, "GET", &path, None).filter(|answer| answer.status == 200)).body
     };
@@ -133,7 +133,7 @@ fn agree(cluster: &Cluster, node: usize, last: &Last) {
 }
 
 /// Returns the line that `logcat` prints about a snapshot that `node` has partly received.
-fn arriving(cluster: &Cluster, node: usize) -> Option<String> {
+fn partial_snapshot(cluster: &Cluster, node: usize) -> Option<String> {
     let output = Command::new(program("logcat")).arg(cluster.data(node)).output().expect("the program runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let printed = String::from_utf8_lossy(&output.stdout);
@@ -147,19 +147,19 @@ fn a_lagging_node_catches_up_by_a_snapshot_even_if_it_is_killed_during_the_trans
         3,
         &[("snapshot_every", json!(SNAPSHOT_EVERY)), ("tail", json!(TAIL)), ("cluster", json!("short"))],
     );
-    let mut last = Last::from([("beside".into(), "x".into())]);
-    write_much(&cluster, 0..2, &mut last);
+    let mut last = LastValues::from([("beside".into(), "x".into())]);
+    write_rounds(&cluster, 0..2, &mut last);
     let decided_before = status(&cluster, 2, "/decided");
     assert!(cluster.terminate(2).success());
     // The history has a limit of its own, far above these writes. Nothing else may grow.
     let [early, late] = [2..5, 5..25].map(|rounds| {
         for round in rounds {
-            write_much(&cluster, round..round + 1, &mut last);
+            write_rounds(&cluster, round..round + 1, &mut last);
             let revision = until("a revision", || cluster.status(0)?["revision"].as_u64());
             let (status, _, why) = kv(&cluster.stores[..2], &["compact", &revision.to_string()]);
             assert_eq!(status, 0, "{why}");
         }
-        takes(&cluster)
+        resource_usage(&cluster)
     });
     println!("bytes in memory and on the disk: {early:?}, and five times the writes later {late:?}");
     for (early, late) in early.into_iter().zip(late) {
@@ -169,10 +169,10 @@ fn a_lagging_node_catches_up_by_a_snapshot_even_if_it_is_killed_during_the_trans
         );
     }
     assert!(status(&cluster, 0, "/decided") > decided_before + 3 * LOG_MAX);
-    logs_are_short(&cluster);
+    until_logs_are_short(&cluster);
     cluster.start(2);
-    caught_up(&cluster, 2, decided_before, || ());
-    agree(&cluster, 2, &last);
+    assert_catches_up_by_snapshot(&cluster, 2, decided_before, || ());
+    assert_nodes_agree(&cluster, 2, &last);
 
     // The snapshot takes some tens of messages, so that the node can be killed between them.
     cluster.kill(2);
@@ -185,30 +185,30 @@ fn a_lagging_node_catches_up_by_a_snapshot_even_if_it_is_killed_during_the_trans
     let mut decided_before = 0;
     let progress = until("a kill in the middle of a transfer", || {
         decided_before = status(&cluster, 0, "/decided");
-        write_much(&cluster, 30..33, &mut last);
+        write_rounds(&cluster, 30..33, &mut last);
         cluster.start(2);
         let seen = until("node 2 to receive a snapshot or to catch up", || {
-            let arrives = arriving(&cluster, 2).is_some();
+            let arrives = partial_snapshot(&cluster, 2).is_some();
             (arrives || status(&cluster, 2, "/applied") >= decided_before).then_some(arrives)
         });
         cluster.kill(2);
-        if seen { arriving(&cluster, 2) } else { None }
+        if seen { partial_snapshot(&cluster, 2) } else { None }
     });
     println!("killed with {progress}");
-    write_much(&cluster, 33..36, &mut last);
+    write_rounds(&cluster, 33..36, &mut last);
     cluster.start(2);
-    caught_up(&cluster, 2, decided_before, || ());
-    assert_eq!(arriving(&cluster, 2), None);
-    agree(&cluster, 2, &last);
-    logs_are_short(&cluster);
+    assert_catches_up_by_snapshot(&cluster, 2, decided_before, || ());
+    assert_eq!(partial_snapshot(&cluster, 2), None);
+    assert_nodes_agree(&cluster, 2, &last);
+    until_logs_are_short(&cluster);
     // The node has all of that on its disk, too.
     cluster.kill(2);
     cluster.start(2);
-    agree(&cluster, 2, &last);
+    assert_nodes_agree(&cluster, 2, &last);
 }
 
 /// Starts three nodes with short logs. The callers then write 130 MB of values to them.
-fn with_much_to_send() -> Cluster {
+fn start_with_short_logs() -> Cluster {
     let fields = [("snapshot_every", json!(SNAPSHOT_EVERY)), ("tail", json!(TAIL)), ("cluster", json!("middle"))];
     let cluster = Cluster::started(3, &fields);
     cluster.leader(0);
@@ -217,7 +217,7 @@ fn with_much_to_send() -> Cluster {
 
 /// Kills node 2, writes 130 MB, and restarts node 2. While node 2 is receiving a snapshot, kills
 /// the node that `victim` chooses. Returns the slot of that snapshot.
-fn killed_in_the_middle(cluster: &mut Cluster, victim: impl Fn(&Cluster) -> usize) -> u64 {
+fn kill_during_snapshot_transfer(cluster: &mut Cluster, victim: impl Fn(&Cluster) -> usize) -> u64 {
     for _ in 0..5 {
         cluster.kill(2);
         for number in 0..220 {
@@ -226,13 +226,13 @@ fn killed_in_the_middle(cluster: &mut Cluster, victim: impl Fn(&Cluster) -> usiz
         let decided_before = status(cluster, 0, "/decided");
         cluster.start(2);
         let seen = until("node 2 to receive a snapshot or to catch up", || {
-            let arrives = arriving(cluster, 2).is_some();
+            let arrives = partial_snapshot(cluster, 2).is_some();
             (arrives || status(cluster, 2, "/applied") >= decided_before).then_some(arrives)
         });
         let victim = victim(cluster);
         if seen {
             cluster.kill(victim);
-            if let Some(line) = arriving(cluster, 2) {
+            if let Some(line) = partial_snapshot(cluster, 2) {
                 println!("node {victim} is killed with {line}");
                 let slot = line.strip_prefix("# arriving of slot ").and_then(|line| line.split(':').next());
                 return slot.and_then(|slot| slot.parse().ok()).expect("a slot");
@@ -244,20 +244,20 @@ fn killed_in_the_middle(cluster: &mut Cluster, victim: impl Fn(&Cluster) -> usiz
 }
 
 /// Waits until `node` acknowledges a write, which must not take too long.
-fn writes_again(cluster: &Cluster, node: usize) {
+fn assert_writes_resume(cluster: &Cluster, node: usize) {
     let begin = Instant::now();
     until("a write", || cluster.put(node, "after", "x", None).filter(|answer| answer.status == 200));
     println!("a write after {:?}", begin.elapsed());
-    assert!(begin.elapsed() < BROUGHT_UP, "a write after {:?}", begin.elapsed());
+    assert!(begin.elapsed() < CATCH_UP_TIMEOUT, "a write after {:?}", begin.elapsed());
 }
 
 #[test]
 #[ignore = "a load test: `.ci/run slow`"]
 fn the_cluster_continues_when_the_leader_is_killed_while_it_sends_a_snapshot() {
-    let mut cluster = with_much_to_send();
-    killed_in_the_middle(&mut cluster, |cluster| cluster.leader(0));
+    let mut cluster = start_with_short_logs();
+    kill_during_snapshot_transfer(&mut cluster, |cluster| cluster.leader(0));
     let left = (0..2).find(|node| cluster.runs(*node)).expect("one of them was killed");
-    writes_again(&cluster, left);
+    assert_writes_resume(&cluster, left);
     cluster.start(1 - left);
     until("both nodes to have the write", || {
         let applied = |node| status(&cluster, node, "/applied");
@@ -268,8 +268,8 @@ fn the_cluster_continues_when_the_leader_is_killed_while_it_sends_a_snapshot() {
 #[test]
 #[ignore = "a load test: `.ci/run slow`"]
 fn a_node_with_a_partial_snapshot_that_no_peer_retains_still_catches_up() {
-    let mut cluster = with_much_to_send();
-    let slot = killed_in_the_middle(&mut cluster, |_| 2);
+    let mut cluster = start_with_short_logs();
+    let slot = kill_during_snapshot_transfer(&mut cluster, |_| 2);
     // A node that was restarted no longer keeps an old snapshot for others.
     for node in 0..2 {
         cluster.kill(node);
@@ -283,8 +283,8 @@ fn a_node_with_a_partial_snapshot_that_no_peer_retains_still_catches_up() {
     let other = 1 - cluster.leader(0);
     cluster.kill(other);
     cluster.start(2);
-    writes_again(&cluster, 1 - other);
-    assert_eq!(arriving(&cluster, 2), None, "a node that votes has caught up");
+    assert_writes_resume(&cluster, 1 - other);
+    assert_eq!(partial_snapshot(&cluster, 2), None, "a node that votes has caught up");
 }
 
 /// A node keeps log entries for a lagging peer only up to a quarter of `store_max_mib`, plus the
@@ -342,7 +342,7 @@ fn a_node_catches_up_while_clients_write_more_than_the_log_retains_for_it() {
                         cluster.signal(2, "CONT");
                     }
                 };
-                caught_up(&cluster, 2, decided_before, slow_down);
+                assert_catches_up_by_snapshot(&cluster, 2, decided_before, slow_down);
                 let meanwhile = meanwhile();
                 println!("{meanwhile} bytes were written meanwhile");
                 if meanwhile > kept {

@@ -12,7 +12,7 @@ use std::process::{Command, Output};
 
 /// Runs `logcat` and `node` on the data directory of node 0. Both must refuse it. Returns the
 /// node's error output.
-fn refused(cluster: &Cluster) -> String {
+fn assert_node_and_logcat_refuse(cluster: &Cluster) -> String {
     let log = Command::new(program("logcat")).arg(cluster.data(0)).output().expect("the program is built");
     let node = cluster.command(0).output().expect("the program is built");
     for output in [&log, &node] {
@@ -25,7 +25,7 @@ fn refused(cluster: &Cluster) -> String {
     text(&node)
 }
 
-fn with_a_key() -> Cluster {
+fn stopped_node_with_a_key() -> Cluster {
     let mut cluster = Cluster::started(1, &[]);
     assert_eq!(cluster.put(0, "k", &"v".repeat(100_000), Some(1)).expect("an answer").status, 200);
     cluster.kill(0);
@@ -34,12 +34,12 @@ fn with_a_key() -> Cluster {
 
 #[test]
 fn a_truncated_database_is_refused_and_works_again_once_it_is_restored() {
-    let mut cluster = with_a_key();
+    let mut cluster = stopped_node_with_a_key();
     let file = cluster.data(0).join("data.mdb");
     let whole = std::fs::read(&file).expect("a store");
     for length in [0, 100, 4096, 8192, whole.len() / 2, whole.len() - 4096] {
         std::fs::write(&file, &whole[..length]).expect("the file can be written");
-        assert!(refused(&cluster).contains("truncated"), "{length} of {} bytes", whole.len());
+        assert!(assert_node_and_logcat_refuse(&cluster).contains("truncated"), "{length} of {} bytes", whole.len());
         assert_eq!(std::fs::read(&file).expect("the file is there").len(), length, "the file is not changed");
     }
     std::fs::write(&file, &whole).expect("the file can be written");
@@ -49,7 +49,7 @@ fn a_truncated_database_is_refused_and_works_again_once_it_is_restored() {
 
 #[test]
 fn a_missing_or_altered_journal_or_database_is_refused() {
-    let cluster = with_a_key();
+    let cluster = stopped_node_with_a_key();
     // The latest writes are in the journal, and not yet in LMDB.
     let file = cluster.data(0).join("journal");
     let whole = std::fs::read(&file).expect("a journal");
@@ -57,25 +57,25 @@ fn a_missing_or_altered_journal_or_database_is_refused() {
     let value = whole.windows(64).position(|bytes| bytes.iter().all(|byte| *byte == b'v')).expect("the value");
     altered[value + 10] = b'w';
     std::fs::write(&file, altered).expect("the file can be written");
-    assert!(refused(&cluster).contains("checksum"));
+    assert!(assert_node_and_logcat_refuse(&cluster).contains("checksum"));
     std::fs::remove_file(&file).expect("the file is there");
-    assert!(refused(&cluster).contains("missing"));
+    assert!(assert_node_and_logcat_refuse(&cluster).contains("missing"));
     std::fs::write(&file, whole).expect("the file can be written");
     let file = cluster.data(0).join("data.mdb");
     let whole = std::fs::read(&file).expect("a store");
     let mut meta = whole.clone();
     meta[..8192].rotate_left(4096);
     std::fs::write(&file, meta).expect("the file can be written");
-    assert!(refused(&cluster).contains("damaged"));
+    assert!(assert_node_and_logcat_refuse(&cluster).contains("damaged"));
     std::fs::write(&file, whole).expect("the file can be written");
     std::fs::write(cluster.data(0).join("peers.json"), "{}").expect("the file can be written");
     std::fs::remove_file(&file).expect("the file is there");
-    assert!(refused(&cluster).contains("without the store"));
+    assert!(assert_node_and_logcat_refuse(&cluster).contains("without the store"));
     assert!(!file.exists(), "no new file is made");
 }
 
 /// Runs node 0, which must refuse to start. Returns its error output.
-fn refused_by_node(cluster: &Cluster) -> String {
+fn assert_node_refuses(cluster: &Cluster) -> String {
     let node = cluster.command(0).output().expect("the program is built");
     assert_eq!(node.status.code(), Some(1), "{node:?}");
     String::from_utf8_lossy(&node.stderr).into_owned()
@@ -83,15 +83,15 @@ fn refused_by_node(cluster: &Cluster) -> String {
 
 #[test]
 fn a_used_data_directory_is_refused_without_an_intact_peers_file() {
-    let mut cluster = with_a_key();
+    let mut cluster = stopped_node_with_a_key();
     let file = cluster.data(0).join("peers.json");
     let whole = std::fs::read_to_string(&file).expect("the file is there");
     std::fs::remove_file(&file).expect("the file is there");
-    let why = refused_by_node(&cluster);
+    let why = assert_node_refuses(&cluster);
     assert!(why.contains("nodes[0].data") && why.contains("peers.json is missing"), "{why}");
     assert!(!file.exists(), "no new file is made");
     std::fs::write(&file, whole.replace("\"nodes\": 1", "\"nodes\": 3")).expect("the file can be written");
-    let why = refused_by_node(&cluster);
+    let why = assert_node_refuses(&cluster);
     assert!(why.contains("peers.json is damaged") && why.contains("checksum"), "{why}");
     // The error message tells the operator to write this.
     std::fs::write(&file, r#"{"nodes": 1, "stores": {}}"#).expect("the file can be written");
@@ -129,7 +129,7 @@ fn a_first_start_that_ended_before_anything_was_saved_is_begun_again() {
 #[test]
 fn nobody_but_the_owner_of_a_data_directory_can_read_its_files() {
     const NOBODY: u32 = 65534;
-    let mut cluster = with_a_key();
+    let mut cluster = stopped_node_with_a_key();
     let data = cluster.data(0);
     let trace = cluster.directory.path().join("trace");
     let is_root = std::os::unix::fs::chown(&data, Some(NOBODY), Some(NOBODY)).is_ok();

@@ -46,9 +46,9 @@ struct MountedNode {
 }
 
 /// The nodes of a cluster. They are killed when this is dropped.
-struct Nodes(Vec<MountedNode>);
+struct MountedNodes(Vec<MountedNode>);
 
-impl Drop for Nodes {
+impl Drop for MountedNodes {
     fn drop(&mut self) {
         for MountedNode { process: node, .. } in &mut self.0 {
             let _ = node.kill();
@@ -57,9 +57,9 @@ impl Drop for Nodes {
     }
 }
 
-impl Nodes {
+impl MountedNodes {
     /// Returns `None`, and prints the reason, if this machine does not allow the mounts.
-    fn start(cluster: &Cluster, disk: Disk) -> Option<Nodes> {
+    fn start(cluster: &Cluster, disk: Disk) -> Option<MountedNodes> {
         let tried = cluster.directory.path().join("tried");
         fs::create_dir(&tried).expect("a directory can be made");
         let refused = match disk.command().arg(tried).arg("true").output() {
@@ -72,7 +72,7 @@ impl Nodes {
             let _ = writeln!(std::io::stderr(), "SKIPPED: {disk:?} cannot be mounted here: {why}");
             return None;
         }
-        let mut nodes = Nodes(Vec::new());
+        let mut nodes = MountedNodes(Vec::new());
         for number in 0..cluster.stores.len() {
             let data = cluster.data(number);
             let node = cluster.command(number);
@@ -86,7 +86,7 @@ impl Nodes {
             let line = first_line(&mut nodes.0[number].process);
             assert!(line.contains("serves"), "node {number} says {line:?}");
         }
-        until("a leader", || done(cluster.ask(0, "GET", "/readyz", None)));
+        until("a leader", || if_ok(cluster.ask(0, "GET", "/readyz", None)));
         Some(nodes)
     }
 
@@ -113,7 +113,7 @@ impl Nodes {
         assert!(sent.is_ok_and(|status| status.success()));
     }
 
-    fn all_run(&mut self, cluster: &Cluster) {
+    fn assert_all_running(&mut self, cluster: &Cluster) {
         for (number, MountedNode { process: node, .. }) in self.0.iter_mut().enumerate() {
             assert_eq!(
                 node.try_wait().expect("a child"),
@@ -125,7 +125,7 @@ impl Nodes {
     }
 }
 
-fn done(answer: Option<Answer>) -> Option<Answer> {
+fn if_ok(answer: Option<Answer>) -> Option<Answer> {
     answer.filter(|answer| answer.status == 200)
 }
 
@@ -139,7 +139,7 @@ fn is_refused(answer: &Answer) -> bool {
 fn clients_delete_their_way_out_of_full_disks() {
     const VALUE_BYTES: usize = 100_000;
     let cluster = Cluster::new(3, &[]);
-    let Some(_nodes) = Nodes::start(&cluster, Disk::Tmpfs(22)) else { return };
+    let Some(_nodes) = MountedNodes::start(&cluster, Disk::Tmpfs(22)) else { return };
     let value = "v".repeat(VALUE_BYTES);
     let write = |key: usize| until("an answer", || cluster.put(key % 3, &key.to_string(), &value, None));
     let written = (0..1000).find(|key| write(*key).status != 200).expect("the disks are small");
@@ -147,21 +147,21 @@ fn clients_delete_their_way_out_of_full_disks() {
     // The rest of the disk is for the journal, for the reserve, and for deletes.
     assert!(written * VALUE_BYTES > 5 << 20, "{written} values fill a disk");
     for key in 0..written / 2 {
-        until("a delete", || done(cluster.ask(key % 3, "DELETE", &format!("/kvstore/{key}"), None)));
-        assert_eq!(until("a read", || done(cluster.get((key + 1) % 3, &key.to_string()))).body["val"], "");
+        until("a delete", || if_ok(cluster.ask(key % 3, "DELETE", &format!("/kvstore/{key}"), None)));
+        assert_eq!(until("a read", || if_ok(cluster.get((key + 1) % 3, &key.to_string()))).body["val"], "");
     }
     for key in 0..written / 4 {
-        until("room for a value", || done(Some(write(key))));
+        until("room for a value", || if_ok(Some(write(key))));
     }
-    assert_eq!(until("a read", || done(cluster.get(0, &(written - 1).to_string()))).body["val"], value.as_str());
+    assert_eq!(until("a read", || if_ok(cluster.get(0, &(written - 1).to_string()))).body["val"], value.as_str());
 }
 
 /// Both followers lose their free space while the leader has more values than their reserves hold.
-fn two_followers_fill(disk: Disk, left: u64) {
+fn assert_recovers_from_two_full_followers(disk: Disk, left: u64) {
     let cluster = Cluster::new(3, &[("request_timeout_ms", json!(3000))]);
-    let Some(mut nodes) = Nodes::start(&cluster, disk) else { return };
+    let Some(mut nodes) = MountedNodes::start(&cluster, disk) else { return };
     let value = "v".repeat(700_000);
-    (0..16).for_each(|key| drop(until("a write", || done(cluster.put(0, &format!("old/{key}"), &value, None)))));
+    (0..16).for_each(|key| drop(until("a write", || if_ok(cluster.put(0, &format!("old/{key}"), &value, None)))));
     until("a lease", || {
         cluster.ask(0, "POST", "/leases", Some(json!({"ttl": 600, "id": 1}))).filter(|it| it.status < 500)
     });
@@ -180,38 +180,38 @@ fn two_followers_fill(disk: Disk, left: u64) {
     });
     until("the leader to refuse values", || cluster.put(leader, "more", &value, None).filter(is_refused));
     let delete = json!({"success": [{"delete": {"prefix": "old/"}}, {"delete": {"prefix": "new/"}}]});
-    until("a read", || done(cluster.get(leader, "old/0")));
-    until("a renewal", || done(cluster.ask(leader, "PUT", "/leases/1", None)));
-    until("a delete", || done(cluster.ask(leader, "POST", "/txn", Some(delete.clone()))));
-    (0..3).for_each(|node| drop(until("room for a value", || done(cluster.put(node, "again", &value, None)))));
-    nodes.all_run(&cluster);
+    until("a read", || if_ok(cluster.get(leader, "old/0")));
+    until("a renewal", || if_ok(cluster.ask(leader, "PUT", "/leases/1", None)));
+    until("a delete", || if_ok(cluster.ask(leader, "POST", "/txn", Some(delete.clone()))));
+    (0..3).for_each(|node| drop(until("room for a value", || if_ok(cluster.put(node, "again", &value, None)))));
+    nodes.assert_all_running(&cluster);
 }
 
 #[test]
 fn two_full_followers_are_emptied_on_tmpfs() {
-    two_followers_fill(Disk::Tmpfs(64), 0);
+    assert_recovers_from_two_full_followers(Disk::Tmpfs(64), 0);
 }
 
 /// With some space left, a write of LMDB ends early, and gives an error that names no cause.
 #[test]
 fn two_full_followers_are_emptied_on_ext4() {
-    two_followers_fill(Disk::Ext4, 2300 << 10);
+    assert_recovers_from_two_full_followers(Disk::Ext4, 2300 << 10);
 }
 
 #[test]
 fn two_full_followers_are_emptied_on_xfs() {
-    two_followers_fill(Disk::Xfs, 2300 << 10);
+    assert_recovers_from_two_full_followers(Disk::Xfs, 2300 << 10);
 }
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn a_node_that_is_too_full_to_vote_gets_the_space_that_the_doctor_asks_for() {
     let cluster = Cluster::new(3, &[]);
-    let Some(nodes) = Nodes::start(&cluster, Disk::Tmpfs(256)) else { return };
+    let Some(nodes) = MountedNodes::start(&cluster, Disk::Tmpfs(256)) else { return };
     let leader = until("a leader", || cluster.status(0)?["leader"].as_u64()) as usize;
     let [small, other] = [1, 2].map(|next| (leader + next) % 3);
     let value = "v".repeat(1_000_000);
-    let write = |key: usize| until("a write", || done(cluster.put(leader, &key.to_string(), &value, None)));
+    let write = |key: usize| until("a write", || if_ok(cluster.put(leader, &key.to_string(), &value, None)));
     let doctor = || paxos_harness::programs::kv(&cluster.stores, &["doctor", "--json"]).1;
     nodes.fill(small, 6 << 20);
     (0..50).for_each(|key| drop(write(key)));
@@ -220,18 +220,18 @@ fn a_node_that_is_too_full_to_vote_gets_the_space_that_the_doctor_asks_for() {
     until("no critical finding", || (!doctor().contains("critical")).then_some(()));
     nodes.signal(other, "-KILL");
     write(50);
-    assert_eq!(until("a read", || done(cluster.get(small, "49"))).body["val"], value.as_str());
+    assert_eq!(until("a read", || if_ok(cluster.get(small, "49"))).body["val"], value.as_str());
 }
 
 /// One follower is full while the others take more values than it has space for. Clients delete
 /// most of them. With a short `tail`, that follower needs a snapshot.
-fn one_follower_misses_values(tail: u64, is_paused: bool) {
+fn assert_full_follower_catches_up(tail: u64, is_paused: bool) {
     let cluster = Cluster::new(3, &[("snapshot_every", json!(16)), ("tail", json!(tail))]);
-    let Some(nodes) = Nodes::start(&cluster, Disk::Tmpfs(160)) else { return };
+    let Some(nodes) = MountedNodes::start(&cluster, Disk::Tmpfs(160)) else { return };
     let leader = until("a leader", || cluster.status(0)?["leader"].as_u64()) as usize;
     let [small, other] = [1, 2].map(|next| (leader + next) % 3);
     let value = "v".repeat(1_000_000);
-    let write = |key: usize, val: &str| until("a write", || done(cluster.put(leader, &key.to_string(), val, None)));
+    let write = |key: usize, val: &str| until("a write", || if_ok(cluster.put(leader, &key.to_string(), val, None)));
     (0..20).for_each(|key| drop(write(key, &value)));
     nodes.fill(small, 6 << 20);
     (20..50).for_each(|key| drop(write(key, &value)));
@@ -246,38 +246,38 @@ fn one_follower_misses_values(tail: u64, is_paused: bool) {
     until("the follower to have space", || (cluster.status(small)?["full"] == false).then_some(()));
     nodes.signal(other, "-KILL");
     write(50, "it needs the vote of that follower");
-    assert_eq!(until("a read", || done(cluster.get(small, "49"))).body["val"], value.as_str());
+    assert_eq!(until("a read", || if_ok(cluster.get(small, "49"))).body["val"], value.as_str());
 }
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn a_full_follower_catches_up_from_the_log() {
-    one_follower_misses_values(1024, false);
+    assert_full_follower_catches_up(1024, false);
 }
 
 #[test]
 fn a_full_follower_catches_up_from_a_snapshot() {
-    one_follower_misses_values(0, true);
+    assert_full_follower_catches_up(0, true);
 }
 
 #[test]
 fn a_node_notices_space_that_comes_back_while_nobody_writes() {
     let cluster = Cluster::new(1, &[]);
-    let Some(nodes) = Nodes::start(&cluster, Disk::Tmpfs(64)) else { return };
+    let Some(nodes) = MountedNodes::start(&cluster, Disk::Tmpfs(64)) else { return };
     nodes.fill(0, 4 << 20);
     let value = "v".repeat(100_000);
     assert!((0..200).any(|key| cluster.put(0, &key.to_string(), &value, None).is_some_and(|it| is_refused(&it))));
     nodes.free(0);
     until("the node to say so", || (cluster.status(0)?["full"] == false).then_some(()));
-    assert!(done(cluster.put(0, "k", &value, None)).is_some());
+    assert!(if_ok(cluster.put(0, "k", &value, None)).is_some());
 }
 
 /// The other process also takes the space of the reserve file, so that commits fail.
 #[test]
 fn a_node_without_any_space_serves_local_reads() {
     let cluster = Cluster::new(1, &[("request_timeout_ms", json!(500))]);
-    let Some(nodes) = Nodes::start(&cluster, Disk::Tmpfs(32)) else { return };
-    until("a write", || done(cluster.put(0, "k", "shown", None)));
+    let Some(nodes) = MountedNodes::start(&cluster, Disk::Tmpfs(32)) else { return };
+    until("a write", || if_ok(cluster.put(0, "k", "shown", None)));
     fs::remove_file(nodes.0[0].mount_path.join("reserve")).expect("the node has a reserve");
     nodes.fill(0, 0);
     let value = "v".repeat(1 << 20);
@@ -290,7 +290,7 @@ fn a_node_without_any_space_serves_local_reads() {
         assert!(read.status == 200 && read.body.to_string().contains("shown"), "{read:?}");
     }
     nodes.free(0);
-    until("room for a value", || done(cluster.put(0, "large", &value, None)));
+    until("room for a value", || if_ok(cluster.put(0, "large", &value, None)));
 }
 
 #[test]
@@ -298,7 +298,8 @@ fn a_recovery_onto_too_small_a_disk_is_refused_and_leaves_no_files() {
     let mut cluster = Cluster::started(1, &[]);
     // Each of these values takes a page, so only the finished database shows that 13 MiB are too
     // few.
-    (0..600).for_each(|key| drop(until("a write", || done(cluster.put(0, &key.to_string(), &"v".repeat(2100), None)))));
+    (0..600)
+        .for_each(|key| drop(until("a write", || if_ok(cluster.put(0, &key.to_string(), &"v".repeat(2100), None)))));
     cluster.kill(0);
     let disk = cluster.directory.path().join("small");
     fs::create_dir(&disk).unwrap();

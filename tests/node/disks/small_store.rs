@@ -14,7 +14,7 @@ fn is_full(cluster: &Cluster, node: usize) -> bool {
 
 /// Runs clients that each overwrite one key with a large value again and again, and retry refused
 /// writes. Returns how many attempts were refused with `store_full`.
-fn rewritten(cluster: &Cluster, clients: usize, writes: usize) -> usize {
+fn rewrite_and_count_refusals(cluster: &Cluster, clients: usize, writes: usize) -> usize {
     let value = "v".repeat(1 << 20);
     let client = |client: usize| {
         let mut refused = 0;
@@ -41,10 +41,14 @@ fn rewritten(cluster: &Cluster, clients: usize, writes: usize) -> usize {
     refused
 }
 
-fn goes_on(nodes: usize, clients: usize, writes: usize, store_max_mib: u64) {
+fn assert_rewrites_succeed(nodes: usize, clients: usize, writes: usize, store_max_mib: u64) {
     let cluster = Cluster::started(nodes, &[("store_max_mib", json!(store_max_mib))]);
     until("a leader", || cluster.ask(0, "GET", "/readyz", None).filter(|answer| answer.status == 200));
-    assert_eq!(rewritten(&cluster, clients, writes), 0, "history and log are no reason to refuse a value");
+    assert_eq!(
+        rewrite_and_count_refusals(&cluster, clients, writes),
+        0,
+        "history and log are no reason to refuse a value"
+    );
     for node in 0..nodes {
         let log = std::fs::read_to_string(cluster.log(node)).expect("a log");
         assert!(!log.contains("the replica restarts"), "a value was proposed that node {node} could not store: {log}");
@@ -63,13 +67,13 @@ fn goes_on(nodes: usize, clients: usize, writes: usize, store_max_mib: u64) {
 #[test]
 #[ignore = "a load test: `.ci/run slow`"]
 fn a_single_node_accepts_rewrites_of_many_times_its_storage_limit() {
-    goes_on(1, 1, 200, 32);
+    assert_rewrites_succeed(1, 1, 200, 32);
 }
 
 #[test]
 #[ignore = "a load test: `.ci/run slow`"]
 fn a_cluster_accepts_rewrites_of_many_times_its_storage_limit() {
-    goes_on(3, 4, 240, 48);
+    assert_rewrites_succeed(3, 4, 240, 48);
 }
 
 struct StartupOutput {
@@ -111,13 +115,13 @@ fn a_node_under_a_ulimit_shrinks_its_database_or_reports_the_limit() {
 /// of the 12 keys, 12 answers cached in the nodes' sessions, and the tail of the log.
 #[test]
 fn concurrent_writes_beyond_the_free_space_eventually_succeed() {
-    goes_on(3, 12, 72, 48);
+    assert_rewrites_succeed(3, 12, 72, 48);
 }
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn rewriting_one_key_never_fills_a_store() {
-    goes_on(3, 1, 40, 8);
+    assert_rewrites_succeed(3, 1, 40, 8);
 }
 
 #[test]

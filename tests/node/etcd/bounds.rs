@@ -42,7 +42,7 @@ fn malformed_requests_are_refused_with_little_memory_and_the_connection_stays_op
 fn watchers_that_grant_no_window_cost_little_and_delay_nobody() {
     let cluster = one_node();
     let client = Client::at(&cluster.stores[0]);
-    let stalled = Client::built(&cluster.stores[0], Builder::new().initial_window_size(1000));
+    let stalled = Client::connect_with(&cluster.stores[0], Builder::new().initial_window_size(1000));
     let mut streams: Vec<_> = (0..50).map(|_| stalled.open(WATCH)).collect();
     for stream in &mut streams {
         stream.send(message().with(1, message().with(1, "k")));

@@ -22,7 +22,7 @@ const END_HEADERS: u8 = 4;
 
 /// Returns a client that accepts any number of small answers, as etcd's Go client does.
 fn client(cluster: &Cluster) -> Client {
-    Client::built(&cluster.stores[0], Builder::new().data_frame_budget(usize::MAX))
+    Client::connect_with(&cluster.stores[0], Builder::new().data_frame_budget(usize::MAX))
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::grpc::{Client, PUT, RANGE, TXN, message};
 use super::one_node;
-use crate::levels::raised;
+use crate::levels::start_registered_cluster;
 use paxos_harness::{Cluster, kv, until};
 use serde_json::json;
 use sha2::{Digest, Sha256};
@@ -116,7 +116,7 @@ fn an_observer_sees_each_leader_and_each_value() {
 
 #[test]
 fn members_are_listed_and_changed_and_agree_on_a_hash() {
-    let mut cluster = raised(&[]);
+    let mut cluster = start_registered_cluster(&[]);
     let clients: Vec<Client> = cluster.stores.iter().map(|address| Client::at(address)).collect();
     let call = |node: usize, path: &str, request| clients[node].call(&format!("/etcdserverpb.{path}"), request);
     let members = || call(0, "Cluster/MemberList", message().with_number(1, 1)).unwrap().all(2);

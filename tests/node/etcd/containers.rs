@@ -8,9 +8,9 @@ use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 
 /// A member that is killed when this is dropped.
-struct Waiting(Child);
+struct SpawnedMember(Child);
 
-impl Drop for Waiting {
+impl Drop for SpawnedMember {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -30,14 +30,14 @@ impl Members {
     }
 
     /// Starts a member that may wait before it serves, and returns once it has logged `words`.
-    fn spawn_until_logged(&self, mut command: Command, words: &str) -> Waiting {
+    fn spawn_until_logged(&self, mut command: Command, words: &str) -> SpawnedMember {
         let log = tempfile::NamedTempFile::new_in(self.cluster.directory.path()).unwrap();
-        let member = Waiting(command.stdout(Stdio::null()).stderr(log.reopen().unwrap()).spawn().unwrap());
+        let member = SpawnedMember(command.stdout(Stdio::null()).stderr(log.reopen().unwrap()).spawn().unwrap());
         until(words, || fs::read_to_string(&log).unwrap().find(words));
         member
     }
 
-    fn logs_in(&self, n: usize, password: &str) -> bool {
+    fn can_log_in(&self, n: usize, password: &str) -> bool {
         self.post(n, "auth/authenticate", json!({"name": "root", "password": password}))["token"].is_string()
     }
 }
@@ -77,7 +77,7 @@ fn members_that_have_lost_their_disks_do_not_bootstrap_again() {
     members.start_with_marker(1, &list);
     members.start_with_marker(2, &list);
     members.until_ready(1);
-    assert!(members.has(1, "old"));
+    assert!(members.has_key(1, "old"));
     assert_refused(members.with_marker(0, &list), "has already been bootstrapped");
     assert_refused(members.command(0, &list, &["--bootstrap-once=unmounted/m0"]), "its directory does not exist");
 
@@ -87,7 +87,7 @@ fn members_that_have_lost_their_disks_do_not_bootstrap_again() {
     members.start_with_marker(0, &list);
     members.until_listed(1, &[1, 2, 0]);
     members.until_ready(0);
-    assert!(members.has(0, "old"));
+    assert!(members.has_key(0, "old"));
 }
 
 #[test]
@@ -137,12 +137,12 @@ fn a_cluster_with_a_root_password_is_never_open() {
     for n in 0..3 {
         let first_answer = until("an answer", || Some(members.get(n, "/kvstore/").0).filter(|status| *status != 0));
         assert_eq!(first_answer, 401);
-        assert!(members.logs_in(n, "first secret"));
+        assert!(members.can_log_in(n, "first secret"));
     }
 
     fs::write(&file, "second secret").unwrap();
     (0..3).for_each(|n| members.cluster.kill(n));
     (0..3).for_each(|n| members.start(n, &list, &[flag]));
     (0..3).for_each(|n| members.until_ready(n));
-    assert!(members.logs_in(0, "first secret") && !members.logs_in(0, "second secret"));
+    assert!(members.can_log_in(0, "first secret") && !members.can_log_in(0, "second secret"));
 }

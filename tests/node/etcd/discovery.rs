@@ -57,7 +57,7 @@ fn the_first_members_in_the_registry_form_a_cluster_and_never_ask_again() {
     (0..3).for_each(|n| members.cluster.kill(n));
     (0..3).for_each(|n| members.cluster.start_as(n, &mut members.with_registry(n, &endpoints, &[])));
     (0..3).for_each(|n| members.until_ready(n));
-    assert!(members.has(0, "old"));
+    assert!(members.has_key(0, "old"));
 }
 
 #[test]

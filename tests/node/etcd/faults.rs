@@ -2,7 +2,7 @@
 
 use super::grpc::{Client, KEEP_ALIVE, PUT, RANGE, WATCH, message};
 use super::one_node;
-use crate::levels::raised;
+use crate::levels::start_registered_cluster;
 use paxos_harness::until;
 use serde_json::json;
 use std::io::{Read, Write};
@@ -13,7 +13,7 @@ const NO_LEADER: &str = "etcdserver: no leader";
 
 #[test]
 fn without_a_quorum_deadlines_and_hasleader_end_calls_and_a_refused_write_is_never_done() {
-    let mut cluster = raised(&[]);
+    let mut cluster = start_registered_cluster(&[]);
     let own = cluster.leader(0);
     let client = Client::at(&cluster.stores[own]);
     let needs_leader = client.with("hasleader", "true");
@@ -62,7 +62,7 @@ fn without_a_quorum_deadlines_and_hasleader_end_calls_and_a_refused_write_is_nev
 #[test]
 #[allow(clippy::disallowed_methods, reason = "how long the watch lasts is what is tested")]
 fn watches_wait_longer_for_a_leader_if_elections_take_longer() {
-    let mut cluster = raised(&[("election_timeout_ms", json!([300, 3000]))]);
+    let mut cluster = start_registered_cluster(&[("election_timeout_ms", json!([300, 3000]))]);
     let leader = cluster.leader(0);
     let client = Client::at(&cluster.stores[(leader + 1) % 3]).with("hasleader", "true");
     let mut watch = client.open(WATCH);
@@ -76,7 +76,7 @@ fn watches_wait_longer_for_a_leader_if_elections_take_longer() {
 
 #[test]
 fn a_watch_that_needs_a_leader_waits_for_the_first_election_after_a_restart() {
-    let mut cluster = raised(&[]);
+    let mut cluster = start_registered_cluster(&[]);
     (0..3).for_each(|node| cluster.kill(node));
     cluster.start(0);
     let client = Client::at(&cluster.stores[0]).with("hasleader", "true");
@@ -99,7 +99,7 @@ fn a_node_that_stops_ends_its_streams_so_that_clients_go_elsewhere() {
 
 #[test]
 fn a_removed_node_closes_grpc_connections_so_that_clients_skip_it() {
-    let cluster = raised(&[]);
+    let cluster = start_registered_cluster(&[]);
     until("the removal", || cluster.ask(0, "DELETE", "/members/2", None).filter(|answer| answer.status == 200));
     until("a connection to be closed without a frame", || {
         let mut socket = TcpStream::connect(&cluster.stores[2]).unwrap();

@@ -97,10 +97,10 @@ impl Client {
     /// Connects with a large connection window. As in gRPC's own clients, an unread stream then
     /// does not block the others.
     pub(super) fn at(address: &str) -> Client {
-        Client::built(address, Builder::new().initial_connection_window_size(1 << 30))
+        Client::connect_with(address, Builder::new().initial_connection_window_size(1 << 30))
     }
 
-    pub(super) fn built(address: &str, builder: &Builder) -> Client {
+    pub(super) fn connect_with(address: &str, builder: &Builder) -> Client {
         let socket = wait(TcpStream::connect(address)).unwrap();
         socket.set_nodelay(true).unwrap();
         let (connection, driver) = wait(builder.handshake(socket)).unwrap();
@@ -110,7 +110,7 @@ impl Client {
 
     /// Returns a client with very large flow-control windows, and a function that makes it stop
     /// reading from its socket.
-    pub(super) fn stalling(address: &str) -> (Client, impl FnOnce() -> std::net::TcpStream + use<>) {
+    pub(super) fn connect_stallable(address: &str) -> (Client, impl FnOnce() -> std::net::TcpStream + use<>) {
         let kept = std::net::TcpStream::connect(address).unwrap();
         kept.set_nonblocking(true).unwrap();
         let socket = wait(async { TcpStream::from_std(kept.try_clone().unwrap()) }).unwrap();

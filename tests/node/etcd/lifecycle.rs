@@ -4,7 +4,7 @@
 #![allow(clippy::disallowed_types, reason = "the tests lock files as etcd does")]
 
 use super::swap::{Members, assert_refused};
-use crate::access::security::{certify, tls};
+use crate::access::security::{create_certificates, tls};
 use paxos_harness::programs::workspace;
 use paxos_harness::{Cluster, request, until};
 use serde_json::json;
@@ -19,7 +19,7 @@ const CONNECTED: &str = "established TCP streaming connection with remote peer";
 const REMOVED: &str = "the member has been permanently removed from the cluster";
 
 impl Members {
-    fn serving(count: usize) -> (Members, String) {
+    fn start_with_data(count: usize) -> (Members, String) {
         let mut members = Members::new(count);
         let list = members.list(0..count);
         (0..count).for_each(|n| members.start(n, &list, &[]));
@@ -74,17 +74,17 @@ fn a_single_etcd_member_is_imported_only_when_no_write_can_be_lost() {
 
     members.start(0, &list, FORCE);
     members.restart(0, &list, &[]);
-    assert!(members.has(0, "old") && read(member.join("before-swap/member")) == before);
+    assert!(members.has_key(0, "old") && read(member.join("before-swap/member")) == before);
     assert!(fs::read_to_string(member.join("snap/db")).unwrap().contains("etcdctl snapshot save"));
 }
 
 #[test]
 fn a_cluster_grows_although_force_new_cluster_is_still_set() {
-    let (mut members, list) = Members::serving(2);
+    let (mut members, list) = Members::start_with_data(2);
     members.cluster.kill(1);
     members.restart(0, &list, FORCE);
     members.until_listed(0, &[0]);
-    assert!(members.has(0, "old") && members.path("m0.etcd/member/before-recovery/data.mdb").exists());
+    assert!(members.has_key(0, "old") && members.path("m0.etcd/member/before-recovery/data.mdb").exists());
     members.start(1, &list, &[]);
     members.until_logged(1, r#""error":"cluster ID mismatch""#);
     assert!(!members.log(0).contains("ID mismatch"));
@@ -100,12 +100,12 @@ fn a_cluster_grows_although_force_new_cluster_is_still_set() {
     // The second start recovers again, and the last one finds a cluster of one.
     [&[], FORCE, &[], FORCE].into_iter().for_each(|flags| members.restart(0, &list, flags));
     members.until_listed(0, &[0]);
-    assert!(members.has(0, "old") && !members.path("m0.etcd/member/before-recovery-3").exists());
+    assert!(members.has_key(0, "old") && !members.path("m0.etcd/member/before-recovery-3").exists());
 }
 
 #[test]
 fn a_start_that_fails_neither_forces_a_cluster_nor_counts_as_the_previous_one() {
-    let (mut members, list) = Members::serving(2);
+    let (mut members, list) = Members::start_with_data(2);
     let fail = |members: &mut Members, flags: &[&str]| {
         members.cluster.kill(0);
         let files = || fs::read_dir(members.path("m0.etcd/member")).unwrap().count();
@@ -123,7 +123,7 @@ fn a_start_that_fails_neither_forces_a_cluster_nor_counts_as_the_previous_one() 
 
 #[test]
 fn an_interrupted_force_new_cluster_completes_only_if_the_old_data_was_set_aside() {
-    let (mut members, list) = Members::serving(2);
+    let (mut members, list) = Members::start_with_data(2);
     members.cluster.kill(1);
     members.restart(0, &list, FORCE);
     members.cluster.kill(0);
@@ -135,12 +135,12 @@ fn an_interrupted_force_new_cluster_completes_only_if_the_old_data_was_set_aside
     rename("lost", "before-recovery");
     members.start(0, &list, &[]);
     members.until_listed(0, &[0]);
-    assert!(members.has(0, "old"));
+    assert!(members.has_key(0, "old"));
 }
 
 #[test]
 fn the_only_member_with_the_data_does_not_log_a_cluster_id_mismatch() {
-    let (mut members, _) = Members::serving(2);
+    let (mut members, _) = Members::start_with_data(2);
     members.restart(1, &members.list([1]), &["--data-dir=other", "--initial-cluster-token=other"]);
     members.until_logged(0, "this node was rejected");
     let uptime = || members.get(0, "/status").1["uptime_seconds"].as_u64().unwrap();
@@ -181,7 +181,7 @@ fn a_member_reports_that_it_is_ready_once_it_serves_and_has_its_files() {
 
 #[test]
 fn a_removed_member_says_so_and_exits_whether_it_ran_or_not() {
-    let (mut members, list) = Members::serving(3);
+    let (mut members, list) = Members::start_with_data(3);
     let listed = members.until_listed(0, &[0, 1, 2]);
     assert!(members.cluster.terminate(2).success());
     for n in [2, 1] {
@@ -192,13 +192,13 @@ fn a_removed_member_says_so_and_exits_whether_it_ran_or_not() {
     for n in [1, 2] {
         assert!(members.cluster.reap(n).success() && members.log(n).contains(REMOVED));
     }
-    assert!(members.has(0, "old") && !members.log(0).contains(REMOVED));
+    assert!(members.has_key(0, "old") && !members.log(0).contains(REMOVED));
 }
 
 #[test]
 fn a_lone_member_starts_with_the_peer_certificate_of_another_address() {
     let issuer = Cluster::new(1, &[("tls", tls("required", "required"))]);
-    certify(&issuer);
+    create_certificates(&issuer);
     let files = [("cert", "node0.pem"), ("key", "node0.key"), ("trusted-ca", "ca.pem")];
     let files =
         files.map(|(flag, file)| format!("--peer-{flag}-file={}/tls/{file}", issuer.directory.path().display()));
@@ -212,7 +212,7 @@ fn a_lone_member_starts_with_the_peer_certificate_of_another_address() {
     members.until_ready(0);
     members.put(0, "old");
     members.restart(0, &format!("m0={moved}"), &flags);
-    assert!(members.has(0, "old"));
+    assert!(members.has_key(0, "old"));
 }
 
 #[test]

@@ -29,7 +29,7 @@ fn start(cluster: &mut Cluster, node: usize, mib: u64, flags: &[&str]) {
     cluster.start_as(node, &mut command);
 }
 
-fn capped(quotas: &[u64], fields: &[(&str, Value)], flags: &[&str]) -> (Cluster, Client) {
+fn start_with_quotas(quotas: &[u64], fields: &[(&str, Value)], flags: &[&str]) -> (Cluster, Client) {
     // A busy machine takes long for the largest requests.
     let mut cluster = Cluster::new(quotas.len(), &[fields, &[("request_timeout_ms", json!(30_000))]].concat());
     (0..quotas.len()).for_each(|node| cluster.init(node));
@@ -40,7 +40,7 @@ fn capped(quotas: &[u64], fields: &[(&str, Value)], flags: &[&str]) -> (Cluster,
 }
 
 fn connect(cluster: &Cluster, node: usize) -> Client {
-    Client::built(
+    Client::connect_with(
         &cluster.stores[node],
         Builder::new().initial_window_size(4 << 20).initial_connection_window_size(8 << 20),
     )
@@ -73,7 +73,7 @@ fn puts(numbers: std::ops::Range<usize>) -> Message {
 }
 
 #[track_caller]
-fn limit(client: &Client, path: &str, most: usize, refusal: &str, request: impl Fn(usize) -> Message) {
+fn assert_limit(client: &Client, path: &str, most: usize, refusal: &str, request: impl Fn(usize) -> Message) {
     client.call(path, request(most)).map(drop).unwrap();
     let (_, why) = client.call(path, request(most + 1)).map(drop).unwrap_err();
     assert!(why.contains(refusal), "{why}");
@@ -81,46 +81,50 @@ fn limit(client: &Client, path: &str, most: usize, refusal: &str, request: impl 
 
 /// Makes the tests of this module run one at a time. Each keeps a CPU busy, so on two cores several
 /// at once would make nodes time out.
-fn alone() -> MutexGuard<'static, ()> {
+fn run_exclusively() -> MutexGuard<'static, ()> {
     static RUNNING: Mutex<()> = Mutex::new(());
     RUNNING.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[test]
 fn requests_reach_the_default_limits() {
-    let _alone = alone();
-    let (cluster, client) = capped(&[QUOTA_MIB], &[], &[]);
-    limit(&client, PUT, 128 << 10, "a key may have", |bytes| put(&"k".repeat(bytes), 0));
-    limit(&client, PUT, (3 << 19) + 7, "request is too large", |bytes| put("k", bytes));
-    limit(&client, TXN, 128, "too many operations", |count| puts(0..count));
+    let _alone = run_exclusively();
+    let (cluster, client) = start_with_quotas(&[QUOTA_MIB], &[], &[]);
+    assert_limit(&client, PUT, 128 << 10, "a key may have", |bytes| put(&"k".repeat(bytes), 0));
+    assert_limit(&client, PUT, (3 << 19) + 7, "request is too large", |bytes| put("k", bytes));
+    assert_limit(&client, TXN, 128, "too many operations", |count| puts(0..count));
     let reads = |count| txn(1, std::iter::repeat_n(message().with(1, "absent"), count));
     let in_all = |count: usize| txn(4, std::iter::repeat_n(reads(63), 31).chain([reads(count - 31 * 64 - 1)]));
-    limit(&client, TXN, 2048, "too many operations", in_all);
-    limit(&client, TXN, 16, "nest 16 deep", |depth| (1..depth).fold(message(), |inner, _| txn(4, [inner].into_iter())));
-    limit(&client, GRANT, 9_000_000_000, "too large lease TTL", |ttl| message().with_number(1, ttl as i64));
+    assert_limit(&client, TXN, 2048, "too many operations", in_all);
+    assert_limit(&client, TXN, 16, "nest 16 deep", |depth| {
+        (1..depth).fold(message(), |inner, _| txn(4, [inner].into_iter()))
+    });
+    assert_limit(&client, GRANT, 9_000_000_000, "too large lease TTL", |ttl| message().with_number(1, ttl as i64));
     for ids in Vec::from_iter(1..99_999).chunks(1024) {
         let leases = Vec::from_iter(ids.iter().map(|id| json!({"lease": id, "ttl": 600})));
         assert_eq!(cluster.ask(0, "POST", "/restore", Some(json!({"leases": leases}))).unwrap().status, 200);
     }
-    limit(&client, GRANT, 100_000, "100000 leases", |id| message().with_number(1, 600).with_number(2, id as i64));
+    assert_limit(&client, GRANT, 100_000, "100000 leases", |id| {
+        message().with_number(1, 600).with_number(2, id as i64)
+    });
     assert_within_quota(&cluster, 0);
 }
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn keys_visited_by_a_write_and_keys_sorted_for_an_answer_are_limited() {
-    let _alone = alone();
-    let (_cluster, client) = capped(&[64], &[], &["--max-txn-ops", "1000"]);
+    let _alone = run_exclusively();
+    let (_cluster, client) = start_with_quotas(&[64], &[], &["--max-txn-ops", "1000"]);
     client.call(TXN, puts(0..1000)).unwrap();
     let sorted = |most: usize| prefix("k").with_number(3, most as i64).with_number(5, 2);
     let sorts = |count: usize| txn(1, std::iter::repeat_n(sorted(1000), count / 1000).chain([sorted(count % 1000)]));
-    limit(&client, TXN, (64 << 20) / 1152, "ask for fewer keys", sorts);
+    assert_limit(&client, TXN, (64 << 20) / 1152, "ask for fewer keys", sorts);
     let exists = |end: &str| message().with_number(1, 1).with(3, "k000000").with_number(4, 0).with(64, end);
     let compares = |count: usize| {
         let ends = std::iter::repeat_n("l", count / 1000).chain(std::iter::repeat_n("", count % 1000));
         ends.fold(puts(0..1), |txn, end| txn.with(1, exists(end)))
     };
-    limit(&client, TXN, 125_000 + 4 * 1000, "keys", compares);
+    assert_limit(&client, TXN, 125_000 + 4 * 1000, "keys", compares);
     // The ranges of a write have no limit, and see what it has written so far.
     let counts = || txn(1, std::iter::repeat_n(prefix("k").with_number(9, 1), 200));
     let both = client.call(TXN, Message([counts().0, puts(1000..1001).0, counts().0].concat())).unwrap();
@@ -131,11 +135,11 @@ fn keys_visited_by_a_write_and_keys_sorted_for_an_answer_are_limited() {
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn messages_reach_the_limits_on_the_wire() {
-    let _alone = alone();
-    let (cluster, client) = capped(&[64], &[], &[]);
+    let _alone = run_exclusively();
+    let (cluster, client) = start_with_quotas(&[64], &[], &[]);
     let padded = |bytes: usize| message().with(1, "k").with(15, vec![0; bytes - 7]);
-    limit(&client, RANGE, 2 << 20, "larger than max", padded);
-    limit(&client, RANGE, 1 << 16, "more fields", |count| Message(message().with(1, "k").0.repeat(count)));
+    assert_limit(&client, RANGE, 2 << 20, "larger than max", padded);
+    assert_limit(&client, RANGE, 1 << 16, "more fields", |count| Message(message().with(1, "k").0.repeat(count)));
     let gateway = |body: String| client.send_plain_http("POST", "/v3/kv/range", &body).0;
     let spaced = |bytes: usize| gateway(format!(r#"{{"key":"aw=="{}}}"#, " ".repeat(bytes - 14)));
     assert_eq!([4 << 20, (4 << 20) + 1].map(spaced), [200, 429]);
@@ -160,16 +164,16 @@ fn messages_reach_the_limits_on_the_wire() {
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn the_largest_requests_reach_a_peer_a_restart_and_a_backup() {
-    let _alone = alone();
-    let (mut cluster, client) = capped(&[QUOTA_MIB; 3], &[], &[]);
+    let _alone = run_exclusively();
+    let (mut cluster, client) = start_with_quotas(&[QUOTA_MIB; 3], &[], &[]);
     let beyond =
         [json!({"max_txn_ops": 65_537}), json!({"max_request_bytes": (10 << 20) + 1}), json!({"max_txn_ops": 0})];
     assert_eq!(beyond.map(|settings| change_settings(&cluster, settings)), [400; 3]);
     assert_eq!(change_settings(&cluster, json!({"max_txn_ops": 65_536, "max_request_bytes": 10 << 20})), 200);
     let away = if cluster.leader(0) == 2 { 1 } else { 2 };
     cluster.kill(away);
-    limit(&client, PUT, (10 << 20) + 7, "request is too large", |bytes| put("v", bytes));
-    limit(&client, TXN, 65_536, "too many operations", |count| puts(0..count));
+    assert_limit(&client, PUT, (10 << 20) + 7, "request is too large", |bytes| put("v", bytes));
+    assert_limit(&client, TXN, 65_536, "too many operations", |count| puts(0..count));
     let has_all = |cluster: &Cluster, node| {
         until_ready(cluster, node);
         let client = connect(cluster, node);
@@ -182,7 +186,7 @@ fn the_largest_requests_reach_a_peer_a_restart_and_a_backup() {
     cluster.kill(0);
     start(&mut cluster, 0, QUOTA_MIB, &[]);
     has_all(&cluster, 0);
-    let (other, _) = capped(&[QUOTA_MIB], &[], &[]);
+    let (other, _) = start_with_quotas(&[QUOTA_MIB], &[], &[]);
     let file = cluster.directory.path().join("backup");
     for (at, command) in [(&cluster, "backup"), (&other, "restore")] {
         let done = Command::new(program("kv"))
@@ -199,8 +203,8 @@ fn the_largest_requests_reach_a_peer_a_restart_and_a_backup() {
 #[ignore = "takes long: `.ci/run slow`"]
 fn a_stream_of_the_largest_requests_stays_within_the_quota() {
     const MIB: u64 = 300;
-    let _alone = alone();
-    let (cluster, _) = capped(&[MIB; 3], &[], &["--max-request-bytes", "10485760"]);
+    let _alone = run_exclusively();
+    let (cluster, _) = start_with_quotas(&[MIB; 3], &[], &["--max-request-bytes", "10485760"]);
     let write = |client: Client, key: String| {
         (0..5).for_each(|_| drop(until("a put", || client.call(PUT, put(&key, 10 << 20)).ok())));
     };
@@ -221,11 +225,11 @@ fn a_stream_of_the_largest_requests_stays_within_the_quota() {
 #[ignore = "takes long: `.ci/run slow`"]
 fn a_large_deletion_returns_its_previous_values_and_its_watchers_outlast_a_small_history() {
     const KEYS: usize = 130_000;
-    let _alone = alone();
-    let (cluster, client) = capped(&[QUOTA_MIB], &[], &["--max-txn-ops", "10000"]);
+    let _alone = run_exclusively();
+    let (cluster, client) = start_with_quotas(&[QUOTA_MIB], &[], &["--max-txn-ops", "10000"]);
     assert_eq!(change_settings(&cluster, json!({"history_mib": 1})), 200);
     client.grant(7);
-    limit(&client, TXN, 10_000, "too many operations", |count| puts(0..count));
+    assert_limit(&client, TXN, 10_000, "too many operations", |count| puts(0..count));
     for first in (0..KEYS).step_by(10_000) {
         let leased = (first..first + 10_000).map(|number| put(&format!("k{number:06}"), 1).with_number(3, 7));
         client.call(TXN, txn(2, leased)).unwrap();
@@ -257,13 +261,13 @@ fn a_large_deletion_returns_its_previous_values_and_its_watchers_outlast_a_small
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn an_answer_has_up_to_2_gib_and_unread_answers_use_little_memory() {
-    let _alone = alone();
-    let (cluster, client) = capped(&[QUOTA_MIB], &[], &[]);
+    let _alone = run_exclusively();
+    let (cluster, client) = start_with_quotas(&[QUOTA_MIB], &[], &[]);
     for number in 0..16 {
         client.put(&format!("k{number:02}"), vec![0; (1 << 20) - 32]);
     }
     let everything = || txn(1, std::iter::repeat_n(prefix("k"), 128));
-    let stalled = Client::built(&cluster.stores[0], Builder::new().initial_window_size(1000));
+    let stalled = Client::connect_with(&cluster.stores[0], Builder::new().initial_window_size(1000));
     let _unread = Vec::from_iter((0..200).map(|_| stalled.begin(TXN, everything())));
     let bytes = client.begin(TXN, everything()).count_bytes();
     assert!(((2 << 30) - (32 << 10)..2 << 30).contains(&bytes), "{bytes}");
@@ -276,8 +280,8 @@ fn an_answer_has_up_to_2_gib_and_unread_answers_use_little_memory() {
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn the_quotas_of_a_majority_limit_the_data_even_while_one_member_restarts() {
-    let _alone = alone();
-    let (mut cluster, client) = capped(&[QUOTA_MIB, 64, 64], &[], &[]);
+    let _alone = run_exclusively();
+    let (mut cluster, client) = start_with_quotas(&[QUOTA_MIB, 64, 64], &[], &[]);
     let memory = |cluster: &Cluster| cluster.status(0).map(|status| status["memory"].clone());
     until("the quotas to be declared", || (memory(&cluster)?["data_limit_bytes"] == 32 << 20).then_some(()));
     cluster.kill(2);
@@ -303,8 +307,8 @@ fn the_quotas_of_a_majority_limit_the_data_even_while_one_member_restarts() {
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn a_key_can_be_rewritten_with_many_times_the_quota() {
-    let _alone = alone();
-    let (cluster, client) = capped(&[64], &[], &[]);
+    let _alone = run_exclusively();
+    let (cluster, client) = start_with_quotas(&[64], &[], &[]);
     let first = client.put("k", "v");
     for _ in 0..10 {
         client.put("k", vec![0; 1 << 20]);
@@ -322,8 +326,8 @@ fn a_key_can_be_rewritten_with_many_times_the_quota() {
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn only_the_connection_that_opens_too_many_streams_is_refused() {
-    let _alone = alone();
-    let (cluster, greedy) = capped(&[64], &[], &[]);
+    let _alone = run_exclusively();
+    let (cluster, greedy) = start_with_quotas(&[64], &[], &[]);
     let watch = |client: &Client| {
         let mut stream = client.begin(WATCH, message().with(1, message().with(1, "k")));
         stream.next().map(|_| stream)
@@ -343,8 +347,8 @@ fn only_the_connection_that_opens_too_many_streams_is_refused() {
 
 #[test]
 fn a_burst_beyond_the_capacity_of_the_event_loop_waits_and_is_served() {
-    let _alone = alone();
-    let (cluster, _) = capped(&[QUOTA_MIB], &[], &[]);
+    let _alone = run_exclusively();
+    let (cluster, _) = start_with_quotas(&[QUOTA_MIB], &[], &[]);
     let clients = [0; 12].map(|_| connect(&cluster, 0));
     cluster.hang(0);
     let small = (0..6000).map(|number| clients[number % 12].begin(PUT, put("k", 1)));
@@ -357,8 +361,8 @@ fn a_burst_beyond_the_capacity_of_the_event_loop_waits_and_is_served() {
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn operator_requests_are_served_beyond_the_connection_limit() {
-    let _alone = alone();
-    let (cluster, mut holder) = capped(&[QUOTA_MIB], &[("connections_max", json!(1))], &[]);
+    let _alone = run_exclusively();
+    let (cluster, mut holder) = start_with_quotas(&[QUOTA_MIB], &[("connections_max", json!(1))], &[]);
     let _watch = until("the only connection", || {
         holder = connect(&cluster, 0);
         let mut watch = holder.begin(WATCH, message().with(1, message().with(1, "k")));
@@ -374,8 +378,8 @@ fn operator_requests_are_served_beyond_the_connection_limit() {
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn unread_gateway_watches_use_little_memory_and_block_no_other_client() {
-    let _alone = alone();
-    let (cluster, client) = capped(&[128], &[], &[]);
+    let _alone = run_exclusively();
+    let (cluster, client) = start_with_quotas(&[128], &[], &[]);
     let body = r#"{"create_request": {"key": "aw=="}}"#;
     let watch = |_| {
         let mut stream = TcpStream::connect(&cluster.stores[0]).unwrap();
@@ -401,10 +405,10 @@ fn unread_gateway_watches_use_little_memory_and_block_no_other_client() {
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn unread_grpc_watches_use_little_memory_and_block_no_other_client() {
-    let _alone = alone();
-    let (cluster, client) = capped(&[128], &[], &[]);
+    let _alone = run_exclusively();
+    let (cluster, client) = start_with_quotas(&[128], &[], &[]);
     let watch = |_| {
-        let (watcher, stall) = Client::stalling(&cluster.stores[0]);
+        let (watcher, stall) = Client::connect_stallable(&cluster.stores[0]);
         let mut stream = watcher.begin(WATCH, message().with(1, prefix("k")));
         stream.next().unwrap();
         (stall(), stream)
@@ -419,8 +423,8 @@ fn unread_grpc_watches_use_little_memory_and_block_no_other_client() {
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn a_write_whose_answer_cannot_be_sorted_is_refused_and_not_done() {
-    let _alone = alone();
-    let (_cluster, client) = capped(&[64], &[], &[]);
+    let _alone = run_exclusively();
+    let (_cluster, client) = start_with_quotas(&[64], &[], &[]);
     (0..20).for_each(|part| drop(client.call(TXN, puts(part * 100..(part + 1) * 100)).unwrap()));
     let descending = || prefix("k").with_number(5, 2);
     let write = |ranges| txn(1, std::iter::repeat_n(descending(), ranges)).with(2, message().with(2, put("z", 1)));
@@ -431,8 +435,8 @@ fn a_write_whose_answer_cannot_be_sorted_is_refused_and_not_done() {
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn an_upgraded_store_refuses_a_delete_that_would_exhaust_the_memory() {
-    let _alone = alone();
-    let (mut cluster, client) = capped(&[QUOTA_MIB], &[("initial_feature_level", json!(2))], &[]);
+    let _alone = run_exclusively();
+    let (mut cluster, client) = start_with_quotas(&[QUOTA_MIB], &[("initial_feature_level", json!(2))], &[]);
     (0..1200).for_each(|part| drop(client.call(TXN, puts(part * 100..(part + 1) * 100)).unwrap()));
     (0..30).for_each(|number| _ = client.put(&format!("v{number}"), vec![0; 1 << 20]));
     assert_eq!(paxos_harness::kv(&cluster.stores, &["upgrade", "finish"]).0, 0);
@@ -451,7 +455,7 @@ fn an_upgraded_store_refuses_a_delete_that_would_exhaust_the_memory() {
 #[test]
 #[ignore = "it fills a node with 200,000 keys: `.ci/run slow`"]
 fn an_upgraded_store_reserves_memory_for_revoking_its_largest_lease() {
-    let (mut cluster, client) = capped(&[QUOTA_MIB], &[("initial_feature_level", json!(2))], &[]);
+    let (mut cluster, client) = start_with_quotas(&[QUOTA_MIB], &[("initial_feature_level", json!(2))], &[]);
     client.call(GRANT, message().with_number(1, 3600).with_number(2, 7)).unwrap();
     client.put("old", "v");
     assert_eq!(paxos_harness::kv(&cluster.stores, &["upgrade", "finish"]).0, 0);

@@ -1,7 +1,7 @@
 //! Tests the maintenance calls that etcd's runbooks use, against members of `paxos-etcd`.
 
 use super::grpc::{Client, PUT, message};
-use super::roles::{auth, two};
+use super::roles::{auth, two_strings};
 use crate::access::security::node;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -54,9 +54,9 @@ fn log(cluster: &Cluster) -> String {
 fn a_survivor_answers_an_administrator_from_its_own_state() {
     let (mut cluster, mut command) = start_cluster(2, &["--bcrypt-cost=4"]);
     let anybody = Client::at(&cluster.stores[0]);
-    anybody.call(PUT, two("k", "the last write")).unwrap();
+    anybody.call(PUT, two_strings("k", "the last write")).unwrap();
     super::roles::add_users(&anybody);
-    let token = auth(&anybody, "Authenticate", two("root", "of root")).unwrap().text(2);
+    let token = auth(&anybody, "Authenticate", two_strings("root", "of root")).unwrap().text(2);
     cluster.kill(1);
     let url = format!("http://{}/v3", cluster.stores[0]);
     let ask = |path: &str, token: &str| {
@@ -123,7 +123,7 @@ fn all_sizes_fall_with_a_compaction() {
         let metric = lines.find_map(|line| line.strip_prefix("etcd_mvcc_db_total_size_in_bytes "));
         [&status["dbSize"], &status["dbSizeInUse"], &metric.into()].map(|size| number(size) >> 18)
     };
-    Client::at(&cluster.stores[0]).call(PUT, two("a", &"v".repeat(1 << 18))).unwrap();
+    Client::at(&cluster.stores[0]).call(PUT, two_strings("a", &"v".repeat(1 << 18))).unwrap();
     post(&cluster, "/v3/kv/deleterange", json!({"key": "YQ=="}));
     until("the history to count", || (sizes() == [1; 3]).then_some(()));
     post(&cluster, "/v3/kv/compaction", json!({"revision": revision(&cluster)}));

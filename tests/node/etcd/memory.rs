@@ -7,7 +7,7 @@ use paxos_harness::{Cluster, program, until};
 use serde_json::{Value, json};
 use std::process::Command;
 
-fn member(flags: &[&str]) -> (Cluster, Client) {
+fn start_member(flags: &[&str]) -> (Cluster, Client) {
     let mut cluster = Cluster::new(1, &[]);
     let mut command = Command::new(program("paxos-etcd"));
     let peers = cluster.address();
@@ -28,7 +28,7 @@ fn rewrite(client: &Client, mib: usize) -> i64 {
     client.put("busy", "")
 }
 
-fn lost_retention(cluster: &Cluster) -> Option<Value> {
+fn retention_finding(cluster: &Cluster) -> Option<Value> {
     let diagnosis = cluster.ask(0, "GET", "/diagnosis", None)?.body;
     diagnosis["findings"].as_array()?.iter().find(|it| it["code"] == "retention_not_kept").cloned()
 }
@@ -36,7 +36,7 @@ fn lost_retention(cluster: &Cluster) -> Option<Value> {
 #[test]
 fn a_retention_is_kept_while_it_fits_and_its_loss_is_reported() {
     for (flag, value, fitting_mib) in [("--quota-backend-bytes", "16000000", 10), ("--memory-max-mib", "96", 30)] {
-        let (cluster, client) = member(&["--auto-compaction-retention=10h", flag, value]);
+        let (cluster, client) = start_member(&["--auto-compaction-retention=10h", flag, value]);
         let is_readable = |revision| client.call(RANGE, message().with(1, "busy").with_number(4, revision)).is_ok();
         let first = client.put("busy", "first");
         rewrite(&client, fitting_mib);
@@ -44,10 +44,10 @@ fn a_retention_is_kept_while_it_fits_and_its_loss_is_reported() {
         client.call("/etcdserverpb.Lease/LeaseGrant", message().with_number(1, 2).with_number(2, 7)).unwrap();
         client.call(PUT, message().with(1, "clock").with_number(3, 7)).unwrap();
         until("the lease to end", || client.keys("clock").is_empty().then_some(()));
-        assert!(is_readable(first) && lost_retention(&cluster).is_none(), "{flag}");
+        assert!(is_readable(first) && retention_finding(&cluster).is_none(), "{flag}");
 
         let last = rewrite(&client, fitting_mib * 2 / 3);
-        let finding = until("the finding", || lost_retention(&cluster));
+        let finding = until("the finding", || retention_finding(&cluster));
         assert!(finding["remedy"].to_string().contains(flag), "{finding}");
         assert!(!is_readable(first) && is_readable(last - 4), "only the oldest revisions go: {flag}");
         until("the warning", || std::fs::read_to_string(cluster.log(0)).ok()?.find("the retention is not kept"));
@@ -56,7 +56,7 @@ fn a_retention_is_kept_while_it_fits_and_its_loss_is_reported() {
 
 #[test]
 fn an_idle_node_drops_the_compacted_values_from_its_log() {
-    let (cluster, client) = member(&[]);
+    let (cluster, client) = start_member(&[]);
     let revision = rewrite(&client, 8);
     assert_eq!(cluster.ask(0, "POST", "/compact", Some(json!({"revision": revision}))).unwrap().status, 200);
     until("a shorter log", || cluster.status(0)?["first"].as_i64().filter(|first| *first >= revision / 2));
@@ -64,7 +64,7 @@ fn an_idle_node_drops_the_compacted_values_from_its_log() {
 
 #[test]
 fn a_compaction_at_a_large_delete_frees_the_deleted_values() {
-    let (cluster, client) = member(&[]);
+    let (cluster, client) = start_member(&[]);
     for key in 0..17 {
         let put = || client.call(PUT, message().with(1, [b'a', key]).with(2, vec![0; 1 << 20])).ok();
         until("a value to be taken", put);
@@ -78,7 +78,7 @@ fn a_compaction_at_a_large_delete_frees_the_deleted_values() {
 
 #[test]
 fn the_quota_counts_the_memory_of_a_small_key_and_of_its_deletion() {
-    let (cluster, client) = member(&[]);
+    let (cluster, client) = start_member(&[]);
     let put = message().with(1, [b'k'; 16]).with(2, [b'v'; 16]);
     client.call(PUT, put).unwrap();
     let memory = until("the status", || cluster.status(0))["memory"].clone();

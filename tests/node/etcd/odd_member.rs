@@ -1,14 +1,14 @@
 //! Tests that one member with too little memory or a wrong clock does not stop the others.
 
 use super::grpc::{Client, PUT, RANGE, message};
-use super::roles::{add_users, auth, two};
+use super::roles::{add_users, auth, two_strings};
 use crate::levels::until_ready;
 use paxos_faults::shim::Shim;
 use paxos_harness::{Cluster, kv, until};
 use serde_json::{Value, json};
 use std::process::Command;
 
-const SMALL: [&str; 2] = ["--memory-max-mib", "64"];
+const SMALL_QUOTA: [&str; 2] = ["--memory-max-mib", "64"];
 
 fn start_cluster() -> Cluster {
     let cluster = Cluster::started(3, &[]);
@@ -33,7 +33,7 @@ fn until_too_small(cluster: &Cluster, severity: &str) -> String {
     })
 }
 
-fn restart_within(cluster: &mut Cluster, mib: u64) {
+fn restart_with_memory_limit(cluster: &mut Cluster, mib: u64) {
     cluster.kill(2);
     let mut command = Command::new("prlimit");
     let node = cluster.command(2);
@@ -45,7 +45,7 @@ fn restart_within(cluster: &mut Cluster, mib: u64) {
 fn a_member_with_little_memory_blocks_no_write_and_is_not_promoted() {
     let mut cluster = start_cluster();
     cluster.kill(2);
-    cluster.start_with(2, &SMALL);
+    cluster.start_with(2, &SMALL_QUOTA);
     until("it to lead", || (kv(&cluster.stores, &["leader", "move", "2"]).0 == 0).then_some(()));
     fill(&cluster, 64);
     until_too_small(&cluster, "warning");
@@ -61,7 +61,7 @@ fn a_member_with_little_memory_blocks_no_write_and_is_not_promoted() {
 #[ignore = "takes long: `.ci/run slow`"]
 fn a_voter_that_cannot_hold_the_data_stays_out_until_it_gets_more_memory() {
     let mut cluster = start_cluster();
-    restart_within(&mut cluster, 160);
+    restart_with_memory_limit(&mut cluster, 160);
     until_ready(&cluster, 2);
     fill(&cluster, 170);
     // Node 2 runs out of memory first while it follows the leader, and then while it loads its
@@ -70,10 +70,12 @@ fn a_voter_that_cannot_hold_the_data_stays_out_until_it_gets_more_memory() {
         assert!(until_too_small(&cluster, "critical").contains("Start it again with more memory"));
         assert_eq!(cluster.get(2, "k0").unwrap().status, 503);
         fill(&cluster, 1);
-        restart_within(&mut cluster, 2048);
+        restart_with_memory_limit(&mut cluster, 2048);
         until_ready(&cluster, 2);
-        assert!(Client::at(&cluster.stores[2]).call(RANGE, two("k169", "")).is_ok_and(|it| it.all(2).len() == 1));
-        restart_within(&mut cluster, 160);
+        assert!(
+            Client::at(&cluster.stores[2]).call(RANGE, two_strings("k169", "")).is_ok_and(|it| it.all(2).len() == 1)
+        );
+        restart_with_memory_limit(&mut cluster, 160);
     }
 }
 
@@ -92,8 +94,8 @@ fn a_login_is_valid_at_all_members_despite_clock_skew() {
     for (offset_ms, issuer) in [(-86_400_000, 0), (86_400_000, 1)] {
         shim.wall_ms(offset_ms).unwrap();
         until("a token that all members take", || {
-            let token = auth(&at(issuer), "Authenticate", two("ann", "of ann")).ok()?.text(2);
-            (0..3).all(|node| at(node).with("token", &token).call(RANGE, two("a", "")).is_ok()).then_some(())
+            let token = auth(&at(issuer), "Authenticate", two_strings("ann", "of ann")).ok()?.text(2);
+            (0..3).all(|node| at(node).with("token", &token).call(RANGE, two_strings("a", "")).is_ok()).then_some(())
         });
     }
 }

@@ -45,7 +45,7 @@ fn members_connect_and_join_with_a_separate_client_certificate() {
     members.post(0, "cluster/member/add", serde_json::json!({"peerURLs": [members.peers[2]]}));
     members.start(2, &members.list(0..3), &[&flags[..], &["--initial-cluster-state=existing"]].concat());
     members.until_ready(2);
-    assert!(members.has(2, "old"));
+    assert!(members.has_key(2, "old"));
 }
 
 #[test]

@@ -11,7 +11,8 @@ use std::io::Write;
 fn http_2_serves_every_route() {
     let cluster = one_node();
     // The watches are read last, and must not fill the window of the connection.
-    let client = Client::built(&cluster.stores[0], h2::client::Builder::new().initial_connection_window_size(1 << 20));
+    let client =
+        Client::connect_with(&cluster.stores[0], h2::client::Builder::new().initial_connection_window_size(1 << 20));
     let value = "v".repeat(1 << 20);
     let mut watches = [("GET", "/watch?key=k", ""), ("POST", "/v3/watch", r#"{"create_request": {"key": "aw=="}}"#)]
         .map(|(method, path, body)| client.send_plain_http(method, path, body));

@@ -21,15 +21,15 @@ struct CgroupVersion {
 const V1: CgroupVersion = CgroupVersion { membership: "4:memory:/\n", limit_file: "memory/memory.limit_in_bytes" };
 const V2: CgroupVersion = CgroupVersion { membership: "0::/\n", limit_file: "memory.max" };
 
-struct Limited {
+struct CgroupNode {
     cluster: Cluster,
     limit_file: PathBuf,
 }
 
-impl Limited {
+impl CgroupNode {
     /// Prepares a single-node cluster without starting it. Returns `None` if the system does not
     /// allow namespaces.
-    fn new(CgroupVersion { membership, limit_file }: CgroupVersion, mib: u64) -> Option<Limited> {
+    fn new(CgroupVersion { membership, limit_file }: CgroupVersion, mib: u64) -> Option<CgroupNode> {
         let probe = Command::new("unshare").args(["--map-root-user", "--mount", "true"]).output();
         if !probe.is_ok_and(|output| output.status.success()) {
             eprintln!("SKIPPED: this test needs root or user namespaces");
@@ -40,7 +40,7 @@ impl Limited {
         let root = cluster.directory.path();
         std::fs::create_dir_all(root.join("groups/memory")).unwrap();
         std::fs::write(root.join("membership"), membership).unwrap();
-        let limited = Limited { limit_file: root.join("groups").join(limit_file), cluster };
+        let limited = CgroupNode { limit_file: root.join("groups").join(limit_file), cluster };
         limited.set_limit(mib);
         Some(limited)
     }
@@ -81,7 +81,7 @@ impl Limited {
 #[test]
 fn the_quota_and_the_data_limit_follow_the_cgroup_limit_in_both_cgroup_versions() {
     for version in [V1, V2] {
-        let Some(mut node) = Limited::new(version, 1024) else { return };
+        let Some(mut node) = CgroupNode::new(version, 1024) else { return };
         node.start(&[]);
         for mib in [1024, 512, 1536] {
             node.set_limit(mib);
@@ -95,7 +95,7 @@ fn the_quota_and_the_data_limit_follow_the_cgroup_limit_in_both_cgroup_versions(
 
 #[test]
 fn the_memory_for_the_log_follows_the_cgroup_limit_and_is_recorded_in_the_trace() {
-    let Some(mut node) = Limited::new(V2, 1024) else { return };
+    let Some(mut node) = CgroupNode::new(V2, 1024) else { return };
     node.start(&["--trace=trace"]);
     until_ready(&node.cluster, 0);
     node.set_limit(512);
@@ -108,7 +108,7 @@ fn the_memory_for_the_log_follows_the_cgroup_limit_and_is_recorded_in_the_trace(
 
 #[test]
 fn an_explicit_quota_is_kept_when_the_cgroup_limit_falls() {
-    let Some(mut node) = Limited::new(V2, 1024) else { return };
+    let Some(mut node) = CgroupNode::new(V2, 1024) else { return };
     node.start(&["--memory-max-mib=600"]);
     until_ready(&node.cluster, 0);
     node.set_limit(512);
@@ -118,7 +118,7 @@ fn an_explicit_quota_is_kept_when_the_cgroup_limit_falls() {
 
 #[test]
 fn below_the_size_of_the_data_puts_are_refused_but_reads_and_deletes_work() {
-    let Some(mut node) = Limited::new(V2, 1024) else { return };
+    let Some(mut node) = CgroupNode::new(V2, 1024) else { return };
     node.start(&[]);
     node.fill(40);
     node.set_limit(128);
@@ -135,7 +135,7 @@ fn below_the_size_of_the_data_puts_are_refused_but_reads_and_deletes_work() {
 
 #[test]
 fn a_node_that_could_not_load_its_store_loads_it_when_the_limit_is_raised() {
-    let Some(mut node) = Limited::new(V2, 1024) else { return };
+    let Some(mut node) = CgroupNode::new(V2, 1024) else { return };
     node.start(&[]);
     node.fill(40);
     assert!(node.cluster.terminate(0).success());

@@ -12,7 +12,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-fn member(flags: &[&str]) -> (Members, Client) {
+fn start_member(flags: &[&str]) -> (Members, Client) {
     let mut members = Members::new(1);
     members.start(0, &members.list([0]), flags);
     members.until_ready(0);
@@ -37,7 +37,7 @@ fn raw_call(address: &str, head: &[u8], data: &[u8], is_complete: bool) -> TcpSt
 
 #[test]
 fn a_watch_that_fell_behind_gets_small_answers_whose_revision_skips_nothing() {
-    let (_members, client) = member(&[]);
+    let (_members, client) = start_member(&[]);
     let mut stream = watch(&client, message().with(1, "k"));
     let written = Vec::from_iter((0..40).map(|_| client.put("k", vec![0; 300 << 10])));
     let mut seen = Vec::new();
@@ -52,7 +52,7 @@ fn a_watch_that_fell_behind_gets_small_answers_whose_revision_skips_nothing() {
 
 #[test]
 fn a_quiet_watch_gets_progress_only_when_a_compaction_comes_near() {
-    let (_members, client) = member(&["--auto-compaction-mode=revision", "--auto-compaction-retention=100"]);
+    let (_members, client) = start_member(&["--auto-compaction-mode=revision", "--auto-compaction-retention=100"]);
     let mut stream = watch(&client, message().with(1, "quiet").with_number(4, 1));
     (0..70).for_each(|_| _ = client.put("other", "v"));
     let report = stream.next().unwrap();
@@ -62,7 +62,7 @@ fn a_quiet_watch_gets_progress_only_when_a_compaction_comes_near() {
 #[test]
 #[allow(clippy::disallowed_methods, reason = "how long the login lasts is what is tested")]
 fn renewals_keep_a_login_alive_and_events_do_not() {
-    let (_members, client) = member(&["--auth-token-ttl=3", "--bcrypt-cost=4"]);
+    let (_members, client) = start_member(&["--auth-token-ttl=3", "--bcrypt-cost=4"]);
     let auth = |method: &str, request| client.call(&format!("/etcdserverpb.Auth/{method}"), request).unwrap();
     let root = || message().with(1, "root").with(2, "root");
     ["UserAdd", "RoleAdd", "UserGrantRole", "AuthEnable"].into_iter().for_each(|method| drop(auth(method, root())));
@@ -83,7 +83,7 @@ fn renewals_keep_a_login_alive_and_events_do_not() {
 
 #[test]
 fn a_list_of_endpoints_is_accepted_in_the_authority_header() {
-    let (members, client) = member(&[]);
+    let (members, client) = start_member(&[]);
     let list = b"127.0.0.1:2379,127.0.0.1:2381";
     let head = [&[1, list.len() as u8], &list[..], &headers(PUT)].concat();
     let _socket = raw_call(&members.cluster.stores[0], &head, b"\0\0\0\0\x03\x0a\x01k", true);
@@ -92,7 +92,7 @@ fn a_list_of_endpoints_is_accepted_in_the_authority_header() {
 
 #[test]
 fn dashboards_find_keys_operations_and_watchers() {
-    let (members, client) = member(&[]);
+    let (members, client) = start_member(&[]);
     let _watch = watch(&client, message().with(1, "k"));
     ["a", "a", "b", "c"].into_iter().for_each(|key| _ = client.put(key, "v"));
     client.call("/etcdserverpb.KV/DeleteRange", message().with(1, "c")).unwrap();
@@ -109,7 +109,7 @@ fn stalled_uploads_are_evicted_but_a_stalled_watch_is_not() {
     let cluster = Cluster::started(1, &[("connections_max", json!(8))]);
     until_ready(&cluster, 0);
     let address = &cluster.stores[0];
-    let watcher = Client::built(address, Builder::new().initial_window_size(1000));
+    let watcher = Client::connect_with(address, Builder::new().initial_window_size(1000));
     let mut unread = watch(&watcher, message().with(1, "k"));
     let revision = watcher.put("k", vec![0; 10_000]);
     let stalled = Vec::from_iter((0..7).map(|_| raw_call(address, &headers(PUT), &[0, 0, 0, 1, 0], false)));
@@ -131,7 +131,7 @@ fn stalled_uploads_are_evicted_but_a_stalled_watch_is_not() {
 #[ignore = "takes long: `.ci/run slow`"]
 #[allow(clippy::disallowed_methods, reason = "how long the calls last is what is tested")]
 fn silent_and_unread_calls_outlast_the_timeouts_of_our_own_api_and_a_compaction() {
-    let (_members, client) = member(&[]);
+    let (_members, client) = start_member(&[]);
     client.grant(1);
     let mut unused = client.open(WATCH);
     let mut renewals = client.open(KEEP_ALIVE);

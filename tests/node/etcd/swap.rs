@@ -71,7 +71,7 @@ impl Members {
         self.post(n, "kv/put", json!({"key": STANDARD.encode(key), "value": "MQ=="}))
     }
 
-    pub(super) fn has(&self, n: usize, key: &str) -> bool {
+    pub(super) fn has_key(&self, n: usize, key: &str) -> bool {
         self.post(n, "kv/range", json!({"key": STANDARD.encode(key)}))["count"] == "1"
     }
 
@@ -168,7 +168,7 @@ fn the_image_finds_a_relative_data_directory_below_the_root() {
     for (command, has_key) in [(&mut of_0_3_0, false), (&mut in_image, true), (&mut on_host, false)] {
         members.cluster.start_as(0, command);
         members.until_ready(0);
-        assert_eq!(members.has(0, "k"), has_key);
+        assert_eq!(members.has_key(0, "k"), has_key);
         members.put(0, "k");
         members.cluster.kill(0);
     }
@@ -200,7 +200,7 @@ fn members_join_and_move_and_a_wiped_one_bootstraps_no_second_cluster() {
     members.start(1, &members.list([1]), &[]);
     members.until_ready(1);
     members.until_listed(0, &[0, 1, 2]);
-    assert!(members.has(1, "old"));
+    assert!(members.has_key(1, "old"));
 
     members.cluster.kill(2);
     fs::remove_dir_all(members.cluster.directory.path().join("m2.etcd")).unwrap();
@@ -224,9 +224,9 @@ fn a_wiped_member_that_has_served_alone_pauses_while_its_old_peers_connect() {
     members.put(1, "alone");
     members.start(0, &list, &[]);
     until("the pause", || members.get(1, "/status").1["fenced"].as_str()?.find("1 key)"));
-    assert!(!members.has(1, "alone"));
+    assert!(!members.has_key(1, "alone"));
     members.cluster.kill(0);
-    until("its end", || members.has(1, "alone").then_some(()));
+    until("its end", || members.has_key(1, "alone").then_some(()));
 }
 
 #[test]
@@ -245,7 +245,7 @@ fn the_clone_of_a_joined_member_dials_the_addresses_in_its_flags() {
     members.start(0, &members.list([0]), &[]);
     until("its listening time", || members.log(0).find("waits for a peer to connect"));
     members.start(1, &members.list(0..2), &[]);
-    until("the clones to serve", || members.has(1, "old").then_some(()));
+    until("the clones to serve", || members.has_key(1, "old").then_some(()));
     let log = members.log(1);
     assert!(!log.split_once("all nodes have new addresses").unwrap().1.contains(&original), "{log}");
     members.until_listed(1, &[0, 1]);
@@ -255,7 +255,7 @@ fn the_clone_of_a_joined_member_dials_the_addresses_in_its_flags() {
 fn the_clone_of_an_initial_member_dials_no_member_that_its_flags_omit() {
     let mut members = Members::new(2);
     (0..2).for_each(|n| members.start(n, &members.list(0..2), &[]));
-    crate::identity::until_whole(&members.cluster, 2);
+    crate::identity::until_all_voting(&members.cluster, 2);
     members.put(1, "saved");
     members.cluster.kill(1);
     members.peers[1] = format!("http://{}", members.cluster.address());
@@ -280,7 +280,7 @@ fn a_recovered_survivor_starts_with_its_old_flags_and_fences_a_member_that_is_wi
     assert!(output.contains("\npaxos-etcd ITS-OTHER-FLAGS --data-dir") && !output.contains("node join"), "{output}");
     members.start(1, &list, &["--data-dir=new", "--election-timeout=1s", token]);
     members.until_ready(1);
-    assert!(members.has(1, "old"));
+    assert!(members.has_key(1, "old"));
 
     members.post(1, "cluster/member/add", json!({"peerURLs": [members.peers[2]], "isLearner": true}));
     members.start(2, &members.list(1..3), &["--initial-cluster-state=existing", "--data-dir=added", token]);
@@ -315,7 +315,7 @@ fn lost_members_that_return_empty_do_not_bootstrap_beside_the_recovered_cluster(
         until("the fence", || members.get(n, "/status").1["fenced"].as_str().map(drop));
         assert!(!members.put(n, "second")["header"].is_object());
     }
-    assert!(members.has(0, "old") && members.put(0, "new")["header"].is_object());
+    assert!(members.has_key(0, "old") && members.put(0, "new")["header"].is_object());
 }
 
 #[test]
@@ -361,7 +361,7 @@ fn members_fenced_by_a_recovery_serve_again_after_the_suggested_command() {
     members.cluster.kill(0);
     (1..3).for_each(|n| members.start(n, &list, &[token]));
     (1..3).for_each(|n| members.until_ready(n));
-    assert!(members.has(1, "old") && members.put(2, "again")["header"].is_object());
+    assert!(members.has_key(1, "old") && members.put(2, "again")["header"].is_object());
 }
 
 #[test]
@@ -486,7 +486,7 @@ fn a_late_initial_member_starts_with_state_existing_and_a_failed_start_saves_not
     members.put(0, "old");
     members.start(2, &list, &["--initial-cluster-state=existing"]);
     members.until_ready(2);
-    assert!(members.has(2, "old"));
+    assert!(members.has_key(2, "old"));
     members.cluster.kill(2);
     assert_refused(members.command(1, &list, &["--data-dir=m2.etcd"]), "store of another member");
 }
@@ -519,7 +519,7 @@ fn a_token_expires_as_the_flags_say() {
 #[test]
 fn client_cert_auth_admits_only_valid_certificates_of_the_ca() {
     let mut cluster = Cluster::new(1, &[("tls", tls("required", "required"))]);
-    crate::access::security::certify(&cluster);
+    crate::access::security::create_certificates(&cluster);
     let url = format!("https://{}", cluster.stores[0]);
     let directory = cluster.directory.path().to_owned();
     let ask = |user: &str, path: &str, more: &[&str]| {
@@ -559,7 +559,7 @@ fn client_cert_auth_admits_only_valid_certificates_of_the_ca() {
 #[test]
 fn a_fenced_node_answers_a_probe_that_offers_both_versions_of_http() {
     let mut cluster = Cluster::new(1, &[("tls", tls("required", "required"))]);
-    crate::access::security::certify(&cluster);
+    crate::access::security::create_certificates(&cluster);
     cluster.start_with(0, &["--require-init"]);
     let mut curl = Command::new("curl");
     curl.current_dir(cluster.directory.path()).args(["-s", "--noproxy", "*", "--cacert", "tls/ca.pem"]);

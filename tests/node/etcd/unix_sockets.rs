@@ -62,5 +62,5 @@ fn members_of_a_cluster_serve_a_socket_beside_tcp() {
     members.start(1, &list, &[]);
     members.until_ready(0);
     post(&members.cluster.directory.path().join("m0.sock"), "kv/put", json!({"key": "aw=="}));
-    assert!(members.has(0, "k") && members.has(1, "k"));
+    assert!(members.has_key(0, "k") && members.has_key(1, "k"));
 }

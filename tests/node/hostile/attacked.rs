@@ -15,17 +15,17 @@ use std::time::Instant;
 const QUIET_SECONDS: u64 = 10;
 
 /// Three nodes, and the addresses that an attacker needs.
-pub(crate) struct Attacked {
+pub(crate) struct AttackedCluster {
     pub(crate) cluster: Cluster,
     /// Where each node listens for its peers.
     pub(crate) rpc: Vec<SocketAddr>,
     begun: Instant,
 }
 
-impl Attacked {
+impl AttackedCluster {
     /// Configures three nodes, and starts those in `started`. The cluster is at feature level 0,
     /// because [`handshake_frame`] uses the format of the first release, which level 1 refuses.
-    pub(crate) fn new(started: &[usize], fields: &[(&str, Value)]) -> Attacked {
+    pub(crate) fn new(started: &[usize], fields: &[(&str, Value)]) -> AttackedCluster {
         let mut cluster = Cluster::new(3, &[fields, &[("initial_feature_level", 0.into())]].concat());
         let text = std::fs::read_to_string(&cluster.config).expect("a configuration");
         let config: Value = serde_json::from_str(&text).expect("JSON");
@@ -33,17 +33,17 @@ impl Attacked {
         let rpc = config["nodes"].as_array().expect("nodes").iter().map(address).collect();
         started.iter().for_each(|node| cluster.init(*node));
         started.iter().for_each(|node| cluster.start(*node));
-        Attacked { cluster, rpc, begun: Instant::now() }
+        AttackedCluster { cluster, rpc, begun: Instant::now() }
     }
 
     /// Starts three nodes, and waits until they have a leader and each has received data from a
     /// peer. Returns the cluster and the leader's node number.
-    pub(crate) fn served(fields: &[(&str, Value)]) -> (Attacked, usize) {
-        let attacked = Attacked::new(&[0, 1, 2], fields);
-        attacked.serves("begin");
+    pub(crate) fn start_serving(fields: &[(&str, Value)]) -> (AttackedCluster, usize) {
+        let attacked = AttackedCluster::new(&[0, 1, 2], fields);
+        attacked.assert_serves("begin");
         let leader = attacked.cluster.leader(0);
         until("all to be in contact", || {
-            (0..3).all(|node| attacked.received(node, "paxos_peer_received_bytes_total") > 0).then_some(())
+            (0..3).all(|node| attacked.metric(node, "paxos_peer_received_bytes_total") > 0).then_some(())
         });
         (attacked, leader)
     }
@@ -57,7 +57,7 @@ impl Attacked {
     }
 
     /// Returns the value of one sample of a node's metrics, or 0 if the node has no such sample.
-    pub(crate) fn received(&self, node: usize, name: &str) -> u64 {
+    pub(crate) fn metric(&self, node: usize, name: &str) -> u64 {
         let text = until("metrics", || self.cluster.ask(node, "GET", "/metrics", None)).body;
         let text = text.as_str().expect("text");
         let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse::<f64>().ok());
@@ -66,11 +66,11 @@ impl Attacked {
 
     /// Returns how many messages and connections a node has dropped for `reason`.
     pub(crate) fn dropped_count(&self, node: usize, reason: &str) -> u64 {
-        self.received(node, &format!("paxos_dropped_total{{reason=\"{reason}\"}}"))
+        self.metric(node, &format!("paxos_dropped_total{{reason=\"{reason}\"}}"))
     }
 
     /// Waits until a node has dropped `count` messages or connections for `reason`.
-    pub(crate) fn drops(&self, node: usize, reason: &str, count: u64) {
+    pub(crate) fn until_dropped(&self, node: usize, reason: &str, count: u64) {
         until(&format!("{count} dropped for {reason:?}"), || (self.dropped_count(node, reason) >= count).then_some(()));
     }
 
@@ -85,12 +85,12 @@ impl Attacked {
 
     /// Asserts that `node` has logged dropping input for `reason`: at least once, and at most once
     /// per `QUIET_SECONDS`.
-    pub(crate) fn said_once(&self, node: usize, reason: &str) {
-        self.logged_once(node, &format!("reason=\"{reason}\""));
+    pub(crate) fn assert_drop_logged_once(&self, node: usize, reason: &str) {
+        self.assert_logged_once(node, &format!("reason=\"{reason}\""));
     }
 
     /// Asserts that `node` has logged `words`: at least once, and at most once per `QUIET_SECONDS`.
-    pub(crate) fn logged_once(&self, node: usize, words: &str) {
+    pub(crate) fn assert_logged_once(&self, node: usize, words: &str) {
         // A thread of its own writes the log, so a line may follow its counter.
         let lines = until(words, || Some(self.lines(node, words)).filter(|lines| *lines > 0));
         let most = 1 + self.begun.elapsed().as_secs() / QUIET_SECONDS;
@@ -103,7 +103,7 @@ impl Attacked {
     }
 
     /// Asserts that each running node can write and read.
-    pub(crate) fn serves(&self, val: &str) {
+    pub(crate) fn assert_serves(&self, val: &str) {
         for node in (0..3).filter(|node| self.cluster.runs(*node)) {
             let key = format!("served{node}");
             until("a write", || self.cluster.put(node, &key, val, None).filter(|answer| answer.status == 200));
@@ -114,15 +114,15 @@ impl Attacked {
 
     /// Asserts that all running nodes still serve, stop when asked, never used more than `mib_max`
     /// MiB of memory, never panicked, and logged little.
-    pub(crate) fn ends_well(mut self, mib_max: u64) {
-        self.serves("end");
-        self.stops_well(mib_max);
+    pub(crate) fn assert_serves_and_stops_cleanly(mut self, mib_max: u64) {
+        self.assert_serves("end");
+        self.assert_stops_cleanly(mib_max);
     }
 
-    /// Like [`Attacked::ends_well`],
+    /// Like [`AttackedCluster::assert_serves_and_stops_cleanly`],
     /// but does not assert that the nodes still serve. A hostile peer can keep a node from serving
     /// with messages that the node has to accept.
-    pub(crate) fn stops_well(&mut self, mib_max: u64) {
+    pub(crate) fn assert_stops_cleanly(&mut self, mib_max: u64) {
         for node in (0..3).filter(|node| self.cluster.runs(*node)).collect::<Vec<_>>() {
             let kib = self.cluster.memory_kib(node, "VmHWM");
             assert!(kib < mib_max << 10, "node {node} had {} MiB of memory", kib >> 10);
@@ -182,15 +182,15 @@ pub(crate) fn read_frame(stream: &mut TcpStream, seal: Seal) -> Vec<u8> {
 }
 
 /// Sends `bytes`, closes the sending direction, and waits until the node closes the connection.
-pub(crate) fn offer(mut stream: TcpStream, bytes: &[u8]) {
+pub(crate) fn send_and_await_close(mut stream: TcpStream, bytes: &[u8]) {
     // The node may close the connection before it has read everything.
     let _ = stream.write_all(bytes);
     let _ = stream.shutdown(Shutdown::Write);
-    assert!(closes(&mut stream), "the connection is not given up");
+    assert!(is_closed_by_node(&mut stream), "the connection is not given up");
 }
 
 /// Returns whether the other side closes the connection before the read timeout of `stream`.
-pub(crate) fn closes(stream: &mut TcpStream) -> bool {
+pub(crate) fn is_closed_by_node(stream: &mut TcpStream) -> bool {
     let mut rest = [0; 4096];
     loop {
         match stream.read(&mut rest) {

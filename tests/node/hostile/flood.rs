@@ -1,6 +1,6 @@
 //! Tests a node against floods of connections, messages and datagrams.
 
-use super::attacked::{Attacked, datagram, framed, introduce, socket};
+use super::attacked::{AttackedCluster, datagram, framed, introduce, socket};
 use paxos::model::replica::ballot::Ballot;
 use paxos::model::replica::message::Message;
 use paxos::transport::{codec, tcp};
@@ -14,9 +14,9 @@ const MIB_MAX: u64 = 64;
 
 /// A guard that stops the flooding thread when the guard is dropped, even after a failed assertion.
 /// Otherwise `std::thread::scope` would wait for that thread for ever.
-struct Ends<'a>(&'a AtomicBool);
+struct StopOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Ends<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -24,7 +24,7 @@ impl Drop for Ends<'_> {
 
 #[test]
 fn a_node_survives_a_flood_of_connections() {
-    let (mut attacked, leader) = Attacked::served(&[]);
+    let (mut attacked, leader) = AttackedCluster::start_serving(&[]);
     let peer = (leader + 1) % 3;
     let at = attacked.rpc[leader];
     let before = attacked.open_files(leader);
@@ -43,33 +43,33 @@ fn a_node_survives_a_flood_of_connections() {
                 }
             }
         });
-        let _end = Ends(&stop);
+        let _end = StopOnDrop(&stop);
         let flooded = |more: u64| {
             let to = count.load(Ordering::Relaxed) + more;
             until("the flood", || (count.load(Ordering::Relaxed) > to).then_some(()));
         };
         flooded(250);
-        attacked.serves("beside the flood");
+        attacked.assert_serves("beside the flood");
         let files = attacked.open_files(leader);
         assert!(files < before + tcp::STRANGERS_MAX + 40, "they are bounded: {files} after {before}");
         // A peer that was restarted gets a connection in spite of the flood.
         attacked.cluster.kill(peer);
         attacked.cluster.start(peer);
-        attacked.serves("after the peer's restart");
+        attacked.assert_serves("after the peer's restart");
         flooded(250);
     });
     let taken = count.into_inner();
     // A node that has fallen behind finds connections that the attacker has closed already.
     let dropped = || attacked.dropped_count(leader, "strangers") + attacked.dropped_count(leader, "introduction");
     until("half of the connections to be dropped", || (dropped() >= taken / 2).then_some(()));
-    attacked.drops(leader, "strangers", 1);
-    attacked.said_once(leader, "strangers");
-    attacked.ends_well(MIB_MAX);
+    attacked.until_dropped(leader, "strangers", 1);
+    attacked.assert_drop_logged_once(leader, "strangers");
+    attacked.assert_serves_and_stops_cleanly(MIB_MAX);
 }
 
 #[test]
 fn a_node_survives_a_flood_of_messages() {
-    let (attacked, leader) = Attacked::served(&[]);
+    let (attacked, leader) = AttackedCluster::start_serving(&[]);
     let peer = (leader + 1) % 3;
     let hello = attacked.hello(peer, leader);
     let stale = Message::Heartbeat { ballot: Ballot { round: 0, node: peer.into() }, decided: 0, round: 0 };
@@ -90,8 +90,8 @@ fn a_node_survives_a_flood_of_messages() {
             }
         });
         while !flood.is_finished() {
-            attacked.serves("beside the flood");
+            attacked.assert_serves("beside the flood");
         }
     });
-    attacked.ends_well(MIB_MAX);
+    attacked.assert_serves_and_stops_cleanly(MIB_MAX);
 }

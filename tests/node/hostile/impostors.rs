@@ -1,7 +1,7 @@
 //! Tests a node against senders that impersonate a peer, or replay messages that real nodes have
 //! sent.
 
-use super::attacked::{Attacked, datagram, framed, hello, introduce, is_alive, read_frame, socket};
+use super::attacked::{AttackedCluster, datagram, framed, hello, introduce, is_alive, read_frame, socket};
 use paxos::model::replica::ballot::Ballot;
 use paxos::model::replica::message::Message;
 use paxos::storage::identity::StoreId;
@@ -22,13 +22,13 @@ fn prepare(node: usize) -> Vec<u8> {
 }
 
 /// Returns the round of a node's ballot, from its metrics.
-fn round(attacked: &Attacked, node: usize) -> u64 {
-    attacked.received(node, &format!("paxos_ballot_round{{node=\"{node}\"}}"))
+fn round(attacked: &AttackedCluster, node: usize) -> u64 {
+    attacked.metric(node, &format!("paxos_ballot_round{{node=\"{node}\"}}"))
 }
 
 #[test]
 fn a_handshake_with_a_wrong_cluster_node_number_or_disk_id_is_refused() {
-    let (attacked, leader) = Attacked::served(&[]);
+    let (attacked, leader) = AttackedCluster::start_serving(&[]);
     let peer = (leader + 1) % 3;
     let peer_number = peer as u64;
     let number = leader as u64;
@@ -59,16 +59,16 @@ fn a_handshake_with_a_wrong_cluster_node_number_or_disk_id_is_refused() {
         [("cluster", 3), ("protocol", 2), ("members", 1), ("recipient", 1), ("sender", 3), ("store", 2)]
     {
         // Some of the datagrams may be lost on the way.
-        attacked.drops(leader, reason, kinds * 40 + 1);
-        attacked.said_once(leader, reason);
+        attacked.until_dropped(leader, reason, kinds * 40 + 1);
+        attacked.assert_drop_logged_once(leader, reason);
     }
     assert!(round(&attacked, leader) < 1 << 40, "no forged message was accepted");
-    attacked.ends_well(MIB_MAX);
+    attacked.assert_serves_and_stops_cleanly(MIB_MAX);
 }
 
 #[test]
 fn replayed_handshakes_leave_one_connection_per_peer() {
-    let (attacked, leader) = Attacked::served(&[]);
+    let (attacked, leader) = AttackedCluster::start_serving(&[]);
     let peers = [(leader + 1) % 3, (leader + 2) % 3];
     let hellos = peers.map(|peer| attacked.hello(peer, leader));
     let before = attacked.open_files(leader);
@@ -81,18 +81,18 @@ fn replayed_handshakes_leave_one_connection_per_peer() {
         }
     }
     assert!(attacked.open_files(leader) < before + 8, "one connection for each peer");
-    attacked.drops(leader, "replaced", 390);
-    attacked.said_once(leader, "replaced");
-    attacked.serves("beside those that are held");
+    attacked.until_dropped(leader, "replaced", 390);
+    attacked.assert_drop_logged_once(leader, "replaced");
+    attacked.assert_serves("beside those that are held");
     drop(held);
-    attacked.ends_well(MIB_MAX);
+    attacked.assert_serves_and_stops_cleanly(MIB_MAX);
 }
 
 #[test]
 fn replayed_datagrams_change_nothing() {
     // Records what the other two nodes send to node 2 before it is started. They send datagrams
     // only while they are connected, so the test answers their handshakes.
-    let mut attacked = Attacked::new(&[], &[("transport", json!("udp"))]);
+    let mut attacked = AttackedCluster::new(&[], &[("transport", json!("udp"))]);
     let absent = UdpSocket::bind(attacked.rpc[2]).expect("the port is free");
     absent.set_read_timeout(Some(Duration::from_secs(20))).expect("a read timeout can be set");
     let listener = TcpListener::bind(attacked.rpc[2]).expect("the port is free");
@@ -107,7 +107,7 @@ fn replayed_datagrams_change_nothing() {
         stream.write_all(&framed(Seal::NONE, &answer)).expect("the answer is sent");
         stream
     });
-    (0..5).for_each(|turn| attacked.serves(&format!("heard {turn}")));
+    (0..5).for_each(|turn| attacked.assert_serves(&format!("heard {turn}")));
     let mut buffer = vec![0; 1 << 16];
     let mut record = |captured: &mut Vec<Vec<u8>>| {
         let length = absent.recv(&mut buffer).expect("a datagram");
@@ -117,7 +117,7 @@ fn replayed_datagrams_change_nothing() {
     (0..50).for_each(|_| record(&mut captured));
     drop((absent, listener, connected));
     attacked.cluster.start(2);
-    attacked.serves("newer");
+    attacked.assert_serves("newer");
     let socket = socket();
     for turn in 0..60 {
         // Every second time the datagrams are sent in reverse order.
@@ -130,14 +130,14 @@ fn replayed_datagrams_change_nothing() {
     }
     let entry = attacked.cluster.get(2, "served0").expect("an answer").body;
     assert_eq!(entry["val"], "newer");
-    attacked.ends_well(MIB_MAX);
+    attacked.assert_serves_and_stops_cleanly(MIB_MAX);
 }
 
 /// A node saves each peer's disk ID: the first one that it sees for that node number. If it cannot
 /// save the ID, it must refuse the peer, and log that once.
 #[test]
 fn a_peer_whose_disk_id_cannot_be_saved_is_refused_and_logged_once() {
-    let mut attacked = Attacked::new(&[0], &[]);
+    let mut attacked = AttackedCluster::new(&[0], &[]);
     let moved = attacked.cluster.data(0).with_extension("moved");
     std::fs::rename(attacked.cluster.data(0), &moved).expect("the directory can be moved");
     let socket = socket();
@@ -147,11 +147,11 @@ fn a_peer_whose_disk_id_cannot_be_saved_is_refused_and_logged_once() {
         assert_eq!(answer.expect_err("the introduction is refused").name(), "store");
         socket.send_to(&datagram(&claimed, &prepare(1)), attacked.rpc[0]).expect("the datagram is sent");
     }
-    attacked.drops(0, "store", 101);
-    attacked.said_once(0, "store");
-    attacked.logged_once(0, "cannot save the disk ID of a peer");
+    attacked.until_dropped(0, "store", 101);
+    attacked.assert_drop_logged_once(0, "store");
+    attacked.assert_logged_once(0, "cannot save the disk ID of a peer");
     std::fs::rename(moved, attacked.cluster.data(0)).expect("the directory can be moved");
     // Use node 2, because a late datagram may make the node save a disk ID for node 1.
     assert!(introduce(attacked.rpc[0], &hello(2, 0, 7)).1.is_ok());
-    attacked.stops_well(MIB_MAX);
+    attacked.assert_stops_cleanly(MIB_MAX);
 }

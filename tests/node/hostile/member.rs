@@ -1,8 +1,10 @@
 //! Tests a node against an accepted peer that sends messages that no correct peer would send. The
 //! node's log may then be wrong, but the node must keep running.
 
-use super::attacked::{Attacked, closes, datagram, framed, hello, introduce, is_alive, offer, socket};
-use super::mutation::altered;
+use super::attacked::{
+    AttackedCluster, datagram, framed, hello, introduce, is_alive, is_closed_by_node, send_and_await_close, socket,
+};
+use super::mutation::corrupt;
 use super::seed;
 use paxos::model::kv::{self, Put, Versioned};
 use paxos::model::mvcc::Mvcc;
@@ -23,14 +25,14 @@ const MIB_MAX: u64 = 64;
 
 /// Draws random messages. Most numbers are small, so that messages refer to the same slots and
 /// ballots. A few numbers are near a limit.
-struct Wild {
+struct MessageGenerator {
     random: Random,
     from: usize,
     /// How many kinds of messages are drawn.
     kinds: u64,
 }
 
-impl Wild {
+impl MessageGenerator {
     fn number(&mut self) -> u64 {
         match self.random.below(20) {
             0 => u64::MAX - self.random.below(3),
@@ -61,7 +63,7 @@ impl Wild {
         "k".repeat(*self.random.pick(&[1, 1, 1, 1, 2, 3, 511, 511, 0, 512, 5000])).into()
     }
 
-    fn several<T>(&mut self, mut one: impl FnMut(&mut Wild) -> T) -> Vec<T> {
+    fn several<T>(&mut self, mut one: impl FnMut(&mut MessageGenerator) -> T) -> Vec<T> {
         (0..self.random.below(4)).map(|_| one(self)).collect()
     }
 
@@ -81,7 +83,7 @@ impl Wild {
             3 => Act::Apply(Command::Collect { keep: self.number() }),
             4 => Act::Apply(Command::RaiseFloor { to: self.number() }),
             _ => {
-                let put = |generator: &mut Wild| {
+                let put = |generator: &mut MessageGenerator| {
                     let ver = generator.chance().then(|| generator.number());
                     Put { key: generator.text(), val: generator.text(), ver }
                 };
@@ -101,14 +103,18 @@ impl Wild {
     }
 
     fn entry(&mut self) -> Entry<Command> {
-        if self.random.percent(20) { Entry::Noop } else { Entry::Batch(self.several(Wild::operation).into()) }
+        if self.random.percent(20) {
+            Entry::Noop
+        } else {
+            Entry::Batch(self.several(MessageGenerator::operation).into())
+        }
     }
 
     fn read(&mut self) -> ReadId {
         ReadId { origin: self.id(), incarnation: self.number(), number: self.number() }
     }
 
-    fn place(&mut self) -> SnapshotKeyOf<Machine> {
+    fn snapshot_key(&mut self) -> SnapshotKeyOf<Machine> {
         match self.random.below(4) {
             0 => SnapshotKey::Item(kv::StoreKey::Floor),
             1 => SnapshotKey::Item(kv::StoreKey::Key(self.text())),
@@ -117,11 +123,11 @@ impl Wild {
         }
     }
 
-    fn maybe_place(&mut self) -> Option<SnapshotKeyOf<Machine>> {
-        self.chance().then(|| self.place())
+    fn maybe_snapshot_key(&mut self) -> Option<SnapshotKeyOf<Machine>> {
+        self.chance().then(|| self.snapshot_key())
     }
 
-    fn piece(&mut self) -> SnapshotItemOf<Machine> {
+    fn snapshot_item(&mut self) -> SnapshotItemOf<Machine> {
         match self.random.below(3) {
             0 => SnapshotItem::Item(Versioned { val: self.text(), ver: self.number() }),
             1 => {
@@ -134,14 +140,17 @@ impl Wild {
 
     fn message(&mut self) -> Msg {
         match self.random.below(self.kinds) {
-            0 => Message::Forward { operations: self.several(Wild::operation).into(), relayed: self.chance() },
+            0 => Message::Forward {
+                operations: self.several(MessageGenerator::operation).into(),
+                relayed: self.chance(),
+            },
             1 => Message::ReadIndex { read: self.read(), relayed: self.chance() },
             2 => Message::ReadSlot { read: self.read(), slot: self.number() },
             3 => Message::PreVote { ballot: self.ballot(), promised: self.ballot() },
             4 => Message::PreVoted { ballot: self.ballot() },
             5 => Message::Prepare { ballot: self.ballot() },
             6 => {
-                let vote = |generator: &mut Wild| Vote {
+                let vote = |generator: &mut MessageGenerator| Vote {
                     slot: generator.number(),
                     ballot: generator.ballot(),
                     entry: generator.entry(),
@@ -153,14 +162,16 @@ impl Wild {
             9 => Message::Heartbeat { ballot: self.ballot(), decided: self.number(), round: self.number() },
             10 => Message::HeartbeatAck { ballot: self.ballot(), round: self.number() },
             11 => {
-                let arriving =
-                    |generator: &mut Wild| Arrived { slot: generator.number(), after: generator.maybe_place() };
+                let arriving = |generator: &mut MessageGenerator| Arrived {
+                    slot: generator.number(),
+                    after: generator.maybe_snapshot_key(),
+                };
                 Message::Fetch { from: self.number(), arriving: self.chance().then(|| arriving(self)) }
             }
-            12 => Message::Decided { from: self.number(), entries: self.several(Wild::entry) },
+            12 => Message::Decided { from: self.number(), entries: self.several(MessageGenerator::entry) },
             _ => {
-                let pieces = self.several(|generator| (generator.place(), generator.piece()));
-                Message::Part { slot: self.number(), after: self.maybe_place(), pieces, last: self.chance() }
+                let pieces = self.several(|generator| (generator.snapshot_key(), generator.snapshot_item()));
+                Message::Part { slot: self.number(), after: self.maybe_snapshot_key(), pieces, last: self.chance() }
             }
         }
     }
@@ -168,8 +179,8 @@ impl Wild {
 
 /// Runs one node for a while and sends it random messages. The test can pose as both of the node's
 /// peers, because a node trusts the first disk ID that it sees for each node number.
-fn life(generator: &mut Wild) {
-    let mut attacked = Attacked::new(&[0], &[]);
+fn life(generator: &mut MessageGenerator) {
+    let mut attacked = AttackedCluster::new(&[0], &[]);
     let socket = socket();
     for turn in 0..20 {
         generator.from = 1 + turn % 2;
@@ -188,12 +199,12 @@ fn life(generator: &mut Wild) {
         }
         // A complete frame whose body is almost a message.
         let message = codec::encode(&generator.message()).expect("the message is small enough");
-        let nearly = framed(seal, &altered(&mut generator.random, &message));
-        offer(stream, &nearly);
+        let nearly = framed(seal, &corrupt(&mut generator.random, &message));
+        send_and_await_close(stream, &nearly);
         assert!(is_alive(&attacked.cluster.stores[0]));
     }
-    attacked.drops(0, "undecodable", 1);
-    attacked.stops_well(MIB_MAX);
+    attacked.until_dropped(0, "undecodable", 1);
+    attacked.assert_stops_cleanly(MIB_MAX);
 }
 
 #[test]
@@ -202,7 +213,7 @@ fn a_node_survives_random_messages_from_a_peer() {
         // A random snapshot takes the node to a distant slot, where most other messages have no
         // effect. So half of the runs do without snapshots.
         let kinds = if stream % 2 == 0 { 13 } else { 14 };
-        let mut generator = Wild { random: Random::new(seed(), 20 + stream), from: 1, kinds };
+        let mut generator = MessageGenerator { random: Random::new(seed(), 20 + stream), from: 1, kinds };
         life(&mut generator);
     }
 }
@@ -211,7 +222,7 @@ fn a_node_survives_random_messages_from_a_peer() {
 /// same limits to it as to a command from a client.
 #[test]
 fn a_forwarded_write_with_an_invalid_key_is_dropped() {
-    let (attacked, leader) = Attacked::served(&[("snapshot_every", json!(8))]);
+    let (attacked, leader) = AttackedCluster::start_serving(&[("snapshot_every", json!(8))]);
     let opened = until("a session", || attacked.cluster.ask(leader, "POST", "/session", None));
     let name = opened.body["session"].as_str().expect("the name of the session").to_owned();
     let [slot, position, ..] = Vec::from_iter(name.split('.'))[..] else { panic!("{name} lacks two numbers") };
@@ -234,16 +245,16 @@ fn a_forwarded_write_with_an_invalid_key_is_dropped() {
         (keys.as_array()?.len() >= 2).then_some(())
     });
     // Enough writes for a snapshot. It could not hold such a key, if the log did.
-    (0..8).for_each(|turn| attacked.serves(&format!("turn {turn}")));
-    attacked.drops(leader, "undecodable", 3);
-    attacked.said_once(leader, "undecodable");
-    attacked.ends_well(MIB_MAX);
+    (0..8).for_each(|turn| attacked.assert_serves(&format!("turn {turn}")));
+    attacked.until_dropped(leader, "undecodable", 3);
+    attacked.assert_drop_logged_once(leader, "undecodable");
+    attacked.assert_serves_and_stops_cleanly(MIB_MAX);
 }
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn messages_that_would_decode_to_huge_values_are_dropped() {
-    let mut attacked = Attacked::new(&[0], &[]);
+    let mut attacked = AttackedCluster::new(&[0], &[]);
     let hello = hello(1, 0, 1);
     let open: Operation<Command> = Operation::Open { node: 0.into(), incarnation: 0 };
     let none: Msg = Message::Forward { operations: [].into(), relayed: false };
@@ -261,10 +272,10 @@ fn messages_that_would_decode_to_huge_values_are_dropped() {
     for (dropped, body) in (1..).zip([operations, entries]) {
         let (mut stream, _) = introduce(attacked.rpc[0], &hello);
         stream.write_all(&framed(Seal::of(&hello), &body)).expect("the connection takes all bytes");
-        attacked.drops(0, "undecodable", dropped);
-        assert!(closes(&mut stream));
+        attacked.until_dropped(0, "undecodable", dropped);
+        assert!(is_closed_by_node(&mut stream));
     }
     // Allow 700 MiB more: for the buffer that grows as the frame arrives, and for decoding the
     // maximum number of elements that a message may have.
-    attacked.stops_well(MIB_MAX + 700);
+    attacked.assert_stops_cleanly(MIB_MAX + 700);
 }

@@ -3,12 +3,12 @@
 use paxos_harness::random::Random;
 
 /// Returns up to `length_max` random bytes.
-pub(crate) fn noise(random: &mut Random, length_max: u64) -> Vec<u8> {
+pub(crate) fn random_bytes(random: &mut Random, length_max: u64) -> Vec<u8> {
     (0..random.below(length_max + 1)).map(|_| random.next_u64() as u8).collect()
 }
 
 /// Returns `bytes` with up to four random changes.
-pub(crate) fn altered(random: &mut Random, bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn corrupt(random: &mut Random, bytes: &[u8]) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
     for _ in 0..random.below(5) {
         let at = random.below(bytes.len() as u64 + 1) as usize;
@@ -18,7 +18,7 @@ pub(crate) fn altered(random: &mut Random, bytes: &[u8]) -> Vec<u8> {
             1 => bytes.truncate(at),
             2 => drop(bytes.drain(at..end)),
             3 => bytes.extend_from_within(at..end),
-            4 => drop(bytes.splice(at..at, noise(random, 16))),
+            4 => drop(bytes.splice(at..at, random_bytes(random, 16))),
             // Such bytes turn numbers and lengths into very large or very small ones.
             5 => bytes[at..end].fill(*random.pick(&[0xff, 0x7f, 0x80, 0])),
             _ => {

@@ -1,7 +1,9 @@
 //! Tests a node against random bytes and slightly corrupted input on each of its ports.
 
-use super::attacked::{Attacked, connect, datagram, framed, handshake_frame, introduce, offer, socket};
-use super::mutation::{altered, noise};
+use super::attacked::{
+    AttackedCluster, connect, datagram, framed, handshake_frame, introduce, send_and_await_close, socket,
+};
+use super::mutation::{corrupt, random_bytes};
 use super::seed;
 use paxos::model::replica::ballot::Ballot;
 use paxos::model::replica::message::Message;
@@ -15,14 +17,14 @@ use std::time::Duration;
 const MIB_MAX: u64 = 64;
 
 /// Returns a message that changes nothing, since its ballot is the lowest.
-fn stale() -> Vec<u8> {
+fn stale_heartbeat() -> Vec<u8> {
     let heartbeat = Message::Heartbeat { ballot: Ballot { round: 0, node: 1.into() }, decided: 0, round: 0 };
     codec::encode(&heartbeat).expect("the message is small enough")
 }
 
 #[test]
 fn random_and_corrupted_handshakes_and_frames_are_dropped() {
-    let (attacked, leader) = Attacked::served(&[]);
+    let (attacked, leader) = AttackedCluster::start_serving(&[]);
     let peer = (leader + 1) % 3;
     let at = attacked.rpc[leader];
     let hello = attacked.hello(peer, leader);
@@ -30,42 +32,42 @@ fn random_and_corrupted_handshakes_and_frames_are_dropped() {
     let mut random = Random::new(seed(), 1);
     for case in 0..1500 {
         let garbage = match case % 3 {
-            0 => noise(&mut random, 6000),
-            1 => framed(Seal::NONE, &altered(&mut random, &bytes)),
-            _ => altered(&mut random, &handshake_frame(&hello)),
+            0 => random_bytes(&mut random, 6000),
+            1 => framed(Seal::NONE, &corrupt(&mut random, &bytes)),
+            _ => corrupt(&mut random, &handshake_frame(&hello)),
         };
-        offer(connect(at), &garbage);
+        send_and_await_close(connect(at), &garbage);
     }
     let seal = Seal::of(&hello);
-    let frames = framed(seal, &stale()).repeat(3);
+    let frames = framed(seal, &stale_heartbeat()).repeat(3);
     for case in 0..500 {
         let (stream, _) = introduce(at, &hello);
-        let garbage = if case % 5 == 0 { noise(&mut random, 3000) } else { altered(&mut random, &frames) };
-        offer(stream, &garbage);
+        let garbage = if case % 5 == 0 { random_bytes(&mut random, 3000) } else { corrupt(&mut random, &frames) };
+        send_and_await_close(stream, &garbage);
     }
-    attacked.drops(leader, "introduction", 800);
-    attacked.drops(leader, "frame", 200);
-    attacked.said_once(leader, "introduction");
-    attacked.said_once(leader, "frame");
-    attacked.ends_well(MIB_MAX);
+    attacked.until_dropped(leader, "introduction", 800);
+    attacked.until_dropped(leader, "frame", 200);
+    attacked.assert_drop_logged_once(leader, "introduction");
+    attacked.assert_drop_logged_once(leader, "frame");
+    attacked.assert_serves_and_stops_cleanly(MIB_MAX);
 }
 
 #[test]
 fn random_and_corrupted_datagrams_are_dropped() {
-    let (attacked, leader) = Attacked::served(&[("transport", json!("udp"))]);
+    let (attacked, leader) = AttackedCluster::start_serving(&[("transport", json!("udp"))]);
     let peer = (leader + 1) % 3;
     let hello = attacked.hello(peer, leader);
-    let whole = datagram(&hello, &stale());
+    let whole = datagram(&hello, &stale_heartbeat());
     let introduction = postcard::to_stdvec(&hello).expect("the value can be encoded");
     let socket = socket();
     let mut random = Random::new(seed(), 2);
     for case in 0..6000 {
         let garbage = match case % 4 {
-            0 => noise(&mut random, if case % 400 == 0 { 65_507 } else { 600 }),
-            1 => framed(Seal::NONE, &altered(&mut random, &introduction)),
+            0 => random_bytes(&mut random, if case % 400 == 0 { 65_507 } else { 600 }),
+            1 => framed(Seal::NONE, &corrupt(&mut random, &introduction)),
             // The handshake is valid, but the bytes after it are not a message.
-            2 => datagram(&hello, &[&[0xff], &noise(&mut random, 300)[..]].concat()),
-            _ => altered(&mut random, &whole),
+            2 => datagram(&hello, &[&[0xff], &random_bytes(&mut random, 300)[..]].concat()),
+            _ => corrupt(&mut random, &whole),
         };
         socket.send_to(&garbage, attacked.rpc[leader]).expect("the datagram is sent");
         if case % 50 == 0 {
@@ -75,15 +77,15 @@ fn random_and_corrupted_datagrams_are_dropped() {
         }
     }
     for (reason, count) in [("frame", 1500), ("introduction", 100), ("undecodable", 800)] {
-        attacked.drops(leader, reason, count);
-        attacked.said_once(leader, reason);
+        attacked.until_dropped(leader, reason, count);
+        attacked.assert_drop_logged_once(leader, reason);
     }
-    attacked.ends_well(MIB_MAX);
+    attacked.assert_serves_and_stops_cleanly(MIB_MAX);
 }
 
 #[test]
 fn a_node_survives_random_and_corrupted_http_requests() {
-    let (attacked, leader) = Attacked::served(&[("request_timeout_ms", json!(1000))]);
+    let (attacked, leader) = AttackedCluster::start_serving(&[("request_timeout_ms", json!(1000))]);
     let at = attacked.cluster.stores[leader].parse().expect("an address");
     let close = "host: x\r\nconnection: close\r\n";
     let body = r#"{"key": "k", "val": "é\u0041\n", "ver": 7}"#;
@@ -108,18 +110,18 @@ fn a_node_survives_random_and_corrupted_http_requests() {
                 let mut random = Random::new(seed(), 10 + stream);
                 for case in 0..400 {
                     let garbage = match case % 8 {
-                        0 => noise(&mut random, 3000),
+                        0 => random_bytes(&mut random, 3000),
                         _ => {
                             let whole = random.pick(seeds);
-                            altered(&mut random, whole.as_bytes())
+                            corrupt(&mut random, whole.as_bytes())
                         }
                     };
-                    offer(connect(at), &garbage);
+                    send_and_await_close(connect(at), &garbage);
                 }
             });
         }
     });
-    let malformed = attacked.received(leader, "paxos_http_requests_total{kind=\"other\",outcome=\"malformed\"}");
+    let malformed = attacked.metric(leader, "paxos_http_requests_total{kind=\"other\",outcome=\"malformed\"}");
     assert!(malformed > 300, "{malformed} were malformed");
-    attacked.ends_well(MIB_MAX);
+    attacked.assert_serves_and_stops_cleanly(MIB_MAX);
 }

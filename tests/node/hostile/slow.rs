@@ -1,7 +1,9 @@
 //! Tests a node against attackers that leave their input unfinished, send very slowly, or do not
 //! read their answers.
 
-use super::attacked::{Attacked, closes, connect, framed, handshake_frame, hello, introduce, is_alive, read_frame};
+use super::attacked::{
+    AttackedCluster, connect, framed, handshake_frame, hello, introduce, is_alive, is_closed_by_node, read_frame,
+};
 use paxos::transport::Rejection;
 use paxos::transport::codec::{self, Hello, MESSAGE_MAX, Seal};
 use paxos_harness::until;
@@ -13,11 +15,11 @@ use std::time::{Duration, Instant};
 const MIB_MAX: u64 = 64;
 
 /// Longer than the handshake timeout, with time to spare for a loaded machine.
-const LATE: Duration = Duration::from_secs(15);
+const DURATION_MAX: Duration = Duration::from_secs(15);
 
 #[test]
 fn unfinished_handshakes_time_out() {
-    let (mut attacked, leader) = Attacked::served(&[]);
+    let (mut attacked, leader) = AttackedCluster::start_serving(&[]);
     let peer = (leader + 1) % 3;
     let bytes = handshake_frame(&attacked.hello(peer, leader));
     let mut slow: Vec<TcpStream> = (0..20).map(|_| connect(attacked.rpc[leader])).collect();
@@ -31,16 +33,16 @@ fn unfinished_handshakes_time_out() {
         }
         std::thread::park_timeout(Duration::from_millis(50));
     }
-    attacked.serves("beside those that are slow");
-    assert!(slow.iter_mut().all(closes) && begun.elapsed() < LATE, "{:?}", begun.elapsed());
-    attacked.drops(leader, "introduction", 20);
-    attacked.said_once(leader, "introduction");
-    attacked.ends_well(MIB_MAX);
+    attacked.assert_serves("beside those that are slow");
+    assert!(slow.iter_mut().all(is_closed_by_node) && begun.elapsed() < DURATION_MAX, "{:?}", begun.elapsed());
+    attacked.until_dropped(leader, "introduction", 20);
+    attacked.assert_drop_logged_once(leader, "introduction");
+    attacked.assert_serves_and_stops_cleanly(MIB_MAX);
 }
 
 #[test]
 fn frames_that_are_announced_but_never_sent_use_little_memory() {
-    let (attacked, leader) = Attacked::served(&[]);
+    let (attacked, leader) = AttackedCluster::start_serving(&[]);
     let peers = [(leader + 1) % 3, (leader + 2) % 3];
     let announce = |seal: Seal, length: usize| {
         let length = u32::try_from(length).expect("a length").to_le_bytes();
@@ -58,25 +60,25 @@ fn frames_that_are_announced_but_never_sent_use_little_memory() {
             held.push(stream);
             let (mut stream, _) = introduce(attacked.rpc[leader], &hello);
             let _ = stream.write_all(&announce(seal, [MESSAGE_MAX + 1, u32::MAX as usize][peer % 2]));
-            assert!(closes(&mut stream));
+            assert!(is_closed_by_node(&mut stream));
         }
         let mut stranger = connect(attacked.rpc[leader]);
         let _ = stranger.write_all(&announce(Seal::NONE, 4097));
-        assert!(closes(&mut stranger), "an introduction is smaller");
+        assert!(is_closed_by_node(&mut stranger), "an introduction is smaller");
     }
-    attacked.drops(leader, "frame", 90);
-    attacked.drops(leader, "introduction", 50);
+    attacked.until_dropped(leader, "frame", 90);
+    attacked.until_dropped(leader, "introduction", 50);
     let grown = attacked.cluster.memory_kib(leader, "VmRSS").saturating_sub(before) >> 10;
     assert!(grown < 48, "{grown} MiB for what only was announced");
-    attacked.said_once(leader, "frame");
-    attacked.serves("beside what was announced");
+    attacked.assert_drop_logged_once(leader, "frame");
+    attacked.assert_serves("beside what was announced");
     drop(held);
-    attacked.ends_well(MIB_MAX);
+    attacked.assert_serves_and_stops_cleanly(MIB_MAX);
 }
 
 #[test]
 fn unfinished_requests_time_out_and_connections_are_limited() {
-    let (attacked, leader) = Attacked::served(&[("connections_max", json!(300))]);
+    let (attacked, leader) = AttackedCluster::start_serving(&[("connections_max", json!(300))]);
     let at = attacked.cluster.stores[leader].parse().expect("an address");
     let head = b"PUT /kvstore/k?timeout_ms=700 HTTP/1.1\r\nhost: x\r\ncontent-length: 5000\r\n\r\n";
     let mut heads: Vec<TcpStream> = (0..100).map(|_| connect(at)).collect();
@@ -94,8 +96,8 @@ fn unfinished_requests_time_out_and_connections_are_limited() {
         }
         assert!(is_alive(&attacked.cluster.stores[leader]));
     }
-    attacked.serves("beside those that are slow");
-    assert!(bodies.iter_mut().all(closes) && begun.elapsed() < LATE, "a body has a time");
+    attacked.assert_serves("beside those that are slow");
+    assert!(bodies.iter_mut().all(is_closed_by_node) && begun.elapsed() < DURATION_MAX, "a body has a time");
     drop(heads);
     // Further clients are refused while there are too many connections. Once some are closed,
     // clients are served again.
@@ -115,13 +117,13 @@ fn unfinished_requests_time_out_and_connections_are_limited() {
     assert!(attacked.cluster.put((leader + 1) % 3, "k", "v", None).expect("an answer").status == 200);
     drop(more);
     until("a place", || is_alive(&attacked.cluster.stores[leader]).then_some(()));
-    assert!(attacked.received(leader, "paxos_http_connections_refused_total") > 0);
-    attacked.ends_well(MIB_MAX);
+    assert!(attacked.metric(leader, "paxos_http_connections_refused_total") > 0);
+    attacked.assert_serves_and_stops_cleanly(MIB_MAX);
 }
 
 #[test]
 fn a_node_serves_while_clients_do_not_read_their_answers() {
-    let (attacked, leader) = Attacked::served(&[]);
+    let (attacked, leader) = AttackedCluster::start_serving(&[]);
     let put = attacked.cluster.put(leader, "large", &"v".repeat(1 << 20), None);
     assert_eq!(put.expect("an answer").status, 200);
     let at = attacked.cluster.stores[leader].parse().expect("an address");
@@ -133,11 +135,11 @@ fn a_node_serves_while_clients_do_not_read_their_answers() {
             .expect("the connection takes all bytes");
         held.push(stream);
     }
-    attacked.serves("beside those that take nothing");
+    attacked.assert_serves("beside those that take nothing");
     // A node that stops would wait for these clients, up to its limit.
     drop(held);
     // Each connection may hold one answer, and the part of it that is being written.
-    attacked.ends_well(MIB_MAX + 60 * 4);
+    attacked.assert_serves_and_stops_cleanly(MIB_MAX + 60 * 4);
 }
 
 /// An unread answer holds only a bounded buffer, so it causes no other client to be refused. The
@@ -145,7 +147,7 @@ fn a_node_serves_while_clients_do_not_read_their_answers() {
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn unread_answers_use_little_memory() {
-    let (attacked, leader) = Attacked::served(&[]);
+    let (attacked, leader) = AttackedCluster::start_serving(&[]);
     let put = attacked.cluster.put(leader, "large", &"\u{1}".repeat(1 << 20), None);
     assert_eq!(put.expect("an answer").status, 200);
     let at = attacked.cluster.stores[leader].parse().expect("an address");
@@ -157,9 +159,9 @@ fn unread_answers_use_little_memory() {
     let held: Vec<_> = (0..200).map(|_| asks()).collect();
     held.iter().for_each(|stream| assert_eq!(stream.peek(&mut [0]).expect("an answer begins"), 1));
     assert_eq!(attacked.cluster.get(leader, "large").expect("an answer").status, 200);
-    attacked.serves("beside those that take nothing");
+    attacked.assert_serves("beside those that take nothing");
     drop(held);
-    attacked.ends_well(MIB_MAX + 32);
+    attacked.assert_serves_and_stops_cleanly(MIB_MAX + 32);
 }
 
 /// A node that gets no reply to its handshake cannot tell whether the handshake was lost or the
@@ -167,7 +169,7 @@ fn unread_answers_use_little_memory() {
 /// reply on each new one.
 #[test]
 fn an_unanswered_handshake_is_retried_soon_and_then_with_longer_timeouts() {
-    let mut attacked = Attacked::new(&[], &[]);
+    let mut attacked = AttackedCluster::new(&[], &[]);
     // The test plays node 1. It accepts a connection, and does not answer at first.
     let listener = TcpListener::bind(attacked.rpc[1]).expect("the port is free");
     attacked.cluster.init(0);
@@ -185,5 +187,5 @@ fn an_unanswered_handshake_is_retried_soon_and_then_with_longer_timeouts() {
     let answer = postcard::to_stdvec(&answer).expect("the value can be encoded");
     third.write_all(&framed(Seal::NONE, &answer)).expect("the connection takes all bytes");
     assert!(codec::decode(&read_frame(&mut third, Seal::of(&theirs))).is_some(), "messages follow");
-    attacked.stops_well(MIB_MAX);
+    attacked.assert_stops_cleanly(MIB_MAX);
 }

@@ -1,13 +1,13 @@
 //! Tests the parameters that `/kvstore/` has from feature level 2 on: `encoding`, `ttl` and
 //! `lease`.
 
-use super::{ask, one, send};
+use super::{ask, one_node, send};
 use paxos_harness::until;
 use serde_json::json;
 
 #[test]
 fn binary_keys_and_values_are_shown_only_in_base64() {
-    let cluster = one();
+    let cluster = one_node();
     let put = |path: &str, body| ask(&cluster, "PUT", path, Some(body));
     let get = |path: &str| ask(&cluster, "GET", path, None);
     // The key `k` in the path, with the value FF.
@@ -32,7 +32,7 @@ fn binary_keys_and_values_are_shown_only_in_base64() {
 
 #[test]
 fn a_key_ends_with_its_lease() {
-    let cluster = one();
+    let cluster = one_node();
     let put = |path: &str| ask(&cluster, "PUT", path, Some(json!({"val": "v"})));
     let lease = put("/kvstore/stays?ttl=3600").body["lease"].as_i64().expect("a lease");
     assert_eq!(put(&format!("/kvstore/too?lease={lease}")).body["lease"], lease);

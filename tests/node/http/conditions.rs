@@ -1,7 +1,7 @@
 //! Tests `If-Match` and `If-None-Match`. A write must happen only if its condition holds at that
 //! moment.
 
-use super::{assert_error, one_at, send};
+use super::{assert_error, one_node_at_level, send};
 use paxos_harness::Cluster;
 use serde_json::json;
 
@@ -13,7 +13,7 @@ fn put(cluster: &Cluster, headers: &str, val: &str) -> (String, u16) {
 #[test]
 fn a_write_honours_its_conditions_and_the_etag_is_the_version() {
     for level in [1, 2] {
-        let cluster = one_at(level);
+        let cluster = one_node_at_level(level);
         assert_eq!(put(&cluster, "if-match: *\r\n", "a").1, 412, "there is nothing");
         assert_eq!(put(&cluster, "if-match: \"0\"\r\n", "a").1, 412);
         let (head, status) = put(&cluster, "if-none-match: *\r\n", "a");

@@ -1,6 +1,6 @@
 //! Tests the limit on client connections, and which connections are evicted when it is reached.
 
-use super::{ask, assert_error, one, send};
+use super::{ask, assert_error, one_node, send};
 use paxos_harness::{Cluster, raw, until};
 use rlimit::Resource;
 use serde_json::json;
@@ -28,7 +28,7 @@ fn admitted_poll(cluster: &Cluster) -> TcpStream {
 }
 
 /// Waits until `count` connections are open, including the one that fetches the metrics.
-fn open(cluster: &Cluster, count: usize) {
+fn until_connection_count(cluster: &Cluster, count: usize) {
     let line = format!("\npaxos_http_connections {count}\n");
     until(&format!("{count} connections"), || {
         cluster.ask(0, "GET", "/metrics", None)?.body.as_str()?.contains(&line).then_some(())
@@ -59,9 +59,9 @@ fn a_vanished_client_does_not_block_a_new_connection() {
     let mut reset = TcpStream::connect(&cluster.stores[0]).expect("the node listens");
     reset.write_all(&[b"GET /healthz HTTP/1.1\r\nhost: x\r\n\r\n", POLL].concat()).expect("all bytes are taken");
     reset.peek(&mut [0]).expect("an answer");
-    open(&cluster, 2);
+    until_connection_count(&cluster, 2);
     drop(reset);
-    open(&cluster, 1);
+    until_connection_count(&cluster, 1);
     // These clients close their sending direction, which to the node looks like a killed client
     // process. Their connections count towards `connections_max` until a new client needs one. The
     // node then evicts them and answers their requests with `too_many_connections`.
@@ -90,7 +90,7 @@ fn a_vanished_client_does_not_block_a_new_connection() {
 /// the connection's keepalive timer is running.
 #[test]
 fn a_waiting_connection_has_tcp_keepalive() {
-    let cluster = one();
+    let cluster = one_node();
     let waiting = poll(&cluster);
     let ports = [waiting.peer_addr(), waiting.local_addr()].map(|address| address.expect("it is open").port());
     let ends = ports.map(|port| format!("0100007F:{port:04X}"));
@@ -104,7 +104,7 @@ fn a_waiting_connection_has_tcp_keepalive() {
 
 #[test]
 fn failures_to_accept_a_connection_are_logged_once_and_retried() {
-    let cluster = one();
+    let cluster = one_node();
     let node = cluster.pid(0);
     let files = || std::fs::read_dir(format!("/proc/{node}/fd")).expect("the program runs").count() as u64;
     let process = i32::try_from(node).expect("a process");
@@ -132,7 +132,7 @@ fn failures_to_accept_a_connection_are_logged_once_and_retried() {
 
 #[test]
 fn a_connection_is_kept_and_carries_requests_one_after_the_other() {
-    let cluster = one();
+    let cluster = one_node();
     let mut requests = Vec::new();
     for number in 0..20 {
         let body = json!({"val": number.to_string(), "ver": number + 1}).to_string();

@@ -1,6 +1,6 @@
 //! Tests writing, reading, deleting and listing keys under `/kvstore/`.
 
-use super::{ask, assert_error, one, send};
+use super::{ask, assert_error, one_node, send};
 use paxos_harness::{Answer, raw};
 use serde_json::{Value, json};
 
@@ -8,7 +8,7 @@ const VERSION_MAX: u64 = (1 << 53) - 1;
 
 #[test]
 fn entries_are_written_read_deleted_and_conflict() {
-    let cluster = one();
+    let cluster = one_node();
     assert_eq!(ask(&cluster, "GET", "/kvstore/k", None).body, json!({"key": "k", "val": "", "ver": 0}), "absent");
     for (method, body, expected) in [
         ("PUT", json!({"val": "a", "ver": 3}), (200, "a", 3)),
@@ -39,7 +39,7 @@ fn entries_are_written_read_deleted_and_conflict() {
 
 #[test]
 fn keys_are_listed_in_order_from_a_start_with_a_prefix_and_up_to_a_limit() {
-    let cluster = one();
+    let cluster = one_node();
     for key in ["b", "a%2F2", "a/1", "c", "a"] {
         assert_eq!(ask(&cluster, "PUT", &format!("/kvstore/{key}"), Some(json!({"val": "v"}))).status, 200);
     }
@@ -64,7 +64,7 @@ fn keys_are_listed_in_order_from_a_start_with_a_prefix_and_up_to_a_limit() {
 
 #[test]
 fn keys_are_percent_decoded_utf8_of_up_to_511_bytes() {
-    let cluster = one();
+    let cluster = one_node();
     for (encoded, key) in [
         ("a%20b", "a b"),
         ("a+b", "a+b"),
@@ -97,7 +97,7 @@ fn keys_are_percent_decoded_utf8_of_up_to_511_bytes() {
 /// Clients and proxies remove the segments `.` and `..` from a path, and write another key.
 #[test]
 fn a_key_in_the_query_string_may_contain_dot_segments() {
-    let cluster = one();
+    let cluster = one_node();
     let body = || Some(json!({"val": "v"}));
     for (encoded, key) in [("a%2F..%2Fb", "a/../b"), ("..", ".."), ("a%20b%2Bc", "a b+c"), ("a//b", "a//b")] {
         let path = format!("/kvstore/?key={encoded}");
@@ -125,7 +125,7 @@ fn a_key_in_the_query_string_may_contain_dot_segments() {
 
 #[test]
 fn head_answers_as_get_does_without_a_body_and_nothing_may_be_cached() {
-    let cluster = one();
+    let cluster = one_node();
     ask(&cluster, "PUT", "/kvstore/k", Some(json!({"val": "v", "ver": 5})));
     let lines = |head: &str| {
         let same = |line: &&str| !line.starts_with("date:") && !line.starts_with("content-length:");

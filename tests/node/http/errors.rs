@@ -1,6 +1,6 @@
 //! Tests the status codes and error messages of requests that the node refuses.
 
-use super::{VALUE_MAX, ask, assert_error, codes, error, one, send};
+use super::{VALUE_MAX, ask, assert_error, codes, error, one_node, send};
 use paxos_harness::raw;
 use serde_json::json;
 
@@ -18,7 +18,7 @@ fn the_table_of_codes_in_the_documentation_is_that_of_the_node() {
 /// A browser sends a page's requests with the permissions of the person who views the page.
 #[test]
 fn cross_origin_writes_are_refused() {
-    let cluster = one();
+    let cluster = one_node();
     let own = &cluster.stores[0];
     for (headers, status) in [
         ("origin: http://elsewhere.example\r\ncontent-type: text/plain\r\n", 403),
@@ -40,7 +40,7 @@ fn cross_origin_writes_are_refused() {
 
 #[test]
 fn malformed_bodies_and_parameters_are_reported() {
-    let cluster = one();
+    let cluster = one_node();
     let put = |body: &str| {
         let length = body.len();
         let head =
@@ -103,7 +103,7 @@ fn malformed_bodies_and_parameters_are_reported() {
 
 #[test]
 fn unknown_paths_and_methods_are_reported() {
-    let cluster = one();
+    let cluster = one_node();
     for path in ["/console/mod.rs", "/kvstores", "/kv/k", "/status/", "/session/", "/metricsx"] {
         let expected = if path == "/session/" { 405 } else { 404 };
         assert_eq!(error(&ask(&cluster, "GET", path, None)).0, expected, "{path}");
@@ -132,7 +132,7 @@ fn unknown_paths_and_methods_are_reported() {
 /// default. Windows tools save text with a byte order mark, or as UTF-16.
 #[test]
 fn a_body_is_read_whatever_its_type_is_and_however_it_was_saved() {
-    let cluster = one();
+    let cluster = one_node();
     let text = "\u{feff}{\"val\": \"Zürich\"}";
     for body in [text.as_bytes().to_vec(), text.encode_utf16().flat_map(u16::to_le_bytes).collect()] {
         let length = body.len();
@@ -154,7 +154,7 @@ fn a_body_is_read_whatever_its_type_is_and_however_it_was_saved() {
 
 #[test]
 fn values_and_bodies_are_bounded_also_in_chunks() {
-    let cluster = one();
+    let cluster = one_node();
     let value = "v".repeat(VALUE_MAX);
     assert_eq!(ask(&cluster, "PUT", "/kvstore/k", Some(json!({"val": value}))).status, 200);
     assert_eq!(ask(&cluster, "GET", "/kvstore/k", None).body["val"].as_str().map(str::len), Some(VALUE_MAX));

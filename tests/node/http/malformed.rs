@@ -12,7 +12,7 @@ const HEAD_MAX: usize = 128 << 10;
 const TARGET_MAX: usize = 65_534;
 const HEADERS_MAX: usize = 100;
 
-fn one() -> Cluster {
+fn one_node() -> Cluster {
     let cluster = Cluster::started(1, &[]);
     until("a leader", || cluster.ask(0, "GET", "/readyz", None).filter(|answer| answer.status == 200));
     cluster
@@ -43,7 +43,7 @@ fn answers(mut stream: impl Read) -> Vec<Answer> {
 
 /// Sends `bytes` on a new connection and returns all answers. If `ends` is true, closes the sending
 /// direction after the last byte.
-fn sent(cluster: &Cluster, bytes: &[u8], ends: bool) -> Vec<Answer> {
+fn send_bytes(cluster: &Cluster, bytes: &[u8], ends: bool) -> Vec<Answer> {
     let mut stream = connect(cluster);
     // If the node answers early, it may close the connection before all bytes are sent.
     let _ = stream.write_all(bytes);
@@ -74,7 +74,7 @@ fn put(key: &str, headers: &str, body: &str) -> String {
 
 #[test]
 fn invalid_http_is_reported() {
-    let cluster = one();
+    let cluster = one_node();
     for (bytes, words) in [
         ("nonsense\r\n\r\n", &["HTTP/1.1"][..]),
         ("\x16\x03\x01\x02\0\x01\0\x01\r\n\r\n", &["method"]),
@@ -93,13 +93,13 @@ fn invalid_http_is_reported() {
         (&put("k", "transfer-encoding: chunked, gzip\r\n", ""), &["transfer-encoding"]),
         ("PUT /kvstore/k HTTP/1.0\r\ntransfer-encoding: chunked\r\n\r\n0\r\n\r\n", &["transfer-encoding"]),
     ] {
-        assert_error(&sent(&cluster, bytes.as_bytes(), false), 400, words);
+        assert_error(&send_bytes(&cluster, bytes.as_bytes(), false), 400, words);
     }
     // No body may have such a length. The sum of such a length and another number can overflow.
     for length in [u64::MAX, u64::MAX - 1] {
         for body in [r#"{"val": "v"}"#, "", &"a: b\r\n".repeat(HEADERS_MAX + 1)] {
             let request = put("k", &format!("content-length: {length}\r\n"), body);
-            assert_error(&sent(&cluster, request.as_bytes(), false), 413, &["content-length"]);
+            assert_error(&send_bytes(&cluster, request.as_bytes(), false), 413, &["content-length"]);
         }
     }
     // The error is found, too, if the request arrives in small pieces.
@@ -111,9 +111,9 @@ fn invalid_http_is_reported() {
     }
     assert_error(&answers(stream), 400, &["header"]);
     for half in ["G", "GET /kvstore/k HTTP/1.1\r\nhost:"] {
-        assert_error(&sent(&cluster, half.as_bytes(), true), 400, &["head", "broke off"]);
+        assert_error(&send_bytes(&cluster, half.as_bytes(), true), 400, &["head", "broke off"]);
     }
-    assert_eq!(sent(&cluster, b"", true), [], "a client that sends nothing gets no answer");
+    assert_eq!(send_bytes(&cluster, b"", true), [], "a client that sends nothing gets no answer");
     let metrics = cluster.ask(0, "GET", "/metrics", None).expect("an answer").body;
     let counted = "paxos_http_requests_total{kind=\"other\",outcome=\"malformed\"}";
     assert!(metrics.as_str().expect("text").contains(counted), "{metrics}");
@@ -121,50 +121,58 @@ fn invalid_http_is_reported() {
 
 #[test]
 fn request_heads_are_limited_and_the_error_names_the_limit() {
-    let cluster = one();
+    let cluster = one_node();
     let target = |length: usize| format!("GET /{} HTTP/1.1\r\nconnection: close\r\n\r\n", "x".repeat(length - 1));
-    assert_error(&sent(&cluster, target(TARGET_MAX).as_bytes(), false), 404, &[]);
-    assert_error(&sent(&cluster, target(TARGET_MAX + 1).as_bytes(), false), 414, &["target", &TARGET_MAX.to_string()]);
+    assert_error(&send_bytes(&cluster, target(TARGET_MAX).as_bytes(), false), 404, &[]);
+    assert_error(
+        &send_bytes(&cluster, target(TARGET_MAX + 1).as_bytes(), false),
+        414,
+        &["target", &TARGET_MAX.to_string()],
+    );
     let headers = |count: usize| get(&("connection: close\r\n".to_owned() + &"a: b\r\n".repeat(count - 2)));
-    assert_eq!(sent(&cluster, headers(HEADERS_MAX).as_bytes(), false)[0].status, 200);
-    assert_error(&sent(&cluster, headers(HEADERS_MAX + 1).as_bytes(), false), 431, &[&HEADERS_MAX.to_string()]);
-    assert_error(&sent(&cluster, get(&format!("{}: b\r\n", "a".repeat(1 << 16))).as_bytes(), false), 431, &["head"]);
+    assert_eq!(send_bytes(&cluster, headers(HEADERS_MAX).as_bytes(), false)[0].status, 200);
+    assert_error(&send_bytes(&cluster, headers(HEADERS_MAX + 1).as_bytes(), false), 431, &[&HEADERS_MAX.to_string()]);
+    assert_error(
+        &send_bytes(&cluster, get(&format!("{}: b\r\n", "a".repeat(1 << 16))).as_bytes(), false),
+        431,
+        &["head"],
+    );
     let long = |length: usize| {
         let without = get("connection: close\r\na: \r\n").len();
         get(&format!("connection: close\r\na: {}\r\n", "b".repeat(length - without)))
     };
-    assert_eq!(sent(&cluster, long(HEAD_MAX).as_bytes(), false)[0].status, 200);
+    assert_eq!(send_bytes(&cluster, long(HEAD_MAX).as_bytes(), false)[0].status, 200);
     let bound = HEAD_MAX.to_string();
-    assert_error(&sent(&cluster, long(HEAD_MAX + 1).as_bytes(), false), 431, &["head", &bound]);
-    assert_error(&sent(&cluster, &long(8 << 20).as_bytes()[..4 << 20], false), 431, &["head", &bound]);
+    assert_error(&send_bytes(&cluster, long(HEAD_MAX + 1).as_bytes(), false), 431, &["head", &bound]);
+    assert_error(&send_bytes(&cluster, &long(8 << 20).as_bytes()[..4 << 20], false), 431, &["head", &bound]);
 }
 
 #[test]
 fn bodies_that_do_not_match_their_headers_are_reported() {
-    let cluster = one();
+    let cluster = one_node();
     let json = r#"{"val": "v"}"#;
     for chunks in ["zz\r\n{}\r\n0\r\n\r\n", "ffffffffffffffffff\r\n", "3\r\n{}}x\r\n0\r\n\r\n"] {
         let request = put("k", "transfer-encoding: chunked\r\n", chunks);
-        assert_error(&sent(&cluster, request.as_bytes(), false), 400, &["body", "broke off"]);
+        assert_error(&send_bytes(&cluster, request.as_bytes(), false), 400, &["body", "broke off"]);
     }
     assert_error(
-        &sent(&cluster, put("k", "content-length: 99\r\n", json).as_bytes(), true),
+        &send_bytes(&cluster, put("k", "content-length: 99\r\n", json).as_bytes(), true),
         400,
         &["body", "broke off"],
     );
     assert_error(
-        &sent(&cluster, put("k", "transfer-encoding: chunked\r\n", "f\r\n{").as_bytes(), true),
+        &send_bytes(&cluster, put("k", "transfer-encoding: chunked\r\n", "f\r\n{").as_bytes(), true),
         400,
         &["broke off"],
     );
     // The bytes after the announced length are taken for the next request.
     let responses =
-        sent(&cluster, put("k", "content-length: 12\r\n", &(json.to_owned() + "more\r\n\r\n")).as_bytes(), false);
+        send_bytes(&cluster, put("k", "content-length: 12\r\n", &(json.to_owned() + "more\r\n\r\n")).as_bytes(), false);
     assert_eq!((responses.len(), responses[0].status), (2, 200), "{responses:?}");
     assert_error(&responses[1..], 400, &["HTTP/1.1"]);
     // If a head has both lengths, the chunks count, and the connection ends after the answer.
     let both = put("k", "content-length: 5\r\ntransfer-encoding: chunked\r\n", &format!("c\r\n{json}\r\n0\r\n\r\n"));
-    let responses = sent(&cluster, (both + &get("")).as_bytes(), false);
+    let responses = send_bytes(&cluster, (both + &get("")).as_bytes(), false);
     assert_eq!((responses.len(), responses[0].status, &responses[0].body["ver"]), (1, 200, &json!(2)), "{responses:?}");
     // The node answers `expect: 100-continue` with `100 Continue`. It ignores other values of the
     // `expect` header.
@@ -179,15 +187,16 @@ fn bodies_that_do_not_match_their_headers_are_reported() {
     assert_eq!(answers(stream)[0].body["ver"], 3);
     // If the body would be too long, the client need not send it.
     let long = put("k", "expect: 100-continue\r\ncontent-length: 99999999\r\n", "");
-    assert_error(&sent(&cluster, long.as_bytes(), false), 413, &["body", "6295552"]);
+    assert_error(&send_bytes(&cluster, long.as_bytes(), false), 413, &["body", "6295552"]);
     let cake = put("k", "connection: close\r\nexpect: cake\r\ncontent-length: 12\r\n", json);
-    assert_eq!(sent(&cluster, cake.as_bytes(), false)[0].body["ver"], 4);
+    assert_eq!(send_bytes(&cluster, cake.as_bytes(), false)[0].body["ver"], 4);
 }
 
 #[test]
 fn unsupported_methods_are_refused_and_http_1_0_is_served() {
-    let cluster = one();
-    let line = |line: &str| sent(&cluster, format!("{line}\r\nhost: x\r\nconnection: close\r\n\r\n").as_bytes(), false);
+    let cluster = one_node();
+    let line =
+        |line: &str| send_bytes(&cluster, format!("{line}\r\nhost: x\r\nconnection: close\r\n\r\n").as_bytes(), false);
     assert_error(&line("BREW /kvstore/x HTTP/1.1"), 405, &["GET, PUT, POST, DELETE"]);
     assert_error(&line("OPTIONS /kvstore/x HTTP/1.1"), 405, &["GET, PUT, POST, DELETE"]);
     assert_error(&line("get /kvstore/x HTTP/1.1"), 405, &["GET, PUT, POST, DELETE"]);
@@ -204,20 +213,20 @@ fn unsupported_methods_are_refused_and_http_1_0_is_served() {
     stream.read_to_string(&mut response).expect("an answer");
     let (head, body) = response.split_once("\r\n\r\n").expect("a head");
     assert!(head.contains(" 405 ") && head.contains("allow: POST") && body.is_empty(), "{response}");
-    let old = sent(&cluster, b"GET /kvstore/x HTTP/1.0\r\n\r\n", false);
+    let old = send_bytes(&cluster, b"GET /kvstore/x HTTP/1.0\r\n\r\n", false);
     assert_eq!(
         (old.len(), old[0].status, old[0].body["ver"].as_u64()),
         (1, 200, Some(0)),
         "the old version is spoken, too"
     );
-    let mixed = sent(&cluster, b"GET /kvstore/x HTTP/1.0\r\nconnection: keep-alive\r\n\r\nx\r\n\r\n", false);
+    let mixed = send_bytes(&cluster, b"GET /kvstore/x HTTP/1.0\r\nconnection: keep-alive\r\n\r\nx\r\n\r\n", false);
     assert_eq!((mixed.len(), mixed[0].status), (2, 200), "{mixed:?}");
     assert_error(&mixed[1..], 400, &["HTTP/1.1"]);
 }
 
 #[test]
 fn a_malformed_request_does_not_damage_earlier_answers() {
-    let cluster = one();
+    let cluster = one_node();
     // Store two values that could confuse the node's handling of errors. One is so large that its
     // answer is written in several pieces. The other looks like an HTTP error response.
     let large = "v".repeat(1 << 20);
@@ -247,14 +256,14 @@ fn a_malformed_request_does_not_damage_earlier_answers() {
 /// answer, so that the client knows whether the request was carried out.
 #[test]
 fn a_half_closed_connection_still_gets_its_answers() {
-    let cluster = one();
+    let cluster = one_node();
     let json = r#"{"val": "v"}"#;
     let length = format!("content-length: {}\r\n", json.len());
-    let responses = sent(&cluster, put("k", &length, json).as_bytes(), true);
+    let responses = send_bytes(&cluster, put("k", &length, json).as_bytes(), true);
     assert_eq!((responses.len(), responses[0].status, &responses[0].body["ver"]), (1, 200, &json!(1)), "{responses:?}");
-    let responses = sent(&cluster, get("").as_bytes(), true);
+    let responses = send_bytes(&cluster, get("").as_bytes(), true);
     assert_eq!((responses.len(), &responses[0].body), (1, &json!({"key": "k", "val": "v", "ver": 1})), "{responses:?}");
-    let responses = sent(&cluster, (get("") + &put("k", &length, json) + &get("")).as_bytes(), true);
+    let responses = send_bytes(&cluster, (get("") + &put("k", &length, json) + &get("")).as_bytes(), true);
     let versions: Vec<_> = responses.iter().map(|answer| answer.body["ver"].as_u64()).collect();
     assert_eq!(versions, [Some(1), Some(2), Some(2)], "{responses:?}");
     // A half-closed connection also gets the answer to a request with `wait_ver_gt`: when the key
@@ -269,12 +278,12 @@ fn a_half_closed_connection_still_gets_its_answers() {
     assert_eq!((responses.len(), &responses[0].body), (1, &json!({"key": "k", "val": "w", "ver": 3})), "{responses:?}");
     let late = b"GET /kvstore/k?wait_ver_gt=3&timeout_ms=200 HTTP/1.1\r\nhost: x\r\n\r\n";
     // A loaded node may not even read the key in this time.
-    assert_eq!(until("a read in time", || sent(&cluster, late, true)[0].body["ver"].as_u64()), 3);
+    assert_eq!(until("a read in time", || send_bytes(&cluster, late, true)[0].body["ver"].as_u64()), 3);
     // A broken request after complete ones is still answered.
-    let responses = sent(&cluster, (get("") + "GET /kvstore/k HTTP/1.1\r\nhost:").as_bytes(), true);
+    let responses = send_bytes(&cluster, (get("") + "GET /kvstore/k HTTP/1.1\r\nhost:").as_bytes(), true);
     assert_eq!((responses.len(), responses[0].status), (2, 200), "{responses:?}");
     assert_error(&responses[1..], 400, &["head", "broke off"]);
-    assert_error(&sent(&cluster, get("no colon\r\n").as_bytes(), true), 400, &["header"]);
+    assert_error(&send_bytes(&cluster, get("no colon\r\n").as_bytes(), true), 400, &["header"]);
     // The node keeps the connection of a vanished client open until the request times out, or until
     // the node evicts it for another connection. Here the request times out after 200 ms, and the
     // node must then close the connection.

@@ -24,12 +24,12 @@ use std::net::TcpStream;
 
 const VALUE_MAX: usize = 1 << 20;
 
-fn one() -> Cluster {
-    one_at(paxos_model::mvcc::NEWEST_LEVEL)
+fn one_node() -> Cluster {
+    one_node_at_level(paxos_model::mvcc::NEWEST_LEVEL)
 }
 
 /// Starts a single node at this feature level, and waits until it is ready.
-fn one_at(level: u32) -> Cluster {
+fn one_node_at_level(level: u32) -> Cluster {
     let cluster = Cluster::started(1, &[("initial_feature_level", level.into())]);
     until("a leader", || cluster.ask(0, "GET", "/readyz", None).filter(|answer| answer.status == 200));
     cluster
@@ -40,7 +40,7 @@ fn ask(cluster: &Cluster, method: &str, path: &str, body: Option<Value>) -> Answ
 }
 
 /// Sends a request with a long timeout, asserts status 200, and returns the body.
-fn done(cluster: &Cluster, method: &str, path: &str, body: Option<Value>) -> Value {
+fn expect_ok(cluster: &Cluster, method: &str, path: &str, body: Option<Value>) -> Value {
     let path = format!("{path}{}timeout_ms=20000", if path.contains('?') { '&' } else { '?' });
     let answer = ask(cluster, method, &path, body);
     assert_eq!(answer.status, 200, "{method} {path}: {}", answer.body);
@@ -50,11 +50,11 @@ fn done(cluster: &Cluster, method: &str, path: &str, body: Option<Value>) -> Val
 /// Writes keys with their values in one transaction, and returns its revision.
 fn put_all(cluster: &Cluster, entries: &[(&str, &str)]) -> i64 {
     let puts: Vec<Value> = entries.iter().map(|(key, val)| json!({"put": {"key": key, "val": val}})).collect();
-    done(cluster, "POST", "/txn", Some(json!({"success": puts})))["revision"].as_i64().expect("a revision")
+    expect_ok(cluster, "POST", "/txn", Some(json!({"success": puts})))["revision"].as_i64().expect("a revision")
 }
 
 /// Returns an array with one field of each element of `array`.
-fn each(array: &Value, field: &str) -> Value {
+fn field_of_each(array: &Value, field: &str) -> Value {
     array.as_array().unwrap_or_else(|| panic!("{array} is no array")).iter().map(|it| it[field].clone()).collect()
 }
 

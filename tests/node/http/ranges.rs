@@ -1,16 +1,16 @@
 //! Tests ranges at current and old revisions, compaction, and the limit on the history's size.
 
-use super::{ask, assert_error, code, done, each, one, put_all, send};
+use super::{ask, assert_error, code, expect_ok, field_of_each, one_node, put_all, send};
 use paxos_harness::{Cluster, until};
 use paxos_model::mvcc::limits;
 use serde_json::json;
 
 #[test]
 fn a_range_is_filtered_sorted_and_limited_at_any_revision() {
-    let cluster = one();
+    let cluster = one_node();
     assert_eq!(put_all(&cluster, &[("a/2", "x"), ("a/3", "z"), ("b", "")]), 2);
     assert_eq!(put_all(&cluster, &[("a/1", "y")]), 3);
-    done(&cluster, "PUT", "/kvstore/a/2", Some(json!({"val": "w", "ver": 7})));
+    expect_ok(&cluster, "PUT", "/kvstore/a/2", Some(json!({"val": "w", "ver": 7})));
     let record = json!({
         "key": "a/2", "val": "w", "ver": 7, "create_revision": 2, "mod_revision": 4, "version": 2, "lease": 0
     });
@@ -33,21 +33,24 @@ fn a_range_is_filtered_sorted_and_limited_at_any_revision() {
         ("prefix=a/&revision=2", json!(["a/2", "a/3"]), 2, false),
         ("key=c", json!([]), 0, false),
     ] {
-        let found = done(&cluster, "GET", &format!("/range?{query}"), None);
-        assert_eq!(json!([each(&found["records"], "key"), found["count"], found["more"]]), json!([keys, count, more]));
+        let found = expect_ok(&cluster, "GET", &format!("/range?{query}"), None);
+        assert_eq!(
+            json!([field_of_each(&found["records"], "key"), found["count"], found["more"]]),
+            json!([keys, count, more])
+        );
     }
-    assert_eq!(done(&cluster, "GET", "/range?key=a/2&revision=3", None)["records"][0]["val"], "x");
-    assert_eq!(done(&cluster, "GET", "/range?key=a/2&keys_only=true", None)["records"][0]["val"], "");
+    assert_eq!(expect_ok(&cluster, "GET", "/range?key=a/2&revision=3", None)["records"][0]["val"], "x");
+    assert_eq!(expect_ok(&cluster, "GET", "/range?key=a/2&keys_only=true", None)["records"][0]["val"], "");
     for query in ["", "end=b", "key=a&prefix=a", "prefix=a&end=b", "key=a&sort=size", "key=a&limit=-1", "key=a&x=1"] {
         assert_eq!(code(&ask(&cluster, "GET", &format!("/range?{query}"), None)), "bad_parameter", "{query}");
     }
     assert_eq!(code(&ask(&cluster, "GET", "/range?key=", None)), "bad_key");
     assert_eq!(code(&ask(&cluster, "GET", "/range?key=a&revision=5", None)), "future_revision");
 
-    assert_eq!(done(&cluster, "POST", "/compact", Some(json!({"revision": 3}))), json!({"revision": 4}));
+    assert_eq!(expect_ok(&cluster, "POST", "/compact", Some(json!({"revision": 3}))), json!({"revision": 4}));
     let compacted = ask(&cluster, "GET", "/range?key=a/2&revision=2", None);
     assert_eq!((code(&compacted), &compacted.body["oldest"]), ("compacted", &json!(3)));
-    assert_eq!(done(&cluster, "GET", "/range?key=a/2&revision=3", None)["records"][0]["val"], "x");
+    assert_eq!(expect_ok(&cluster, "GET", "/range?key=a/2&revision=3", None)["records"][0]["val"], "x");
     assert_eq!(code(&ask(&cluster, "POST", "/compact", Some(json!({"revision": 3})))), "compacted");
     assert_eq!(code(&ask(&cluster, "POST", "/compact", Some(json!({"revision": u64::MAX})))), "future_revision");
     let status = until("the revisions", || cluster.status(0).filter(|status| !status["revision"].is_null()));
@@ -61,10 +64,15 @@ fn a_range_is_filtered_sorted_and_limited_at_any_revision() {
 
 #[test]
 fn bytes_that_are_not_text_are_shown_only_in_base64() {
-    let cluster = one();
+    let cluster = one_node();
     // The key is ff 01, and the value fe.
-    done(&cluster, "POST", "/txn?encoding=base64", Some(json!({"success": [{"put": {"key": "/wE=", "val": "/g=="}}]})));
-    let found = done(&cluster, "GET", "/range?prefix=%2Fw%3D%3D&encoding=base64", None);
+    expect_ok(
+        &cluster,
+        "POST",
+        "/txn?encoding=base64",
+        Some(json!({"success": [{"put": {"key": "/wE=", "val": "/g=="}}]})),
+    );
+    let found = expect_ok(&cluster, "GET", "/range?prefix=%2Fw%3D%3D&encoding=base64", None);
     assert_eq!(json!([found["records"][0]["key"], found["records"][0]["val"]]), json!(["/wE=", "/g=="]));
     assert_error(&ask(&cluster, "GET", "/range?prefix=", None), 406, &["encoding=base64"]);
     let get = json!({"get": {"prefix": ""}});
@@ -74,32 +82,33 @@ fn bytes_that_are_not_text_are_shown_only_in_base64() {
     );
     assert_error(&ask(&cluster, "GET", "/range?key=a!&encoding=base64", None), 400, &["base64"]);
     let deleted =
-        done(&cluster, "POST", "/txn", Some(json!({"success": [{"delete": {"prefix": "", "previous": true}}]})));
+        expect_ok(&cluster, "POST", "/txn", Some(json!({"success": [{"delete": {"prefix": "", "previous": true}}]})));
     let previous = &deleted["responses"][0]["delete"]["previous"][0];
     assert_eq!(json!([previous["key_base64"], previous["val_base64"], previous["key"]]), json!(["/wE=", "/g==", null]));
 }
 
 #[test]
 fn the_history_is_compacted_beyond_its_setting() {
-    let cluster = one();
-    assert_eq!(done(&cluster, "GET", "/config", None)["settings"]["history_mib"], 0, "it is kept by age");
+    let cluster = one_node();
+    assert_eq!(expect_ok(&cluster, "GET", "/config", None)["settings"]["history_mib"], 0, "it is kept by age");
     for wrong in [json!({"history_mib": 65_537}), json!({"history_mib": 1, "window": 2}), json!({"history": 1})] {
         assert_error(&ask(&cluster, "PUT", "/config", Some(wrong)), 400, &["history_mib"]);
     }
-    assert_eq!(done(&cluster, "PUT", "/config", Some(json!({"history_mib": 1})))["settings"]["history_mib"], 1);
-    assert_eq!(done(&cluster, "PUT", "/config", Some(json!({"window": 2})))["settings"]["history_mib"], 1);
+    assert_eq!(expect_ok(&cluster, "PUT", "/config", Some(json!({"history_mib": 1})))["settings"]["history_mib"], 1);
+    assert_eq!(expect_ok(&cluster, "PUT", "/config", Some(json!({"window": 2})))["settings"]["history_mib"], 1);
     let large = "v".repeat(400_000);
     let revisions = [(); 5].map(|()| put_all(&cluster, &[("k", &large)]));
     assert_eq!(code(&ask(&cluster, "GET", &format!("/range?key=k&revision={}", revisions[0]), None)), "compacted");
     assert!(
-        done(&cluster, "GET", &format!("/range?key=k&revision={}", revisions[3]), None)["records"][0]["val"] == large
+        expect_ok(&cluster, "GET", &format!("/range?key=k&revision={}", revisions[3]), None)["records"][0]["val"]
+            == large
     );
 }
 
 #[test]
 fn below_feature_level_2_the_routes_say_what_to_do() {
     let cluster = Cluster::started(1, &[("initial_feature_level", json!(1))]);
-    assert_eq!(done(&cluster, "GET", "/config", None)["settings"].get("history_mib"), None);
+    assert_eq!(expect_ok(&cluster, "GET", "/config", None)["settings"].get("history_mib"), None);
     for (method, path, body) in [
         ("GET", "/range?prefix=", None),
         ("GET", "/watch?prefix=", None),
@@ -113,7 +122,7 @@ fn below_feature_level_2_the_routes_say_what_to_do() {
     ] {
         assert_error(&ask(&cluster, method, path, body), 403, &["kv upgrade finish"]);
     }
-    assert_eq!(done(&cluster, "GET", "/status", None).get("revision"), Some(&json!(null)));
+    assert_eq!(expect_ok(&cluster, "GET", "/status", None).get("revision"), Some(&json!(null)));
 }
 
 #[test]

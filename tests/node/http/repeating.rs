@@ -44,7 +44,7 @@ fn sessions_let_a_write_be_sent_again_and_be_done_once() {
 
 /// Sends a write with an idempotency key. Returns the answer, and whether the node marked it as a
 /// replay of the answer to an earlier attempt.
-fn once(cluster: &Cluster, node: usize, request: &str, name: &str, body: &str) -> (Answer, bool) {
+fn send_idempotent(cluster: &Cluster, node: usize, request: &str, name: &str, body: &str) -> (Answer, bool) {
     let (head, answer) = send(cluster, node, request, &format!("Idempotency-Key: {name}\r\n"), body);
     (answer, head.contains("idempotent-replayed: true"))
 }
@@ -54,7 +54,7 @@ fn a_write_with_an_idempotency_key_is_done_once_whichever_node_gets_it_again() {
     for level in [1, 2] {
         let mut cluster = Cluster::started(3, &[("initial_feature_level", json!(level))]);
         let put = |cluster: &Cluster, node, name: &str, val: &str| {
-            once(cluster, node, "PUT /kvstore/k", name, &json!({"val": val}).to_string())
+            send_idempotent(cluster, node, "PUT /kvstore/k", name, &json!({"val": val}).to_string())
         };
         let (first, repeated) = put(&cluster, 0, "a", "1");
         assert_eq!((first.status, &first.body, repeated), (200, &json!({"key": "k", "val": "1", "ver": 1}), false));
@@ -73,15 +73,15 @@ fn a_write_with_an_idempotency_key_is_done_once_whichever_node_gets_it_again() {
         until("the node to be back", || cluster.get(0, "k").filter(|answer| answer.status == 200));
         assert_eq!(put(&cluster, 0, "a", "1"), (first, true));
         // A repeated delete does not remove what was written since.
-        assert_eq!(once(&cluster, 0, "DELETE /kvstore/k", "c", "").0.body["ver"], 3);
+        assert_eq!(send_idempotent(&cluster, 0, "DELETE /kvstore/k", "c", "").0.body["ver"], 3);
         assert_eq!(put(&cluster, 0, "d", "kept").0.body["ver"], 4);
-        assert!(once(&cluster, 2, "DELETE /kvstore/k", "c", "").1);
+        assert!(send_idempotent(&cluster, 2, "DELETE /kvstore/k", "c", "").1);
         assert_eq!(cluster.get(1, "k").expect("an answer").body["val"], "kept");
         let older = |node| send(&cluster, node, "PUT /kvstore/k", "x-idempotency-key: d\r\n", r#"{"val": "kept"}"#).1;
         assert_eq!(older(1).body["ver"], 4, "the header has another name, too");
         // What was not done is tried again. A condition is checked once.
-        let conflict = || once(&cluster, 0, "DELETE /kvstore/other?ver=1", "e", "");
-        assert_eq!(once(&cluster, 0, "PUT /kvstore/other", "f", r#"{"val": "v", "ver": 1}"#).0.status, 200);
+        let conflict = || send_idempotent(&cluster, 0, "DELETE /kvstore/other?ver=1", "e", "");
+        assert_eq!(send_idempotent(&cluster, 0, "PUT /kvstore/other", "f", r#"{"val": "v", "ver": 1}"#).0.status, 200);
         assert_eq!([conflict().0.status, conflict().0.status], [409, 409]);
         let create = |node| {
             let headers = "idempotency-key: g\r\nif-none-match: *\r\n";
@@ -111,7 +111,8 @@ fn many_writes_that_are_sent_to_all_nodes_at_once_are_each_done_once() {
                 scope.spawn(move || {
                     for number in 0..WRITES {
                         let body = json!({"val": number.to_string()}).to_string();
-                        let (answer, _) = once(cluster, node, "PUT /kvstore/counted", &number.to_string(), &body);
+                        let (answer, _) =
+                            send_idempotent(cluster, node, "PUT /kvstore/counted", &number.to_string(), &body);
                         assert_eq!(
                             (answer.status, &answer.body["val"]),
                             (200, &json!(number.to_string())),

@@ -1,6 +1,6 @@
 //! Tests a node's status report and its graceful shutdown.
 
-use super::{ask, assert_error, one};
+use super::{ask, assert_error, one_node};
 use paxos_harness::background::until_registered;
 use paxos_harness::{Answer, Cluster, answer, until};
 use serde_json::json;
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 #[test]
 fn the_node_reports_its_status() {
-    let cluster = one();
+    let cluster = one_node();
     cluster.put(0, "k", "a", None).expect("an answer");
     assert_eq!(ask(&cluster, "GET", "/readyz", None), Answer { status: 200, body: json!({"ready": true}) });
     let status = ask(&cluster, "GET", "/status", None).body;

@@ -1,13 +1,13 @@
 //! Tests the branches, retries, limits and permissions of transactions.
 
-use super::{ask, assert_error, code, done, each, one, put_all, send};
+use super::{ask, assert_error, code, expect_ok, field_of_each, one_node, put_all, send};
 use crate::access::security::node;
 use paxos_harness::{Cluster, until};
 use serde_json::{Value, json};
 
 #[test]
 fn a_transaction_takes_one_branch_and_one_revision() {
-    let cluster = one();
+    let cluster = one_node();
     put_all(&cluster, &[("a", "1"), ("b/1", "2"), ("b/2", "3")]);
     for (compare, holds) in [
         (json!({"key": "a", "op": "=", "val": "1"}), true),
@@ -19,7 +19,7 @@ fn a_transaction_takes_one_branch_and_one_revision() {
         (json!({"key": "c", "op": "=", "create_revision": 0}), true),
         (json!({"key": "a", "op": ">", "lease": 0}), false),
     ] {
-        let answer = done(&cluster, "POST", "/txn", Some(json!({"compare": [compare]})));
+        let answer = expect_ok(&cluster, "POST", "/txn", Some(json!({"compare": [compare]})));
         assert_eq!(answer, json!({"revision": 2, "succeeded": holds, "responses": []}), "{compare}");
     }
     let txn = json!({
@@ -32,7 +32,7 @@ fn a_transaction_takes_one_branch_and_one_revision() {
         ],
         "failure": [{"get": {"key": "a"}}],
     });
-    let first = done(&cluster, "POST", "/txn", Some(txn.clone()));
+    let first = expect_ok(&cluster, "POST", "/txn", Some(txn.clone()));
     let responses = &first["responses"];
     assert_eq!(
         json!([first["revision"], first["succeeded"], responses[0]["put"]["previous"]["val"]]),
@@ -40,17 +40,17 @@ fn a_transaction_takes_one_branch_and_one_revision() {
     );
     assert_eq!(responses[1], json!({"delete": {"deleted": 2}}));
     assert_eq!(responses[2], json!({"txn": {"succeeded": true, "responses": [{"put": {}}]}}));
-    assert_eq!(each(&responses[3]["get"]["records"], "key"), json!(["a", "c"]));
-    assert_eq!(each(&responses[3]["get"]["records"], "mod_revision"), json!([3, 3]));
-    let second = done(&cluster, "POST", "/txn", Some(txn));
+    assert_eq!(field_of_each(&responses[3]["get"]["records"], "key"), json!(["a", "c"]));
+    assert_eq!(field_of_each(&responses[3]["get"]["records"], "mod_revision"), json!([3, 3]));
+    let second = expect_ok(&cluster, "POST", "/txn", Some(txn));
     assert_eq!(json!([second["revision"], second["succeeded"]]), json!([3, false]));
     assert_eq!(second["responses"][0]["get"]["records"][0]["val"], "new");
 }
 
 #[test]
 fn a_transaction_is_done_once_in_a_session_or_with_an_idempotency_key() {
-    let cluster = one();
-    let session = done(&cluster, "POST", "/session", None)["session"].as_str().expect("a name").to_owned();
+    let cluster = one_node();
+    let session = expect_ok(&cluster, "POST", "/session", None)["session"].as_str().expect("a name").to_owned();
     let put = |val: &str| json!({"success": [{"put": {"key": "k", "val": val}}]}).to_string();
     let in_session = format!("paxos-session: {session}\r\npaxos-sequence: 1\r\n");
     for (headers, revision) in [(&*in_session, 2), ("idempotency-key: once\r\n", 3)] {
@@ -62,7 +62,7 @@ fn a_transaction_is_done_once_in_a_session_or_with_an_idempotency_key() {
     assert!(head.contains("idempotent-replayed: true"), "{head}");
     let other = send(&cluster, 0, "POST /txn", "idempotency-key: once\r\n", &put("w")).1;
     assert_eq!(code(&other), "idempotency_key_reused");
-    assert_eq!(done(&cluster, "GET", "/range?key=k", None)["records"][0]["version"], 2);
+    assert_eq!(expect_ok(&cluster, "GET", "/range?key=k", None)["records"][0]["version"], 2);
 }
 
 #[test]
@@ -70,9 +70,9 @@ fn a_transaction_without_writes_is_a_read() {
     let mut cluster = Cluster::started(2, &[]);
     put_all(&cluster, &[("k", "v")]);
     let read = json!({"success": [{"get": {"key": "k"}}]});
-    done(&cluster, "POST", "/txn", Some(read.clone()));
+    expect_ok(&cluster, "POST", "/txn", Some(read.clone()));
     cluster.kill(1);
-    let local = done(&cluster, "POST", "/txn?consistency=local", Some(read.clone()));
+    let local = expect_ok(&cluster, "POST", "/txn?consistency=local", Some(read.clone()));
     assert_eq!(local["responses"][0]["get"]["records"][0]["val"], "v");
     assert!(matches!(ask(&cluster, "POST", "/txn?timeout_ms=300", Some(read)).status, 408 | 503 | 504));
     let write = json!({"failure": [{"delete": {"key": "k"}}]});
@@ -81,7 +81,7 @@ fn a_transaction_without_writes_is_a_read() {
 
 #[test]
 fn a_wrong_deep_or_huge_transaction_is_refused_whole() {
-    let cluster = one();
+    let cluster = one_node();
     let put = |key: &str| json!({"put": {"key": key, "val": "v"}});
     let with = |operation: Value| json!({"success": [put("k"), operation]}).to_string();
     let nested = |depth: usize| {
@@ -139,9 +139,9 @@ pub(super) fn admin_and_app(cluster: &Cluster, permission: &str) -> AuthHeaders 
 
 #[test]
 fn every_branch_range_and_lease_needs_its_permission() {
-    let cluster = one();
-    done(&cluster, "POST", "/leases", Some(json!({"ttl": 600, "id": 1})));
-    done(&cluster, "POST", "/txn", Some(json!({"success": [{"put": {"key": "secret", "val": "v", "lease": 1}}]})));
+    let cluster = one_node();
+    expect_ok(&cluster, "POST", "/leases", Some(json!({"ttl": 600, "id": 1})));
+    expect_ok(&cluster, "POST", "/txn", Some(json!({"success": [{"put": {"key": "secret", "val": "v", "lease": 1}}]})));
     let app = admin_and_app(&cluster, "write:a/").app;
     for (request, body, status) in [
         ("GET /range?prefix=a/", "", 200),

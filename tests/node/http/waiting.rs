@@ -1,6 +1,6 @@
 //! Tests the deadlines of requests that wait for a version, a quorum, or the rest of their body.
 
-use super::{VALUE_MAX, ask, assert_error, error, one_at};
+use super::{VALUE_MAX, ask, assert_error, error, one_node_at_level};
 use paxos_harness::{Answer, Cluster, answer, until};
 use serde_json::{Value, json};
 use std::io::Write;
@@ -8,12 +8,12 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 /// A request with a short timeout ends within this time. The default timeout is 5 s.
-const LATE: Duration = Duration::from_secs(4);
+const DURATION_MAX: Duration = Duration::from_secs(4);
 
 #[test]
 fn a_wait_ends_when_the_version_is_greater_or_the_time_is_up() {
     for level in [1, 2] {
-        let cluster = one_at(level);
+        let cluster = one_node_at_level(level);
         cluster.put(0, "k", "a", Some(1)).expect("an answer");
         assert_eq!(
             ask(&cluster, "GET", "/kvstore/k?wait_ver_gt=0", None).body["ver"],
@@ -27,7 +27,7 @@ fn a_wait_ends_when_the_version_is_greater_or_the_time_is_up() {
             (late.status != 503).then(|| (late, begin.elapsed()))
         });
         assert_eq!((late.status, late.body["ver"].as_u64()), (200, Some(1)), "the time is up");
-        assert!((Duration::from_millis(300)..LATE).contains(&took), "{took:?}");
+        assert!((Duration::from_millis(300)..DURATION_MAX).contains(&took), "{took:?}");
         std::thread::scope(|scope| {
             let waits: Vec<_> = (0..8)
                 .map(|_| scope.spawn(|| ask(&cluster, "GET", "/kvstore/k?wait_ver_gt=41&timeout_ms=15000", None)))
@@ -50,7 +50,7 @@ fn requests_end_by_their_deadline_without_a_quorum_or_a_complete_body() {
     let in_time = |what: &str, answered: &mut dyn FnMut() -> Answer| {
         let begin = Instant::now();
         let answer = answered();
-        assert!(begin.elapsed() < LATE, "{what}: {:?}", begin.elapsed());
+        assert!(begin.elapsed() < DURATION_MAX, "{what}: {:?}", begin.elapsed());
         answer
     };
     for (method, path) in [

@@ -1,7 +1,7 @@
 //! Tests `/watch`: which events a watch delivers, how it ends, and its effect on other clients.
 
 use super::transactions::{AuthHeaders, admin_and_app};
-use super::{ask, assert_error, code, done, each, one, put_all, send};
+use super::{ask, assert_error, code, expect_ok, field_of_each, one_node, put_all, send};
 use paxos_harness::{Cluster, PATIENCE, until};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -101,7 +101,7 @@ impl Watch {
 
 #[test]
 fn a_watch_shows_whole_revisions_in_order_and_its_progress() {
-    let cluster = one();
+    let cluster = one_node();
     put_all(&cluster, &[("a/1", "old")]);
     let mut live = Watch::open(&cluster, 0, "prefix=a/&previous=true&timeout_ms=1000");
     let mut future = Watch::open(&cluster, 0, "key=a/1&revision=5");
@@ -110,33 +110,33 @@ fn a_watch_shows_whole_revisions_in_order_and_its_progress() {
     let long = format!("\"{}", "é€\n".repeat(10_000));
     put_all(&cluster, &[("a/1", &long), ("b", "v"), ("a/2", "")]);
     put_all(&cluster, &[("b", "v")]);
-    done(&cluster, "DELETE", "/kvstore/a/1", None);
+    expect_ok(&cluster, "DELETE", "/kvstore/a/1", None);
     let events = live.events(3);
-    assert_eq!(each(&events, "type"), json!(["put", "put", "delete"]));
-    assert_eq!(each(&events, "mod_revision"), json!([3, 3, 5]));
-    assert!(each(&events, "val") == json!([long, "", ""]));
-    assert!(each(&each(&events, "previous"), "val") == json!(["old", null, long]));
+    assert_eq!(field_of_each(&events, "type"), json!(["put", "put", "delete"]));
+    assert_eq!(field_of_each(&events, "mod_revision"), json!([3, 3, 5]));
+    assert!(field_of_each(&events, "val") == json!([long, "", ""]));
+    assert!(field_of_each(&field_of_each(&events, "previous"), "val") == json!(["old", null, long]));
     let deleted = json!({
         "type": "delete", "key": "a/1", "val": "", "ver": 3, "create_revision": 0, "mod_revision": 5, "version": 0,
         "lease": 0
     });
     assert_eq!(future.events(1), json!([deleted]));
     assert_eq!(
-        each(&Watch::open(&cluster, 0, "prefix=&revision=1").events(6), "mod_revision"),
+        field_of_each(&Watch::open(&cluster, 0, "prefix=&revision=1").events(6), "mod_revision"),
         json!([2, 3, 3, 3, 4, 5])
     );
 
     // A compaction of events that a watch does not want does not end it.
     let revision = put_all(&cluster, &[("b", "v")]);
     until("progress", || live.line().filter(|line| *line == json!({"next": revision + 1})));
-    done(&cluster, "POST", "/compact", Some(json!({"revision": revision})));
+    expect_ok(&cluster, "POST", "/compact", Some(json!({"revision": revision})));
     let compacted = ask(&cluster, "GET", "/watch?prefix=&revision=5", None);
     assert_eq!((code(&compacted), &compacted.body["oldest"]), ("compacted", &json!(revision)));
     let mut encoded = Watch::open(&cluster, 0, "prefix=YS8%3D&encoding=base64");
     // The key is a/ and the byte ff. The value has 30,000 such bytes.
     let key = "YS//";
     let val = "/".repeat(40_000);
-    done(&cluster, "POST", "/txn?encoding=base64", Some(json!({"success": [{"put": {"key": key, "val": val}}]})));
+    expect_ok(&cluster, "POST", "/txn?encoding=base64", Some(json!({"success": [{"put": {"key": key, "val": val}}]})));
     let text = &live.events(1)[0];
     let encoded = &encoded.events(1)[0];
     assert!(text["key_base64"] == key && text["val_base64"] == val && encoded["key"] == key && encoded["val"] == val);
@@ -153,20 +153,20 @@ fn a_watch_ends_when_its_node_stops_or_is_cut_off_and_resumes_at_another() {
         until("a write", || cluster.put(0, "k", "v", Some(ver)).filter(|answer| matches!(answer.status, 200 | 409)))
     };
     write(&cluster, 1);
-    assert_eq!(each(&watch.events(1), "ver"), json!([1]));
+    assert_eq!(field_of_each(&watch.events(1), "ver"), json!([1]));
     assert!(cluster.terminate(2).success());
     assert_eq!(watch.end().error["code"], "stopping");
     write(&cluster, 2);
     let mut resumed = Watch::open(&cluster, 1, &format!("key=k&revision={}", watch.next));
     write(&cluster, 3);
-    assert_eq!(each(&resumed.events(2), "ver"), json!([2, 3]));
+    assert_eq!(field_of_each(&resumed.events(2), "ver"), json!([2, 3]));
     cluster.kill(0);
     assert_eq!(resumed.end().error["code"], "no_leader");
 }
 
 #[test]
 fn a_watch_ends_with_its_permission() {
-    let cluster = one();
+    let cluster = one_node();
     let AuthHeaders { admin, app } = admin_and_app(&cluster, "read:a/");
     let open = |query| until("the watch to begin", || Watch::try_open(&cluster, 0, query, &app));
     let mut kept = open("prefix=a/kept/");
@@ -178,7 +178,7 @@ fn a_watch_ends_with_its_permission() {
     as_admin("PUT /kvstore/a/kept/1", r#"{"val": "v"}"#);
     let WatchEnd { error, events } = lost.end();
     assert_eq!((&error["code"], events.len()), (&json!("forbidden"), 0));
-    assert_eq!(each(&kept.events(1), "key"), json!(["a/kept/1"]));
+    assert_eq!(field_of_each(&kept.events(1), "key"), json!(["a/kept/1"]));
     as_admin("DELETE /users/app", "");
     assert_eq!(kept.end().error["code"], "unauthorized");
 }
@@ -199,7 +199,7 @@ fn watches_are_limited_and_keep_their_connections() {
     drop(idle);
     until("a write", || cluster.put(0, "k", "v", Some(1)).filter(|answer| matches!(answer.status, 200 | 409)));
     for watch in &mut watches {
-        assert_eq!(each(&watch.events(1), "ver"), json!([1]));
+        assert_eq!(field_of_each(&watch.events(1), "ver"), json!([1]));
     }
     watches.pop();
     Watch::open(&cluster, 0, "key=k");
@@ -207,8 +207,8 @@ fn watches_are_limited_and_keep_their_connections() {
 
 #[test]
 fn watchers_that_do_not_read_delay_nobody_and_end_with_a_compaction_error() {
-    let mut cluster = one();
-    done(&cluster, "PUT", "/config", Some(json!({"history_mib": 2})));
+    let mut cluster = one_node();
+    expect_ok(&cluster, "PUT", "/config", Some(json!({"history_mib": 2})));
     let mut slow = Watch::open(&cluster, 0, "key=large");
     let _deaf = Watch::open(&cluster, 0, "key=large");
     let mut quick = Watch::open(&cluster, 0, "key=small");
@@ -221,7 +221,7 @@ fn watchers_that_do_not_read_delay_nobody_and_end_with_a_compaction_error() {
     let WatchEnd { error, events } = slow.end();
     assert_eq!(error["code"], "compacted", "{error}");
     assert!(error["oldest"].as_i64() > Some(slow.next), "{error}");
-    assert_eq!(each(&events.into(), "mod_revision"), (2..slow.next).collect::<Value>());
+    assert_eq!(field_of_each(&events.into(), "mod_revision"), (2..slow.next).collect::<Value>());
     assert!(cluster.terminate(0).success());
     let log = std::fs::read_to_string(cluster.log(0)).expect("a log");
     assert!(!log.contains("still open"), "{log}");

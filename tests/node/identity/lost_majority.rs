@@ -2,7 +2,7 @@
 
 use crate::access::security::{node, tls};
 use crate::access::users::Client;
-use crate::identity::{are_healthy, three, until_fenced, until_whole, write};
+use crate::identity::{assert_healthy, start_three_nodes, until_all_voting, until_fenced, write};
 use paxos_harness::programs::{copy_data, kv};
 use paxos_harness::{Cluster, first_line, program, text, until};
 use serde_json::{Value, json};
@@ -10,19 +10,20 @@ use std::fs;
 use std::process::{Child, Command, Stdio};
 
 /// A node that was started with a printed command. It is killed when this is dropped.
-pub(super) struct Started(Child);
+pub(super) struct NodeProcess(Child);
 
-impl Drop for Started {
+impl Drop for NodeProcess {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-pub(super) fn start(cluster: &Cluster, command: &str) -> Started {
+pub(super) fn start(cluster: &Cluster, command: &str) -> NodeProcess {
     let mut node = Command::new(program("node"));
     node.args(command.split(' ').skip(1)).current_dir(cluster.directory.path());
-    let mut started = Started(node.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("the node is built"));
+    let mut started =
+        NodeProcess(node.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("the node is built"));
     let line = first_line(&mut started.0);
     assert!(line.contains("serves"), "{command}: {line:?}");
     started
@@ -39,7 +40,7 @@ pub(super) fn recover(cluster: &Cluster) -> String {
 }
 
 pub(super) fn stopped_after_a_write() -> Cluster {
-    let mut cluster = three(&[]);
+    let mut cluster = start_three_nodes(&[]);
     [0, 1, 2, 0].into_iter().for_each(|node| write(&cluster, node, "old"));
     (0..3).for_each(|node| cluster.kill(node));
     cluster
@@ -62,7 +63,7 @@ fn old_nodes_that_return_are_fenced_and_the_old_command_line_starts_nothing() {
     let old = cluster.node(&["config.json", "0"]);
     assert!(old.status.code() == Some(1) && text(&old.stderr).contains(&command), "{}", text(&old.stderr));
     let _recovered = start(&cluster, &command);
-    are_healthy(&cluster, &[0], "new");
+    assert_healthy(&cluster, &[0], "new");
 }
 
 #[test]
@@ -75,8 +76,8 @@ fn a_recovery_drill_at_other_addresses_fences_no_node() {
     }
     let _drill = start(&cluster, &command.join(" "));
     (0..3).for_each(|node| cluster.start(node));
-    until_whole(&cluster, 3);
-    are_healthy(&cluster, &[0, 1, 2], "old");
+    until_all_voting(&cluster, 3);
+    assert_healthy(&cluster, &[0, 1, 2], "old");
 }
 
 #[test]
@@ -109,7 +110,7 @@ fn five_commands_lead_from_one_disk_to_three_voters_with_tls() {
     let next = commands(&text(&asked.stdout), "node recover").remove(0);
     let starts = commands(&node(&cluster, &next.split(' ').skip(1).collect::<Vec<_>>()), "node join");
     assert_eq!(starts.len(), 3);
-    let mut nodes: Vec<Started> = starts.iter().map(|command| start(&cluster, command)).collect();
+    let mut nodes: Vec<NodeProcess> = starts.iter().map(|command| start(&cluster, command)).collect();
     until("three voters", || {
         let members = kv(&cluster.stores[1], &["member", "list"])?;
         (members.matches(" voter ").count() == 3).then_some(())
@@ -144,7 +145,7 @@ fn a_backup_is_taken_without_a_quorum_and_from_a_stopped_node() {
             (0, json!(1)),
             "{output}"
         );
-        are_healthy(&target, &[0], "old");
+        assert_healthy(&target, &[0], "old");
     }
 }
 
@@ -165,7 +166,7 @@ fn a_local_backup_skips_a_node_that_has_lost_its_disk() {
 #[test]
 fn a_node_that_was_down_asks_its_peers_before_it_gives_a_local_backup() {
     for (is_removed, code) in [(false, "unauthorized"), (true, "removed")] {
-        let mut cluster = three(&[]);
+        let mut cluster = start_three_nodes(&[]);
         let admin = Client::admin(&cluster);
         let eve = admin.user("eve", "read:").token;
         let admin = admin.token;
@@ -203,17 +204,17 @@ fn sessions(client: &Client<'_>, count: usize) -> Vec<Value> {
 }
 
 /// Opens sessions with the IDs of `old` ones. The old names must neither use nor end them.
-fn assert_sessions_are_apart(client: &Client<'_>, old: &[Value]) {
+fn assert_old_sessions_are_rejected(client: &Client<'_>, old: &[Value]) {
     let name = |session: &Value| session["session"].as_str().expect("a name").to_owned();
     let id = |session: &Value| Vec::from_iter(name(session).split('.').take(2)).join(".");
     let new = sessions(client, 2 * old.len());
     let pair = old.iter().find_map(|old| Some((old, new.iter().find(|new| id(new) == id(old))?)));
     let (old, new) = pair.expect("an ID is used again");
     for (path, body) in [("/kvstore/k", r#"{"val": "old"}"#), ("/config", r#"{"sessions_max": 2000}"#)] {
-        assert_eq!(client.first_in(old, "PUT", path, body).body["code"], "session_lost", "{path}");
+        assert_eq!(client.send_first_in_session(old, "PUT", path, body).body["code"], "session_lost", "{path}");
     }
     client.ask("DELETE", &format!("/session/{}", name(old)), "");
-    assert_eq!(client.first_in(new, "PUT", "/kvstore/k", r#"{"val": "new"}"#).body["val"], "new");
+    assert_eq!(client.send_first_in_session(new, "PUT", "/kvstore/k", r#"{"val": "new"}"#).body["val"], "new");
 }
 
 #[test]
@@ -227,7 +228,7 @@ fn a_rebuilt_cluster_knows_no_lease_or_session_of_the_old_one() {
             [&old, &new].map(|client| client.expect_ok(method, path, body)["lease"].as_i64().expect("an ID"));
         assert_eq!(new.ask("PUT", &format!("/leases/{lease}"), "").status, 404);
     }
-    assert_sessions_are_apart(&new, &sessions(&old, 20));
+    assert_old_sessions_are_rejected(&new, &sessions(&old, 20));
 }
 
 #[test]
@@ -249,6 +250,6 @@ fn a_recovered_cluster_knows_no_lost_session_of_a_user() {
         let _recovered = start(&cluster, &recover(&cluster));
         let mut admin = Client::anonymous(&cluster);
         admin.token = token;
-        assert_sessions_are_apart(&admin, &lost);
+        assert_old_sessions_are_rejected(&admin, &lost);
     }
 }

@@ -8,7 +8,7 @@ mod repair;
 pub(crate) mod replaced;
 
 use crate::access::security::ask;
-use crate::cluster::members::{add, member, until_members_settled};
+use crate::cluster::members::{add_member, member, until_members_settled};
 use crate::levels::until_ready;
 use paxos_harness::background::until_known;
 use paxos_harness::programs::copy_data;
@@ -21,26 +21,26 @@ const KEY: &str = "k";
 
 /// Starts three nodes created by `node init`. Waits until they are ready and the log has their disk
 /// IDs.
-pub(crate) fn three(fields: &[(&str, Value)]) -> Cluster {
+pub(crate) fn start_three_nodes(fields: &[(&str, Value)]) -> Cluster {
     let cluster = Cluster::started(3, fields);
-    until_whole(&cluster, 3);
+    until_all_voting(&cluster, 3);
     cluster
 }
 
 /// Starts a cluster of `initial_count` nodes, and adds members until it has three.
-pub(crate) fn grown(initial_count: usize) -> Cluster {
+pub(crate) fn grow_to_three_nodes(initial_count: usize) -> Cluster {
     let mut cluster = Cluster::started(initial_count, &[]);
-    until_whole(&cluster, initial_count);
+    until_all_voting(&cluster, initial_count);
     for _ in initial_count..3 {
-        add(&mut cluster, &["add"]);
+        add_member(&mut cluster, &["add"]);
         until_members_settled(&cluster);
     }
-    until_whole(&cluster, 3);
+    until_all_voting(&cluster, 3);
     cluster
 }
 
 /// Waits until the nodes below `count` are ready, and each lists `count` voters with disk IDs.
-pub(crate) fn until_whole(cluster: &Cluster, count: usize) {
+pub(crate) fn until_all_voting(cluster: &Cluster, count: usize) {
     for node in 0..count {
         until_ready(cluster, node);
         until("all nodes to vote", || {
@@ -66,13 +66,13 @@ fn wipe(cluster: &mut Cluster, node: usize) {
     fs::remove_dir_all(cluster.data(node)).expect("the disk can be lost");
 }
 
-fn edit(cluster: &Cluster, change: impl FnOnce(&mut Value)) {
-    let mut config = file(cluster);
+fn edit_config(cluster: &Cluster, change: impl FnOnce(&mut Value)) {
+    let mut config = read_config(cluster);
     change(&mut config);
     fs::write(&cluster.config, config.to_string()).expect("a file");
 }
 
-fn file(cluster: &Cluster) -> Value {
+fn read_config(cluster: &Cluster) -> Value {
     serde_json::from_slice(&fs::read(&cluster.config).expect("a file")).expect("JSON")
 }
 
@@ -82,7 +82,7 @@ fn run(cluster: &Cluster, command: &str, arguments: &[&str]) -> (i32, String) {
     (output.status.code().expect("it ends by itself"), text(&[output.stdout, output.stderr].concat()))
 }
 
-fn succeed(cluster: &Cluster, command: &str, arguments: &[&str]) {
+fn assert_succeeds(cluster: &Cluster, command: &str, arguments: &[&str]) {
     let (status, output) = run(cluster, command, arguments);
     assert_eq!(status, 0, "node {command} {arguments:?}: {output}");
 }
@@ -94,7 +94,7 @@ pub(crate) fn metric(cluster: &Cluster, node: usize, name: &str) -> Option<f64> 
 }
 
 /// Asserts that a read, a local read, a listing and a write are refused. Returns their error codes.
-fn serves_nobody(cluster: &Cluster, node: usize, timeout_ms: u64) -> [Value; 4] {
+fn assert_refuses_clients(cluster: &Cluster, node: usize, timeout_ms: u64) -> [Value; 4] {
     let write = Some(json!({"val": "of a second cluster"}));
     let requests = [
         ("GET", "/kvstore/k?", None),
@@ -113,7 +113,7 @@ fn serves_nobody(cluster: &Cluster, node: usize, timeout_ms: u64) -> [Value; 4] 
 /// Returns the node's message, with the cause and the remedy.
 pub(crate) fn until_fenced(cluster: &Cluster, node: usize) -> String {
     let why = until("a node to be fenced", || cluster.status(node)?["fenced"].as_str().map(str::to_owned));
-    assert_eq!(serves_nobody(cluster, node, 1000), ["not_ready"; 4].map(Value::from), "{why}");
+    assert_eq!(assert_refuses_clients(cluster, node, 1000), ["not_ready"; 4].map(Value::from), "{why}");
     let [alive, ready] = ["/healthz", "/readyz"].map(|path| cluster.ask(node, "GET", path, None).expect("an answer"));
     assert_eq!((alive.status, ready.status, &ready.body["code"]), (200, 503, &json!("not_ready")));
     until("the gauge", || metric(cluster, node, "paxos_fenced").filter(|fenced| *fenced == 1.0));
@@ -121,7 +121,7 @@ pub(crate) fn until_fenced(cluster: &Cluster, node: usize) -> String {
 }
 
 /// Asserts that each of `nodes` serves `value`, and is not fenced.
-pub(crate) fn are_healthy(cluster: &Cluster, nodes: &[usize], value: &str) {
+pub(crate) fn assert_healthy(cluster: &Cluster, nodes: &[usize], value: &str) {
     for node in nodes {
         assert_eq!(read(cluster, *node), value, "at node {node}");
         assert_eq!(cluster.status(*node).expect("an answer")["fenced"], Value::Null, "at node {node}");
@@ -130,7 +130,7 @@ pub(crate) fn are_healthy(cluster: &Cluster, nodes: &[usize], value: &str) {
 }
 
 /// Returns the record in the `identity.json` of `node`.
-pub(crate) fn record(cluster: &Cluster, node: usize) -> Option<Value> {
+pub(crate) fn identity_record(cluster: &Cluster, node: usize) -> Option<Value> {
     let saved: Value = serde_json::from_slice(&fs::read(cluster.data(node).join("identity.json")).ok()?).ok()?;
     Some(saved["content"]["record"].clone())
 }
@@ -138,7 +138,8 @@ pub(crate) fn record(cluster: &Cluster, node: usize) -> Option<Value> {
 /// Waits until `node` has recorded a handshake with the latest incarnation of `peer`.
 pub(crate) fn until_met(cluster: &Cluster, node: usize, peer: usize) {
     until("a handshake", || {
-        (record(cluster, node)?["pins"][peer.to_string()]["runs"] == record(cluster, peer)?["runs"]).then_some(())
+        (identity_record(cluster, node)?["pins"][peer.to_string()]["runs"] == identity_record(cluster, peer)?["runs"])
+            .then_some(())
     });
 }
 
@@ -148,25 +149,25 @@ fn with_require_init_a_node_bootstraps_only_after_init_and_not_after_a_disk_loss
     cluster.start_with(0, &["--require-init"]);
     // Together these requests take longer than a node waits for peers before it bootstraps by
     // itself.
-    serves_nobody(&cluster, 0, 800);
+    assert_refuses_clients(&cluster, 0, 800);
     until("the remedy", || fs::read_to_string(cluster.log(0)).ok()?.find("node init"));
     assert_eq!(run(&cluster, "init", &["0"]).0, 1, "the node runs");
     cluster.kill(0);
-    (0..2).for_each(|_| succeed(&cluster, "init", &["0"]));
+    (0..2).for_each(|_| assert_succeeds(&cluster, "init", &["0"]));
     cluster.start_with(0, &["--require-init"]);
     write(&cluster, 0, "kept");
     cluster.kill(0);
-    succeed(&cluster, "init", &["0"]);
+    assert_succeeds(&cluster, "init", &["0"]);
     cluster.start_with(0, &["--require-init"]);
-    are_healthy(&cluster, &[0], "kept");
+    assert_healthy(&cluster, &[0], "kept");
     wipe(&mut cluster, 0);
     cluster.start_with(0, &["--require-init"]);
-    serves_nobody(&cluster, 0, 800);
+    assert_refuses_clients(&cluster, 0, 800);
 }
 
 #[test]
 fn a_fenced_node_does_not_blame_the_quorum_or_its_peers() {
-    let mut cluster = three(&[]);
+    let mut cluster = start_three_nodes(&[]);
     wipe(&mut cluster, 0);
     cluster.start(0);
     until("the calls of its peers", || {
@@ -182,13 +183,13 @@ fn a_fenced_node_does_not_blame_the_quorum_or_its_peers() {
 
 #[test]
 fn the_initial_member_of_a_grown_cluster_is_fenced_on_an_empty_disk_until_it_is_replaced() {
-    let mut cluster = grown(1);
+    let mut cluster = grow_to_three_nodes(1);
     write(&cluster, 0, "answered");
     wipe(&mut cluster, 0);
     cluster.start(0);
     let why = until_fenced(&cluster, 0);
     assert!(why.contains("replace"), "{why}");
-    are_healthy(&cluster, &[1, 2], "answered");
+    assert_healthy(&cluster, &[1, 2], "answered");
 
     // The node stays fenced while its peers are down, and `node init` does not change that.
     (0..3).for_each(|node| cluster.kill(node));
@@ -201,13 +202,13 @@ fn the_initial_member_of_a_grown_cluster_is_fenced_on_an_empty_disk_until_it_is_
     let refuses = "paxos_peer_store_refused{node=\"1\",peer=\"0\"}";
     until("the alert", || metric(&cluster, 1, refuses).filter(|refuses| *refuses == 1.0));
     until_ready(&cluster, 1);
-    add(&mut cluster, &["replace", "0"]);
+    add_member(&mut cluster, &["replace", "0"]);
     until("the alert to end", || metric(&cluster, 1, refuses).filter(|refuses| *refuses == 0.0));
-    are_healthy(&cluster, &[1, 2, 3], "answered");
+    assert_healthy(&cluster, &[1, 2, 3], "answered");
 }
 
 /// Nodes 1 and 2 come back empty beside node 0. The operator then admits them at the survivor.
-fn two_empty_disks(fields: &[(&str, Value)]) {
+fn assert_survivor_admits_two_empty_disks(fields: &[(&str, Value)]) {
     let mut cluster = Cluster::started(3, fields);
     // Each node saves that the first write is decided only when it votes on a later write.
     [0, 1, 2, 0].into_iter().for_each(|node| write(&cluster, node, "held"));
@@ -218,24 +219,24 @@ fn two_empty_disks(fields: &[(&str, Value)]) {
     assert_eq!(cluster.status(0).expect("an answer")["fenced"], Value::Null);
     cluster.kill(0);
     assert_eq!(run(&cluster, "replace", &["0", "1"]).0, 1, "node 2 may have had writes that node 0 lacks");
-    ["1", "2"].into_iter().for_each(|peer| succeed(&cluster, "replace", &["0", peer, "--accept-lost-writes"]));
+    ["1", "2"].into_iter().for_each(|peer| assert_succeeds(&cluster, "replace", &["0", peer, "--accept-lost-writes"]));
     cluster.start(0);
-    are_healthy(&cluster, &[0, 1, 2], "held");
+    assert_healthy(&cluster, &[0, 1, 2], "held");
 }
 
 #[test]
 fn two_empty_disks_beside_a_survivor_serve_nobody_until_it_admits_them() {
-    two_empty_disks(&[("initial_feature_level", json!(1))]);
+    assert_survivor_admits_two_empty_disks(&[("initial_feature_level", json!(1))]);
 }
 
 #[test]
 fn two_empty_disks_are_fenced_over_udp_and_at_level_0() {
-    two_empty_disks(&[("transport", json!("udp")), ("initial_feature_level", json!(0))]);
+    assert_survivor_admits_two_empty_disks(&[("transport", json!("udp")), ("initial_feature_level", json!(0))]);
 }
 
 /// Returns a cluster whose nodes 1 and 2 have lost their disks, and in which no node runs.
 fn with_a_survivor_that_is_down(level: u64) -> Cluster {
-    let mut cluster = three(&[("initial_feature_level", json!(level))]);
+    let mut cluster = start_three_nodes(&[("initial_feature_level", json!(level))]);
     [0, 1, 2, 0].into_iter().for_each(|node| write(&cluster, node, "held"));
     cluster.kill(0);
     (1..3).for_each(|node| wipe(&mut cluster, node));
@@ -255,39 +256,39 @@ fn a_survivor_and_a_cluster_bootstrapped_on_empty_disks_only_report_each_other()
         let status = cluster.status(other).expect("an answer");
         assert_eq!((&reported["cluster_id"], &status["fenced"]), (&status["cluster_id"], &Value::Null));
     }
-    are_healthy(&cluster, &[1, 2], "of a second cluster");
+    assert_healthy(&cluster, &[1, 2], "of a second cluster");
 }
 
 #[test]
 fn empty_disks_with_require_init_do_not_bootstrap_while_the_survivor_is_down() {
     let mut cluster = with_a_survivor_that_is_down(1);
     (1..3).for_each(|node| cluster.start_with(node, &["--require-init"]));
-    serves_nobody(&cluster, 1, 800);
-    ["1", "2"].into_iter().for_each(|peer| succeed(&cluster, "replace", &["0", peer, "--accept-lost-writes"]));
+    assert_refuses_clients(&cluster, 1, 800);
+    ["1", "2"].into_iter().for_each(|peer| assert_succeeds(&cluster, "replace", &["0", peer, "--accept-lost-writes"]));
     cluster.start(0);
-    are_healthy(&cluster, &[0, 1, 2], "held");
+    assert_healthy(&cluster, &[0, 1, 2], "held");
 }
 
 #[test]
 fn another_cluster_does_not_fence_one_that_the_operator_has_initialized() {
-    let mut cluster = grown(1);
+    let mut cluster = grow_to_three_nodes(1);
     write(&cluster, 0, "old");
     (1..3).for_each(|node| cluster.kill(node));
     wipe(&mut cluster, 0);
-    succeed(&cluster, "init", &["0"]);
+    assert_succeeds(&cluster, "init", &["0"]);
     cluster.start(0);
     write(&cluster, 0, "new");
     (1..3).for_each(|node| cluster.start(node));
     until("the old cluster to call", || {
         metric(&cluster, 0, "paxos_dropped_total{reason=\"cluster\"}").filter(|calls| *calls >= 4.0)
     });
-    are_healthy(&cluster, &[0], "new");
-    are_healthy(&cluster, &[1, 2], "old");
+    assert_healthy(&cluster, &[0], "new");
+    assert_healthy(&cluster, &[1, 2], "old");
 }
 
 #[test]
 fn copies_of_all_hosts_at_new_addresses_leave_the_original_alone() {
-    let mut live = three(&[]);
+    let mut live = start_three_nodes(&[]);
     let mut copies = Cluster::new(3, &[]);
     write(&live, 0, "real");
     for node in 0..3 {
@@ -296,15 +297,15 @@ fn copies_of_all_hosts_at_new_addresses_leave_the_original_alone() {
     }
     (0..3).for_each(|node| live.start(node));
     (0..3).for_each(|node| copies.start(node));
-    are_healthy(&copies, &[0, 1, 2], "real");
+    assert_healthy(&copies, &[0, 1, 2], "real");
     write(&copies, 0, "of a test");
     // A copy that finds no peer at a new address does not try the old one.
     (1..3).for_each(|node| copies.kill(node));
     assert_eq!(copies.get(0, "k?timeout_ms=1500").expect("an answer").status, 503);
     (1..3).for_each(|node| copies.start(node));
-    are_healthy(&copies, &[0, 1, 2], "of a test");
-    are_healthy(&live, &[0, 1, 2], "real");
-    let theirs = file(&copies);
+    assert_healthy(&copies, &[0, 1, 2], "of a test");
+    assert_healthy(&live, &[0, 1, 2], "real");
+    let theirs = read_config(&copies);
     for node in 0..3 {
         let members = live.ask(node, "GET", "/members", None).expect("an answer").body.to_string();
         let seen = members + &fs::read_to_string(live.log(node)).expect("a log");
@@ -314,26 +315,26 @@ fn copies_of_all_hosts_at_new_addresses_leave_the_original_alone() {
 
 #[test]
 fn a_lost_disk_is_replaced_although_the_file_has_the_old_address_of_another_node() {
-    let mut cluster = three(&[]);
-    let old = file(&cluster)["nodes"][1]["store"].clone();
+    let mut cluster = start_three_nodes(&[]);
+    let old = read_config(&cluster)["nodes"][1]["store"].clone();
     let new = cluster.address();
     cluster.kill(1);
-    edit(&cluster, |config| config["nodes"][1]["store"] = json!(new));
+    edit_config(&cluster, |config| config["nodes"][1]["store"] = json!(new));
     cluster.start(1);
     until("the new address", || {
         cluster.ask(0, "GET", "/members", None).filter(|answer| answer.body["members"][1]["http"] == new)
     });
     // With this vote, node 0 has saved the new address.
     write(&cluster, 0, "after the move");
-    edit(&cluster, |config| config["nodes"][1]["store"] = old);
+    edit_config(&cluster, |config| config["nodes"][1]["store"] = old);
     wipe(&mut cluster, 2);
     cluster.kill(0);
-    succeed(&cluster, "replace", &["0", "2"]);
+    assert_succeeds(&cluster, "replace", &["0", "2"]);
 }
 
 #[test]
 fn a_member_that_is_added_to_a_cloned_cluster_does_not_dial_the_original() {
-    let mut live = three(&[]);
+    let mut live = start_three_nodes(&[]);
     let mut copies = Cluster::new(3, &[]);
     write(&live, 0, "real");
     for node in 0..2 {
@@ -345,11 +346,11 @@ fn a_member_that_is_added_to_a_cloned_cluster_does_not_dial_the_original() {
     write(&copies, 0, "of a test");
     // The log of the copies has the address of the original node 2, and a removed node is normally
     // notified of its removal.
-    add(&mut copies, &["replace", "2"]);
+    add_member(&mut copies, &["replace", "2"]);
     until_members_settled(&copies);
-    are_healthy(&copies, &[0, 1, 3], "of a test");
-    are_healthy(&live, &[0, 1, 2], "real");
-    let original = file(&live)["nodes"][2]["rpc"].as_str().expect("text").to_owned();
+    assert_healthy(&copies, &[0, 1, 3], "of a test");
+    assert_healthy(&live, &[0, 1, 2], "real");
+    let original = read_config(&live)["nodes"][2]["rpc"].as_str().expect("text").to_owned();
     assert!(!fs::read_to_string(copies.log(3)).expect("a log").contains(&original));
 }
 
@@ -362,7 +363,7 @@ fn a_disk_with_the_log_of_a_second_cluster_is_not_admitted_in_place_of_a_lost_on
     (1..3).for_each(|node| wipe(&mut cluster, node));
     (1..3).for_each(|node| cluster.start(node));
     [1, 2, 1].into_iter().for_each(|node| write(&cluster, node, "of a second cluster"));
-    ["1", "2"].into_iter().for_each(|peer| succeed(&cluster, "replace", &["0", peer, "--accept-lost-writes"]));
+    ["1", "2"].into_iter().for_each(|peer| assert_succeeds(&cluster, "replace", &["0", peer, "--accept-lost-writes"]));
     cluster.start(0);
     until("node 0 to refuse them", || {
         metric(&cluster, 0, "paxos_dropped_total{reason=\"cluster\"}").filter(|calls| *calls >= 4.0)
@@ -370,7 +371,7 @@ fn a_disk_with_the_log_of_a_second_cluster_is_not_admitted_in_place_of_a_lost_on
     (1..3).for_each(|node| drop(until_fenced(&cluster, node)));
     (1..3).for_each(|node| wipe(&mut cluster, node));
     (1..3).for_each(|node| cluster.start(node));
-    are_healthy(&cluster, &[0, 1, 2], "held");
+    assert_healthy(&cluster, &[0, 1, 2], "held");
 }
 
 #[test]
@@ -379,20 +380,20 @@ fn the_disks_of_two_nodes_are_replaced_in_turn_without_a_write_in_between() {
     [0, 1, 0].into_iter().for_each(|node| write(&cluster, node, "kept"));
     for (survivor, lost) in [(0, 1), (1, 0)] {
         until("the survivor to have voted above its floor", || {
-            (record(&cluster, survivor)?["floor"] == 0).then_some(())
+            (identity_record(&cluster, survivor)?["floor"] == 0).then_some(())
         });
         wipe(&mut cluster, lost);
         cluster.kill(survivor);
-        succeed(&cluster, "replace", &[&survivor.to_string(), &lost.to_string()]);
+        assert_succeeds(&cluster, "replace", &[&survivor.to_string(), &lost.to_string()]);
         (0..2).for_each(|node| cluster.start(node));
-        are_healthy(&cluster, &[0, 1], "kept");
+        assert_healthy(&cluster, &[0, 1], "kept");
     }
 }
 
 #[test]
 fn a_copy_of_one_node_is_fenced_beside_the_original() {
     for is_running in [false, true] {
-        let mut live = three(&[]);
+        let mut live = start_three_nodes(&[]);
         let mut copy = Cluster::new(3, &[]);
         write(&live, 2, "real");
         if is_running {
@@ -405,21 +406,21 @@ fn a_copy_of_one_node_is_fenced_beside_the_original() {
             live.start(2);
         }
         (0..2).for_each(|node| until_met(&live, node, 2));
-        let original = file(&live);
-        edit(&copy, |config| (0..2).for_each(|node| config["nodes"][node] = original["nodes"][node].clone()));
+        let original = read_config(&live);
+        edit_config(&copy, |config| (0..2).for_each(|node| config["nodes"][node] = original["nodes"][node].clone()));
         copy.start(2);
         let why = until_fenced(&copy, 2);
         assert!(why.contains("copy"), "{why}");
         // The original still votes.
         live.kill(1);
         write(&live, 0, "later");
-        are_healthy(&live, &[0, 2], "later");
+        assert_healthy(&live, &[0, 2], "later");
     }
 }
 
 #[test]
 fn an_old_copy_of_a_disk_does_not_make_a_majority_that_lacks_a_write() {
-    let mut cluster = three(&[]);
+    let mut cluster = start_three_nodes(&[]);
     let old = cluster.directory.path().join("old");
     write(&cluster, 0, "old");
     cluster.kill(2);
@@ -435,12 +436,12 @@ fn an_old_copy_of_a_disk_does_not_make_a_majority_that_lacks_a_write() {
     until_fenced(&cluster, 2);
     assert_eq!(cluster.get(1, "k?timeout_ms=1000").expect("an answer").status, 503);
     cluster.start(0);
-    are_healthy(&cluster, &[0, 1], "answered");
+    assert_healthy(&cluster, &[0, 1], "answered");
 }
 
 #[test]
 fn a_node_does_not_trust_known_copies_that_have_removed_it() {
-    let mut cluster = three(&[]);
+    let mut cluster = start_three_nodes(&[]);
     let [copy, original] =
         ["copy", "original"].map(|name| [0, 1].map(|n| cluster.directory.path().join(format!("{name}{n}"))));
     (0..2).for_each(|node| cluster.kill(node));
@@ -467,13 +468,13 @@ fn a_node_does_not_trust_known_copies_that_have_removed_it() {
         cluster.status(2).filter(|status| status["refuses"].as_array().is_some_and(|all| all.len() == 2))
     });
     swap(&mut cluster, &copy, &original);
-    are_healthy(&cluster, &[0, 1, 2], "answered");
+    assert_healthy(&cluster, &[0, 1, 2], "answered");
     write(&cluster, 2, "later");
 }
 
 #[test]
 fn replace_counts_the_members_of_a_cluster_that_grew() {
-    let mut cluster = grown(2);
+    let mut cluster = grow_to_three_nodes(2);
     write(&cluster, 0, "old");
     cluster.kill(0);
     write(&cluster, 1, "answered");
@@ -483,18 +484,18 @@ fn replace_counts_the_members_of_a_cluster_that_grew() {
     let (status, output) = run(&cluster, "replace", &["0", "1"]);
     assert!(status == 1 && output.contains("node 2 does not answer"), "{output}");
     cluster.start(2);
-    succeed(&cluster, "replace", &["0", "1"]);
+    assert_succeeds(&cluster, "replace", &["0", "1"]);
     cluster.start(0);
-    are_healthy(&cluster, &[0, 1, 2], "answered");
+    assert_healthy(&cluster, &[0, 1, 2], "answered");
     // `node replace` did not run at node 2, which still accepts the new disk as a voter.
-    until_whole(&cluster, 3);
+    until_all_voting(&cluster, 3);
     cluster.kill(0);
     write(&cluster, 1, "later");
 }
 
 #[test]
 fn a_node_that_joined_is_replaced_under_its_number() {
-    let mut cluster = grown(2);
+    let mut cluster = grow_to_three_nodes(2);
     [0, 1, 2, 0].into_iter().for_each(|node| write(&cluster, node, "answered"));
     cluster.kill(2);
     fs::remove_dir_all(cluster.directory.path().join("data/node2")).expect("the disk can be lost");
@@ -502,22 +503,22 @@ fn a_node_that_joined_is_replaced_under_its_number() {
     until_fenced(&cluster, 2);
     cluster.kill(0);
     assert_eq!(run(&cluster, "replace", &["0", "3"]).0, 1, "there is no such node");
-    succeed(&cluster, "replace", &["0", "2"]);
+    assert_succeeds(&cluster, "replace", &["0", "2"]);
     cluster.start(0);
-    are_healthy(&cluster, &[0, 1, 2], "answered");
-    until_whole(&cluster, 3);
+    assert_healthy(&cluster, &[0, 1, 2], "answered");
+    until_all_voting(&cluster, 3);
 }
 
 #[test]
 fn the_initial_member_is_replaced_at_a_node_that_joined_later() {
     for count in [2, 3] {
         let mut cluster = Cluster::started(1, &[]);
-        until_whole(&cluster, 1);
+        until_all_voting(&cluster, 1);
         for _ in 1..count {
-            add(&mut cluster, &["add"]);
+            add_member(&mut cluster, &["add"]);
             until_members_settled(&cluster);
         }
-        until_whole(&cluster, count);
+        until_all_voting(&cluster, count);
         [0, 1, 1].into_iter().for_each(|node| write(&cluster, node, "answered"));
         let replace = |cluster: &Cluster, arguments: &[&str], status: i32, words: &str| {
             let output = cluster.node(&[&["--log-level=error", "replace"], arguments].concat());
@@ -536,10 +537,10 @@ fn the_initial_member_is_replaced_at_a_node_that_joined_later() {
         replace(&cluster, &["data/node1", "1", "0", "--config", "config.json"], 0, "will accept the next store");
         cluster.start(1);
         cluster.start_with(0, &["--require-init"]);
-        are_healthy(&cluster, &[0, 1], "answered");
-        until_whole(&cluster, count);
+        assert_healthy(&cluster, &[0, 1], "answered");
+        until_all_voting(&cluster, count);
         write(&cluster, 0, "later");
-        are_healthy(&cluster, &[1], "later");
+        assert_healthy(&cluster, &[1], "later");
     }
 }
 
@@ -554,14 +555,14 @@ fn a_power_failure_right_after_an_admission_loses_no_write() {
         wipe(&mut cluster, 1);
         cluster.start(1);
         until_fenced(&cluster, 1);
-        succeed(&cluster, "replace", &["2", "1"]);
+        assert_succeeds(&cluster, "replace", &["2", "1"]);
         // If node 0 stepped down just after its first heartbeat to node 2, the long timeout below
         // would make node 2 refuse to elect it again.
         until("node 0 to step down", || cluster.status(0).filter(|status| status["role"] != "leader"));
         // Node 2 fetches the write, and no election of its own makes it save that by chance.
-        edit(&cluster, |config| config["election_timeout_ms"] = json!([600_000, 700_000]));
+        edit_config(&cluster, |config| config["election_timeout_ms"] = json!([600_000, 700_000]));
         cluster.start(2);
-        edit(&cluster, |config| config["election_timeout_ms"] = json!([300, 600]));
+        edit_config(&cluster, |config| config["election_timeout_ms"] = json!([300, 600]));
         until("the admission", || cluster.status(1).filter(|status| status["fenced"].is_null()));
         (0..3).for_each(|node| cluster.kill_by_signal(node));
         (0..3).for_each(|node| assert!(!cluster.reap(node).success()));
@@ -569,22 +570,22 @@ fn a_power_failure_right_after_an_admission_loses_no_write() {
         let early = cluster.get(2, "k?timeout_ms=2000").expect("an answer");
         assert!(early.status == 503 || early.body["val"] == "answered", "level {level}: {early:?}");
         cluster.start(0);
-        are_healthy(&cluster, &[0, 2], "answered");
+        assert_healthy(&cluster, &[0, 2], "answered");
     }
 }
 
 #[test]
 fn a_removed_node_makes_no_token_whether_or_not_it_knows_of_its_removal() {
-    let mut cluster = three(&[]);
+    let mut cluster = start_three_nodes(&[]);
     write(&cluster, 0, "real");
     cluster.kill(2);
     until_met(&cluster, 0, 1);
     member(&cluster, &["remove", "2", "--wait"]);
     // The stopped node cannot know, so the command leaves the token in its directory.
-    succeed(&cluster, "token", &["2"]);
+    assert_succeeds(&cluster, "token", &["2"]);
     cluster.start(2);
     until("node 2 to know", || cluster.status(2).filter(|status| status["removed"] == true));
-    assert_eq!(serves_nobody(&cluster, 2, 1000), ["removed"; 4].map(Value::from));
+    assert_eq!(assert_refuses_clients(&cluster, 2, 1000), ["removed"; 4].map(Value::from));
     let (status, output) = run(&cluster, "token", &["2"]);
     assert!(status == 1 && output.contains("removed"), "{output}");
     cluster.kill(2);
@@ -602,7 +603,7 @@ fn a_removed_node_makes_no_token_whether_or_not_it_knows_of_its_removal() {
 
 #[test]
 fn a_healthy_node_is_not_removed_while_another_is_silent() {
-    let cluster = three(&[]);
+    let cluster = start_three_nodes(&[]);
     cluster.hang(2);
     write(&cluster, 0, "before");
     let refused = cluster.ask(0, "DELETE", "/members/1", None).expect("an answer");
@@ -610,5 +611,5 @@ fn a_healthy_node_is_not_removed_while_another_is_silent() {
     write(&cluster, 1, "after");
     // The unresponsive node itself can be removed.
     until("the removal", || cluster.ask(0, "DELETE", "/members/2", None).filter(|answer| answer.status == 200));
-    are_healthy(&cluster, &[0, 1], "after");
+    assert_healthy(&cluster, &[0, 1], "after");
 }

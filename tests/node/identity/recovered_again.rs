@@ -1,7 +1,7 @@
 //! Tests `node recover` when it is repeated, abandoned, or run on the wrong host.
 
 use super::lost_majority::{recover, start, stopped_after_a_write};
-use crate::identity::{are_healthy, three, write};
+use crate::identity::{assert_healthy, start_three_nodes, write};
 use paxos_harness::{Cluster, kv, text, until};
 use std::fs;
 
@@ -16,7 +16,7 @@ fn assert_refused(cluster: &Cluster, command: &str, why: &str) {
 #[test]
 fn a_recovery_keeps_the_writes_that_the_survivor_fetched_while_catching_up() {
     for is_killed in [false, true] {
-        let mut cluster = three(&[]);
+        let mut cluster = start_three_nodes(&[]);
         assert!(cluster.terminate(0).success());
         write(&cluster, 1, "elected");
         (0..5).for_each(|_| assert_eq!(cluster.put(1, "late", "missed", None).unwrap().status, 200));
@@ -55,7 +55,7 @@ fn an_abandoned_attempt_neither_starts_nor_is_resumed() {
     (1..3).for_each(|node| cluster.kill(node));
     assert_refused(&cluster, &abandoned, "has been in use since");
     let recovered = start(&cluster, &recover(&cluster));
-    are_healthy(&cluster, &[0], "later");
+    assert_healthy(&cluster, &[0], "later");
     assert!(cluster.directory.path().join("new/abandoned-recovery/data.mdb").exists());
     drop(recovered);
     assert_refused(&cluster, RECOVER, "holds a store that has run");

@@ -1,7 +1,10 @@
 //! Tests that a node with a damaged database is repaired by its peers, and that the scrub finds
 //! damage while the node runs.
 
-use crate::identity::{are_healthy, grown, metric, record, three, until_fenced, until_whole, write};
+use crate::identity::{
+    assert_healthy, grow_to_three_nodes, identity_record, metric, start_three_nodes, until_all_voting, until_fenced,
+    write,
+};
 use paxos_harness::programs::{copy_data, kv, workspace};
 use paxos_harness::{Cluster, text, until};
 use serde_json::{Value, json};
@@ -68,7 +71,7 @@ fn disk_id(cluster: &Cluster, node: usize) -> Option<Value> {
 
 /// Stops `node`, once it has saved that it may be repaired. Returns its disk ID.
 fn stop(cluster: &mut Cluster, node: usize) -> Value {
-    until("the record", || (record(cluster, node)?["is_repairable"] == true).then_some(()));
+    until("the record", || (identity_record(cluster, node)?["is_repairable"] == true).then_some(()));
     let store = disk_id(cluster, node).expect("it runs");
     assert!(cluster.terminate(node).success());
     store
@@ -76,11 +79,11 @@ fn stop(cluster: &mut Cluster, node: usize) -> Value {
 
 fn until_repaired(cluster: &Cluster, node: usize, old: &Value) {
     until("a new store", || disk_id(cluster, node).filter(|new| new != old));
-    until_whole(cluster, 3);
+    until_all_voting(cluster, 3);
 }
 
 /// Runs `node`, which must exit with an error and change no file. Returns its error output.
-fn refused(cluster: &Cluster, node: usize, flags: &[&str]) -> String {
+fn assert_start_fails(cluster: &Cluster, node: usize, flags: &[&str]) -> String {
     let before = files(&cluster.data(node));
     let output = cluster.command(node).args(flags).output().expect("the program is built");
     assert!(output.status.code() == Some(1) && files(&cluster.data(node)) == before, "{output:?}");
@@ -88,8 +91,8 @@ fn refused(cluster: &Cluster, node: usize, flags: &[&str]) -> String {
     text(&output.stderr)
 }
 
-fn repairs_each(damages: &[fn(&Path)]) {
-    let mut cluster = three(&[("snapshot_every", json!(16))]);
+fn assert_each_is_repaired(damages: &[fn(&Path)]) {
+    let mut cluster = start_three_nodes(&[("snapshot_every", json!(16))]);
     for key in 0..60 {
         let value = format!("a value: {}", "v".repeat([500, 9000][key % 2]));
         until("a write", || cluster.put(0, &format!("key{key}"), &value, None).filter(|answer| answer.status == 200));
@@ -104,7 +107,7 @@ fn repairs_each(damages: &[fn(&Path)]) {
         let damaged = files(&data);
         cluster.start(node);
         until_repaired(&cluster, node, &old);
-        are_healthy(&cluster, &[node], &value);
+        assert_healthy(&cluster, &[node], &value);
         assert!(files(&data.join("damaged")) == damaged, "{value}: the files are set aside as they were");
         let (_, output, _) = kv(&cluster.stores[..1], &["doctor"]);
         assert!(output.contains(&format!("node {node} was repaired")), "{output}");
@@ -115,7 +118,7 @@ fn repairs_each(damages: &[fn(&Path)]) {
 
 #[test]
 fn a_damaged_journal_and_a_missing_file_are_repaired() {
-    repairs_each(&[
+    assert_each_is_repaired(&[
         zero_last_record,
         |data| edit(&data.join("journal"), |bytes| bytes.truncate(5000)),
         |data| fs::remove_file(data.join("journal")).expect("it is there"),
@@ -131,7 +134,7 @@ fn a_trace_with_a_repair_replays() {
     let arguments = ["--trace", traces.path().to_str().expect("a path")];
     let mut cluster = Cluster::new(3, &[("snapshot_every", json!(16))]);
     (0..3).for_each(|node| cluster.start_with(node, &arguments));
-    until_whole(&cluster, 3);
+    until_all_voting(&cluster, 3);
     write(&cluster, 2, "before");
     let old = stop(&mut cluster, 2);
     fs::remove_file(cluster.data(2).join("journal")).expect("it is there");
@@ -146,7 +149,7 @@ fn a_trace_with_a_repair_replays() {
 
 #[test]
 fn a_node_comes_back_after_an_unreadable_sector() {
-    let mut cluster = three(&[("snapshot_every", json!(16))]);
+    let mut cluster = start_three_nodes(&[("snapshot_every", json!(16))]);
     let library = cluster.directory.path().join("bad_sector.so");
     let source = workspace().join("tests/node/identity/bad_sector.c");
     assert!(Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]).status().unwrap().success());
@@ -168,14 +171,14 @@ fn a_node_comes_back_after_an_unreadable_sector() {
             let aside = cluster.directory.path().join(old.as_str().unwrap());
             fs::rename(cluster.data(1).join("damaged"), aside).unwrap();
         }
-        are_healthy(&cluster, &[1], "kept");
+        assert_healthy(&cluster, &[1], "kept");
     }
 }
 
 #[test]
 fn every_kind_of_page_is_repaired() {
     // Branches, leaves, overflow pages, and meta pages.
-    repairs_each(&[
+    assert_each_is_repaired(&[
         |data| zero_pages(data, 1),
         |data| zero_pages(data, 2),
         |data| zero_pages(data, 4),
@@ -187,7 +190,7 @@ fn every_kind_of_page_is_repaired() {
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn every_kind_of_record_is_repaired() {
-    repairs_each(&[
+    assert_each_is_repaired(&[
         |data| flip_after(data, b"a value: "),
         // The lengths of the keys of sessions, and of slots.
         |data| flip_after(data, &[0, 0, 12, 0, 0, 0, 0, 0]),
@@ -202,7 +205,7 @@ fn every_kind_of_record_is_repaired() {
 
 #[test]
 fn two_damaged_nodes_of_three_touch_nothing_and_lose_nothing() {
-    let mut cluster = three(&[]);
+    let mut cluster = start_three_nodes(&[]);
     stop(&mut cluster, 0);
     write(&cluster, 1, "only on the damaged nodes");
     let stores = [1, 2].map(|node| stop(&mut cluster, node));
@@ -222,27 +225,27 @@ fn two_damaged_nodes_of_three_touch_nothing_and_lose_nothing() {
     fs::write(cluster.data(1).join("journal"), sound["journal"].as_ref().expect("it was there")).expect("a file");
     cluster.start(1);
     until_repaired(&cluster, 2, &stores[1]);
-    are_healthy(&cluster, &[0, 1, 2], "only on the damaged nodes");
+    assert_healthy(&cluster, &[0, 1, 2], "only on the damaged nodes");
 }
 
 #[test]
 fn a_joined_node_is_repaired_unless_repair_is_off_or_files_of_an_earlier_repair_remain() {
-    let mut cluster = grown(1);
+    let mut cluster = grow_to_three_nodes(1);
     write(&cluster, 0, "v");
     let old = stop(&mut cluster, 2);
     zero_last_record(&cluster.data(2));
-    assert!(refused(&cluster, 2, &["--no-repair"]).contains("--no-repair"));
+    assert!(assert_start_fails(&cluster, 2, &["--no-repair"]).contains("--no-repair"));
     cluster.start(2);
     until_repaired(&cluster, 2, &old);
-    are_healthy(&cluster, &[2], "v");
+    assert_healthy(&cluster, &[2], "v");
     stop(&mut cluster, 2);
     zero_last_record(&cluster.data(2));
-    assert!(refused(&cluster, 2, &[]).contains("earlier repair"));
+    assert!(assert_start_fails(&cluster, 2, &[]).contains("earlier repair"));
 }
 
 #[test]
 fn a_damaged_old_copy_is_not_repaired() {
-    let mut cluster = three(&[]);
+    let mut cluster = start_three_nodes(&[]);
     let old = stop(&mut cluster, 1);
     let copy = cluster.directory.path().join("copy");
     copy_data(&cluster.data(1), &copy);
@@ -261,7 +264,7 @@ fn a_damaged_old_copy_is_not_repaired() {
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn the_scrub_reports_damage_and_the_next_affected_commit_begins_the_repair() {
-    let cluster = three(&[("snapshot_every", json!(64))]);
+    let cluster = start_three_nodes(&[("snapshot_every", json!(64))]);
     until("a scrub", || metric(&cluster, 1, "paxos_scrubs_total").filter(|scrubs| *scrubs > 0.0));
     assert_eq!(metric(&cluster, 1, "paxos_store_damaged"), Some(0.0));
     let old = disk_id(&cluster, 1).expect("it runs");
@@ -275,7 +278,7 @@ fn the_scrub_reports_damage_and_the_next_affected_commit_begins_the_repair() {
     assert_eq!(disk_id(&cluster, 1).as_ref(), Some(&old), "a scrub only reports");
     (0..140).for_each(|_| write(&cluster, 0, "v"));
     until_repaired(&cluster, 1, &old);
-    are_healthy(&cluster, &[1], "v");
+    assert_healthy(&cluster, &[1], "v");
 }
 
 #[test]
@@ -284,6 +287,6 @@ fn a_new_node_is_ready_once_it_can_be_repaired() {
     // A short deadline ends amid the registration.
     for (node, path) in ["/readyz?timeout_ms=20", "/readyz?timeout_ms=200", "/readyz"].into_iter().enumerate() {
         until("readiness", || cluster.ask(node, "GET", path, None).filter(|it| it.status == 200));
-        assert_eq!(record(&cluster, node).unwrap()["is_repairable"], true);
+        assert_eq!(identity_record(&cluster, node).unwrap()["is_repairable"], true);
     }
 }

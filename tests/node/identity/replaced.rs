@@ -27,7 +27,7 @@ fn with_a_write_that_one_node_has(level: u64) -> Cluster {
     cluster
 }
 
-fn read_everywhere(cluster: &Cluster) {
+fn assert_write_is_readable_everywhere(cluster: &Cluster) {
     for node in 0..3 {
         let read = until("a read", || cluster.get(node, "k").filter(|answer| answer.status == 200));
         assert_eq!(read.body["val"], "yes", "at node {node}");
@@ -51,7 +51,7 @@ fn a_new_disk_cannot_vote_until_the_admitting_node_has_all_writes() {
     let (status, output) = replace(&cluster, &["0", "2"]);
     assert_eq!(status, Some(0), "{output}");
     cluster.start(0);
-    read_everywhere(&cluster);
+    assert_write_is_readable_everywhere(&cluster);
 }
 
 #[test]
@@ -130,7 +130,7 @@ fn a_peer_that_still_has_its_disk_is_not_replaced() {
     let (status, output) = replace(&cluster, &["0", "2"]);
     assert!(status == Some(1) && output.contains("still has the store"), "{output}");
     cluster.start(0);
-    read_everywhere(&cluster);
+    assert_write_is_readable_everywhere(&cluster);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Tests `kv doctor --accept`, which shows a finding without counting it against the cluster's
 //! health.
 
-use super::requests::kv_in;
+use super::requests::kv_with_env;
 use paxos_harness::programs::workspace;
 use paxos_harness::{Cluster, kv, until};
 use serde_json::{Value, json};
@@ -19,7 +19,7 @@ fn an_accepted_finding_is_shown_but_leaves_the_cluster_healthy() {
 
     let healthy = |variable: &str, options: &[&str]| {
         let environment = [("PAXOS_ENDPOINTS", stores[0].as_str()), ("PAXOS_ACCEPT", variable)];
-        let doctor = || kv_in(&environment, &[&["doctor"], options].concat());
+        let doctor = || kv_with_env(&environment, &[&["doctor"], options].concat());
         until("a healthy cluster", || Some(doctor()).filter(|(status, ..)| *status == 0)).1
     };
     for (variable, options) in [
@@ -46,7 +46,7 @@ fn an_accepted_finding_is_shown_but_leaves_the_cluster_healthy() {
 
 #[test]
 fn a_mistyped_name_is_refused_with_the_names_of_all_findings() {
-    let (status, _, err) = kv_in(&[("PAXOS_ENDPOINTS", "127.0.0.1:1"), ("PAXOS_ACCEPT", "no_tsl")], &["doctor"]);
+    let (status, _, err) = kv_with_env(&[("PAXOS_ENDPOINTS", "127.0.0.1:1"), ("PAXOS_ACCEPT", "no_tsl")], &["doctor"]);
     assert!(status == 2 && err.contains("PAXOS_ACCEPT has \"no_tsl\""), "{status}: {err}");
     let listed = err.trim().split_once("The names are: ").expect("a list").1;
 

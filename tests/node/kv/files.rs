@@ -11,7 +11,7 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 /// Runs `kv` at a node and gives it `input`.
-pub(super) fn kv_with(store: &str, arguments: &[&str], input: &[u8]) -> Output {
+pub(super) fn kv_with_input(store: &str, arguments: &[&str], input: &[u8]) -> Output {
     let mut command = Command::new(program("kv"));
     command.arg(format!("--endpoint=http://{store}")).args(arguments);
     let mut child =
@@ -41,7 +41,7 @@ fn a_value_comes_back_byte_for_byte() {
         fs::write(&file, value).expect("the file can be written");
         assert_eq!(kv(&cluster.stores, &["put", "k", "--file", name]).0, 0);
         assert_eq!(kv(&cluster.stores, &["get", "--raw", "k"]), (0, value.into(), String::new()));
-        assert!(kv_with(store, &["put", "l", "--file", "-"], value.as_bytes()).status.success());
+        assert!(kv_with_input(store, &["put", "l", "--file", "-"], value.as_bytes()).status.success());
         assert_eq!(kv(&cluster.stores, &["get", "--raw", "l"]), (0, value.into(), String::new()));
     }
     assert_eq!(kv(&cluster.stores, &["get", "--raw", "absent"]), (0, String::new(), String::new()));
@@ -49,9 +49,9 @@ fn a_value_comes_back_byte_for_byte() {
     assert_eq!(kv(&cluster.stores, &["put", "n", "-"]).0, 0, "a value like any other");
     assert_eq!(kv(&cluster.stores, &["get", "--raw", "n"]).1, "-");
     // The input of a command that failed must not delete the key.
-    let refused = kv_with(store, &["put", "n", "--file", "-"], b"");
+    let refused = kv_with_input(store, &["put", "n", "--file", "-"], b"");
     assert!(refused.status.code() == Some(2) && text(&refused.stderr).contains("kv delete"), "{refused:?}");
-    let refused = kv_with(store, &["put", "n", "--file", "-"], b"\xff\xfea\0");
+    let refused = kv_with_input(store, &["put", "n", "--file", "-"], b"\xff\xfea\0");
     assert!(refused.status.code() == Some(2) && text(&refused.stderr).contains("UTF-16"), "{refused:?}");
     assert_eq!(kv(&cluster.stores, &["put", "n", "v", "--file", name]).0, 2);
     assert_eq!(kv(&cluster.stores, &["put", "n", "--file", "/nowhere/to/be/found"]).0, 1);
@@ -98,7 +98,7 @@ fn a_backup_that_an_editor_saved_is_restored() {
     for (saved, arguments) in [(windows.into_bytes(), &["restore", "-"][..]), (utf16, &["restore", "--resume", "-"])] {
         let to = Cluster::started(1, &[]);
         until("a leader", || to.get(0, "k").filter(|answer| answer.status == 200));
-        let restored = kv_with(&to.stores[0], arguments, &saved);
+        let restored = kv_with_input(&to.stores[0], arguments, &saved);
         assert!(restored.status.success(), "{}", text(&restored.stderr));
         assert_eq!(to.get(0, "k").expect("an answer").body, json!({"key": "k", "val": "tür\r\n", "ver": 7}));
     }

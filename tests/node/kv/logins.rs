@@ -1,7 +1,7 @@
 //! Tests how `kv` logs in to `paxos-etcd` with a user and a password from its environment.
 
 use super::proxy::{Way, way};
-use super::requests::kv_in;
+use super::requests::kv_with_env;
 use paxos_harness::{Cluster, program, text, until};
 use serde_json::json;
 use std::process::{Command, Stdio};
@@ -43,7 +43,7 @@ pub(super) fn enable_authentication(cluster: &Cluster) {
 pub(super) const PASSWORD: &str = "s3cret: ü";
 
 fn kv_as(user: &str, password: &str, endpoints: &str, arguments: &[&str]) -> (i32, String, String) {
-    kv_in(&[("PAXOS_ENDPOINTS", endpoints), ("PAXOS_USER", user), ("PAXOS_PASSWORD", password)], arguments)
+    kv_with_env(&[("PAXOS_ENDPOINTS", endpoints), ("PAXOS_USER", user), ("PAXOS_PASSWORD", password)], arguments)
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn kv_logs_in_with_the_user_and_the_password_of_its_environment() {
     assert_eq!(kv_as("root", PASSWORD, member, &["put", "secret", "v"]).0, 0);
     enable_authentication(&cluster);
 
-    let (status, _, err) = kv_in(&[("PAXOS_ENDPOINTS", member)], &["get", "secret"]);
+    let (status, _, err) = kv_with_env(&[("PAXOS_ENDPOINTS", member)], &["get", "secret"]);
     assert!(status == 2 && err.contains("PAXOS_TOKEN"), "{status}: {err}");
     assert_eq!(kv_as("root", PASSWORD, member, &["get", "--raw", "secret"]), (0, "v".into(), String::new()));
     let directory = cluster.directory.path().to_str().expect("text").to_owned();
@@ -69,7 +69,7 @@ fn kv_logs_in_with_the_user_and_the_password_of_its_environment() {
     let (status, _, err) = kv_as("root", &format!("{PASSWORD}x"), member, &["get", "secret"]);
     assert!(status == 2 && err.contains("is wrong"), "{status}: {err}");
     assert!(!err.contains(PASSWORD), "{err}");
-    let (status, _, err) = kv_in(&[("PAXOS_ENDPOINTS", member), ("PAXOS_USER", "root")], &["get", "secret"]);
+    let (status, _, err) = kv_with_env(&[("PAXOS_ENDPOINTS", member), ("PAXOS_USER", "root")], &["get", "secret"]);
     assert!(status == 2 && err.contains("PAXOS_PASSWORD is not"), "{status}: {err}");
 
     // The first endpoint accepts connections, and never answers.

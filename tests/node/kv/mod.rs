@@ -132,10 +132,10 @@ fn kv_watches_a_key() {
 }
 
 /// For each write that a proxy saw: the headers with its session and its sequence number.
-type Names = Arc<Mutex<Vec<Vec<String>>>>;
+type SessionHeaders = Arc<Mutex<Vec<Vec<String>>>>;
 
 /// Adds the session headers of `request` to `session_headers`, if it is a write.
-fn note(session_headers: &Names, request: &[u8]) {
+fn record_session_headers(session_headers: &SessionHeaders, request: &[u8]) {
     if is_write(request) {
         let head = text(request).to_lowercase();
         let mut name: Vec<String> =
@@ -162,7 +162,7 @@ fn a_write_at_a_hanging_node_is_retried_at_the_next_in_the_same_session_and_appl
     // A follower hangs, so that the write need not wait for an election.
     let leader = cluster.leader(0);
     let hangs = (leader + 1) % 3;
-    let session_headers = Names::default();
+    let session_headers = SessionHeaders::default();
     let hanging = session_headers.clone();
     let pid = cluster.pid(hangs).to_string();
     // The first node opens the session. It is made to hang just before it receives the write.
@@ -170,13 +170,13 @@ fn a_write_at_a_hanging_node_is_retried_at_the_next_in_the_same_session_and_appl
         if is_write(request) {
             assert!(Command::new("kill").args(["-STOP", &pid]).status().expect("the program runs").success());
         }
-        note(&hanging, request);
+        record_session_headers(&hanging, request);
         Way::Through
     });
     let second = way(&cluster.stores[leader], {
         let session_headers = session_headers.clone();
         move |request| {
-            note(&session_headers, request);
+            record_session_headers(&session_headers, request);
             Way::Through
         }
     });

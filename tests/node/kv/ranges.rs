@@ -20,7 +20,7 @@ pub(super) fn put_all(cluster: &Cluster, entries: &[(&str, &str)]) -> String {
 }
 
 /// Runs `kv`, which must succeed without a message, and returns its output.
-pub(super) fn done(cluster: &Cluster, arguments: &[&str]) -> String {
+pub(super) fn run_kv(cluster: &Cluster, arguments: &[&str]) -> String {
     let (status, out, err) = kv(&cluster.stores, arguments);
     assert_eq!((status, err.as_str()), (0, ""), "{arguments:?}");
     out
@@ -34,7 +34,7 @@ fn entry(key: &str, val: &str, ver: u64) -> String {
 fn a_key_with_an_empty_value_is_listed_and_deleted() {
     let cluster = one_node();
     put_all(&cluster, &[("a", ""), ("logs/marker", ""), ("logs/text", "x"), ("logs0", "")]);
-    assert_eq!(done(&cluster, &["keys"]), "a\nlogs/marker\nlogs/text\nlogs0\n");
+    assert_eq!(run_kv(&cluster, &["keys"]), "a\nlogs/marker\nlogs/text\nlogs0\n");
     for (options, keys) in [
         (&[][..], "logs/marker\nlogs/text\n"),
         (&["--limit=1"], "logs/marker\n"),
@@ -43,11 +43,11 @@ fn a_key_with_an_empty_value_is_listed_and_deleted() {
         (&["--after=logs/marker"], "logs/text\n"),
         (&["--start=z"], ""),
     ] {
-        assert_eq!(done(&cluster, &[&["keys", "--prefix=logs/"], options].concat()), keys, "{options:?}");
+        assert_eq!(run_kv(&cluster, &[&["keys", "--prefix=logs/"], options].concat()), keys, "{options:?}");
     }
     assert_eq!(cluster.ask(0, "GET", "/kvstore/", None).expect("an answer").body, json!(["logs/text"]));
-    done(&cluster, &["delete", "logs/marker"]);
-    assert_eq!(done(&cluster, &["keys", "--prefix=logs/"]), "logs/text\n");
+    run_kv(&cluster, &["delete", "logs/marker"]);
+    assert_eq!(run_kv(&cluster, &["keys", "--prefix=logs/"]), "logs/text\n");
 }
 
 #[test]
@@ -55,8 +55,8 @@ fn a_listing_has_pages_also_if_its_keys_are_too_long_for_a_url() {
     let cluster = one_node();
     let keys: Vec<String> = (0..100).map(|number| format!("{number:03}{}", "k".repeat(5000))).collect();
     put_all(&cluster, &Vec::from_iter(keys.iter().map(|key| (key.as_str(), ""))));
-    assert!(done(&cluster, &["keys"]).lines().eq(&keys));
-    assert!(done(&cluster, &["keys", "--limit=40"]).lines().eq(&keys[..40]));
+    assert!(run_kv(&cluster, &["keys"]).lines().eq(&keys));
+    assert!(run_kv(&cluster, &["keys", "--limit=40"]).lines().eq(&keys[..40]));
 }
 
 #[test]
@@ -81,18 +81,18 @@ fn get_reads_a_prefix_and_earlier_revisions() {
     let before = &put_all(&cluster, &[("p/a", "old"), ("p/empty", ""), ("q", "other")]);
     let after = &put_all(&cluster, &[("p/a", "new"), ("p/ab", "later")]);
     let present = entry("p/a", "new", 2) + &entry("p/ab", "later", 1) + &entry("p/empty", "", 1);
-    assert_eq!(done(&cluster, &["get", "--prefix", "p/"]), present);
-    assert_eq!(done(&cluster, &["get", "p/", "--prefix", "--local"]), present);
-    assert_eq!(done(&cluster, &["get", "--all"]), present + &entry("q", "other", 1));
+    assert_eq!(run_kv(&cluster, &["get", "--prefix", "p/"]), present);
+    assert_eq!(run_kv(&cluster, &["get", "p/", "--prefix", "--local"]), present);
+    assert_eq!(run_kv(&cluster, &["get", "--all"]), present + &entry("q", "other", 1));
     let earlier = entry("p/a", "old", 1) + &entry("p/empty", "", 1);
-    assert_eq!(done(&cluster, &["get", "--prefix", "p/", "--revision", before]), earlier);
-    assert_eq!(done(&cluster, &["get", "p/a", "--revision", after]), entry("p/a", "new", 2));
-    assert_eq!(done(&cluster, &["get", "p/a", "--raw", "--revision", before]), "old");
-    assert_eq!(done(&cluster, &["get", "p/ab", "--revision", before]), entry("p/ab", "", 0));
+    assert_eq!(run_kv(&cluster, &["get", "--prefix", "p/", "--revision", before]), earlier);
+    assert_eq!(run_kv(&cluster, &["get", "p/a", "--revision", after]), entry("p/a", "new", 2));
+    assert_eq!(run_kv(&cluster, &["get", "p/a", "--raw", "--revision", before]), "old");
+    assert_eq!(run_kv(&cluster, &["get", "p/ab", "--revision", before]), entry("p/ab", "", 0));
 
     assert_eq!(kv(&cluster.stores, &["get", "p/a", "--revision=1000"]).0, 2);
     assert_eq!(kv(&cluster.stores, &["get", "--prefix=p/", "--raw"]).0, 2);
-    done(&cluster, &["compact", after]);
+    run_kv(&cluster, &["compact", after]);
     assert_eq!(kv(&cluster.stores, &["get", "p/a", "--revision", before]).0, 5);
 }
 
@@ -110,13 +110,13 @@ fn an_empty_prefix_deletes_nothing_without_all() {
         assert_eq!(kv(&cluster.stores, &[&["delete"], wrong].concat()).0, 2, "{wrong:?}");
     }
     let deleted = |arguments: &[&str]| {
-        let result: Value = serde_json::from_str(&done(&cluster, arguments)).expect("JSON");
+        let result: Value = serde_json::from_str(&run_kv(&cluster, arguments)).expect("JSON");
         result["deleted"].as_u64()
     };
     assert_eq!(deleted(&["delete", "--prefix", "p/"]), Some(2));
     assert_eq!(deleted(&["delete", "--prefix", "p/", "--all"]), Some(0));
     assert_eq!(deleted(&["delete", "q/", "--prefix"]), Some(1));
-    assert_eq!(done(&cluster, &["keys"]), "p0\nr\n");
+    assert_eq!(run_kv(&cluster, &["keys"]), "p0\nr\n");
     assert_eq!(deleted(&["delete", "--prefix", "", "--all"]), Some(2));
-    assert_eq!(done(&cluster, &["keys"]), "");
+    assert_eq!(run_kv(&cluster, &["keys"]), "");
 }

@@ -1,7 +1,7 @@
 //! Tests how `kv` chooses its endpoints, and which requests it sends to them.
 
 use super::proxy::{Way, way};
-use crate::access::security::{certify, tls};
+use crate::access::security::{create_certificates, tls};
 use paxos_harness::{Cluster, kv, program, text, until, wait};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
@@ -9,7 +9,7 @@ use std::process::{Command, Output, Stdio};
 
 /// Runs `kv` with these variables in its environment. Returns its exit status, output and error
 /// output.
-pub(super) fn kv_in(environment: &[(&str, &str)], arguments: &[&str]) -> (i32, String, String) {
+pub(super) fn kv_with_env(environment: &[(&str, &str)], arguments: &[&str]) -> (i32, String, String) {
     let mut command = Command::new(program("kv"));
     let Output { status, stdout, stderr } =
         command.envs(environment.iter().copied()).args(arguments).output().expect("kv runs");
@@ -29,30 +29,30 @@ fn endpoints_and_proxies_come_from_the_environment() {
     let proxies = ["http_proxy", "HTTP_PROXY", "ALL_PROXY", "all_proxy"].map(|name| (name, "http://127.0.0.1:1"));
     let environment = [&[("PAXOS_ENDPOINTS", urls.as_str())][..], &proxies].concat();
     let entry = json!({"key": "k", "val": "v", "ver": 1}).to_string() + "\n";
-    assert_eq!(kv_in(&environment, &["put", "k", "v"]), (0, entry.clone(), String::new()));
+    assert_eq!(kv_with_env(&environment, &["put", "k", "v"]), (0, entry.clone(), String::new()));
     let localhost = format!("--endpoint={}", urls.replace("127.0.0.1", "localhost"));
-    assert_eq!(kv_in(&environment, &[&localhost, "get", "k"]), (0, entry, String::new()));
-    let (status, _, err) = kv_in(&[("PAXOS_ENDPOINTS", "http://127.0.0.1:1,127.0.0.1")], &["get", "k"]);
+    assert_eq!(kv_with_env(&environment, &[&localhost, "get", "k"]), (0, entry, String::new()));
+    let (status, _, err) = kv_with_env(&[("PAXOS_ENDPOINTS", "http://127.0.0.1:1,127.0.0.1")], &["get", "k"]);
     assert!(status == 2 && err.contains("PAXOS_ENDPOINTS has \"127.0.0.1\""), "{status} {err}");
 }
 
 #[test]
 fn an_endpoint_without_a_scheme_has_tls_only_with_a_ca_or_a_certificate() {
     let mut cluster = Cluster::new(1, &[("tls", tls("required", "optional"))]);
-    certify(&cluster);
+    create_certificates(&cluster);
     cluster.start(0);
     let address = cluster.stores[0].as_str();
     let file = |name: &str| cluster.directory.path().join("tls").join(name).display().to_string();
     let ca = file("ca.pem");
     // Each line of `kv status` begins with the URL that was asked.
     let asked = |environment: &[(&str, &str)], options: &[&str]| {
-        let (_, out, _) = kv_in(environment, &[options, &["status"]].concat());
+        let (_, out, _) = kv_with_env(environment, &[options, &["status"]].concat());
         out.lines().filter_map(|line| line.split(' ').next()).collect::<Vec<_>>().join(" ")
     };
     let plain = format!("http://{address}");
     let encrypted = format!("https://{address}");
-    until("a write", || (kv_in(&[], &["--endpoint", address, "put", "k", "v"]).0 == 0).then_some(()));
-    assert_eq!(kv_in(&[("PAXOS_ENDPOINTS", address), ("PAXOS_CA", &ca)], &["get", "--raw", "k"]).1, "v");
+    until("a write", || (kv_with_env(&[], &["--endpoint", address, "put", "k", "v"]).0 == 0).then_some(()));
+    assert_eq!(kv_with_env(&[("PAXOS_ENDPOINTS", address), ("PAXOS_CA", &ca)], &["get", "--raw", "k"]).1, "v");
     assert_eq!(asked(&[("PAXOS_ENDPOINTS", address), ("PAXOS_CA", "")], &[]), plain);
     assert_eq!(asked(&[("PAXOS_CA", &ca)], &["--endpoint", address]), encrypted);
     let mixed = format!("{address}, {plain}");
@@ -61,7 +61,7 @@ fn an_endpoint_without_a_scheme_has_tls_only_with_a_ca_or_a_certificate() {
     assert_eq!(asked(&[("PAXOS_ENDPOINTS", address)], &certificate), encrypted);
     let variables = [("PAXOS_ENDPOINTS", address), ("PAXOS_CERT", certificate[1]), ("PAXOS_CERT_KEY", certificate[3])];
     assert_eq!(asked(&variables, &[]), encrypted);
-    let (status, _, err) = kv_in(&variables[..2], &["get", "k"]);
+    let (status, _, err) = kv_with_env(&variables[..2], &["get", "k"]);
     assert!(status == 2 && err.contains("PAXOS_CERT is set, but PAXOS_CERT_KEY is not"), "{status}: {err}");
 
     let port = address.rsplit(':').next().expect("a port");
@@ -71,7 +71,7 @@ fn an_endpoint_without_a_scheme_has_tls_only_with_a_ca_or_a_certificate() {
         format!("http://localhost:{port} http://[::ffff:127.0.0.1]:{port}")
     );
     for (wrong, hint) in [("localhost", "HOST:PORT"), ("localhost:99999", "HOST:PORT"), ("::1:4000", "[::1]:4000")] {
-        let (status, _, err) = kv_in(&[], &["--endpoint", wrong, "get", "k"]);
+        let (status, _, err) = kv_with_env(&[], &["--endpoint", wrong, "get", "k"]);
         assert!(status == 2 && err.contains(hint), "{wrong}: {status} {err}");
     }
 }

@@ -1,10 +1,10 @@
 //! Tests `kv save` and `kv load`, which export and import keys as lines of JSON.
 
-use super::files::kv_with;
+use super::files::kv_with_input;
 use super::logins::{PASSWORD, enable_authentication, etcd_member};
 use super::proxy::{Way, way};
-use super::ranges::{done, one_node, put_all};
-use super::requests::kv_in;
+use super::ranges::{one_node, put_all, run_kv};
+use super::requests::kv_with_env;
 use crate::access::users::Client;
 use paxos_harness::{Cluster, kv, text};
 use serde_json::{Value, json};
@@ -13,18 +13,18 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Loads `input` from the standard input. Returns the exit status, the summary and the messages.
 fn load(address: &str, options: &[&str], input: impl AsRef<[u8]>) -> (i32, Value, String) {
-    let output = kv_with(address, &[&["load", "-"], options].concat(), input.as_ref());
+    let output = kv_with_input(address, &[&["load", "-"], options].concat(), input.as_ref());
     let summary = serde_json::from_slice(&output.stdout).unwrap_or_default();
     (output.status.code().expect("kv ends by itself"), summary, text(&output.stderr))
 }
 
-fn saved(cluster: &Cluster) -> String {
+fn save_to_string(cluster: &Cluster) -> String {
     let (status, out, err) = kv(&cluster.stores, &["save", "-"]);
     assert!(status == 0 && err.contains("\"saved\":"), "{status}: {err}");
     out
 }
 
-fn numbered(prefix: &str, count: usize, val: &str) -> String {
+fn numbered_lines(prefix: &str, count: usize, val: &str) -> String {
     (0..count).map(|number| json!({"key": format!("{prefix}{number:06}"), "val": val}).to_string() + "\n").collect()
 }
 
@@ -45,14 +45,14 @@ fn any_bytes_come_back_through_a_file() {
     assert_eq!(load(&from.stores[0], &[], &lines), (0, summary, String::new()));
     let file = from.directory.path().join("keys.jsonl");
     let file = file.to_str().expect("text");
-    done(&from, &["save", file]);
+    run_kv(&from, &["save", file]);
     assert!(fs::read_to_string(file).unwrap() == lines);
     assert_eq!(kv(&from.stores, &["save", file]).0, 1, "the file exists");
-    done(&from, &["save", file, "--force"]);
+    run_kv(&from, &["save", file, "--force"]);
 
     let to = etcd_member(&[]);
-    done(&to, &["load", file]);
-    assert!(saved(&to) == lines);
+    run_kv(&to, &["load", file]);
+    assert!(save_to_string(&to) == lines);
     let full = kv(&from.stores, &["save", "/dev/full"]);
     assert!(full.0 == 1 && full.2.contains("incomplete"), "{full:?}");
 }
@@ -60,7 +60,7 @@ fn any_bytes_come_back_through_a_file() {
 #[test]
 fn a_save_is_one_revision_although_clients_write_between_its_pages() {
     let cluster = one_node();
-    let lines = numbered("k", 400, "old");
+    let lines = numbered_lines("k", 400, "old");
     assert_eq!(load(&cluster.stores[0], &[], &lines).0, 0);
     let stores = cluster.stores.clone();
     let pages = AtomicUsize::new(0);
@@ -74,7 +74,7 @@ fn a_save_is_one_revision_although_clients_write_between_its_pages() {
     });
     let (status, out, err) = kv(&[busy], &["save", "-"]);
     assert!(status == 0 && out == lines, "{status}: {err}");
-    assert_ne!(saved(&cluster), lines);
+    assert_ne!(save_to_string(&cluster), lines);
 }
 
 #[test]
@@ -82,22 +82,22 @@ fn a_load_says_what_it_did_with_existing_keys_and_leases() {
     let cluster = one_node();
     let node = &cluster.stores[0];
     put_all(&cluster, &[("a", "saved"), ("b", "saved"), ("c", "")]);
-    done(&cluster, &["put", "lock", "held", "--ttl=1h"]);
-    let lines = saved(&cluster);
-    done(&cluster, &["delete", "a"]);
-    done(&cluster, &["delete", "lock"]);
-    done(&cluster, &["put", "b", "newer", "--ttl=1h"]);
+    run_kv(&cluster, &["put", "lock", "held", "--ttl=1h"]);
+    let lines = save_to_string(&cluster);
+    run_kv(&cluster, &["delete", "a"]);
+    run_kv(&cluster, &["delete", "lock"]);
+    run_kv(&cluster, &["put", "b", "newer", "--ttl=1h"]);
 
     let (status, summary, err) = load(node, &[], &lines);
     assert_eq!((status, summary), (0, json!({"created": 1, "overwritten": 0, "kept": 2, "skipped": 1})));
     assert!(err.contains("--overwrite") && err.contains("--ignore-leases"), "{err}");
-    assert_eq!(done(&cluster, &["get", "--raw", "b"]), "newer");
+    assert_eq!(run_kv(&cluster, &["get", "--raw", "b"]), "newer");
 
     let (status, summary, err) = load(node, &["--overwrite", "--ignore-leases"], &lines);
     assert_eq!((status, summary), (0, json!({"created": 1, "overwritten": 3, "kept": 0, "skipped": 0})));
     assert!(err.contains("no longer expire: 1"), "{err}");
-    assert_eq!(done(&cluster, &["get", "--raw", "b"]), "saved");
-    assert!(!saved(&cluster).contains("lease"));
+    assert_eq!(run_kv(&cluster, &["get", "--raw", "b"]), "saved");
+    assert!(!save_to_string(&cluster).contains("lease"));
 }
 
 #[test]
@@ -122,33 +122,34 @@ fn a_load_takes_files_as_people_save_them_and_names_the_line_of_an_error() {
     }
     let (status, _, err) = load(node, &[], kv(&cluster.stores, &["backup", "-"]).1);
     assert!(status == 2 && err.contains("kv restore"), "{status}: {err}");
-    assert_eq!(saved(&cluster), "", "a file with an error writes nothing");
+    assert_eq!(save_to_string(&cluster), "", "a file with an error writes nothing");
     assert_eq!(load(node, &[], "").1["created"], 0);
 
     let typed = format!("\u{feff}{first}\r\n\r\n  \t\n\u{feff} {{\"val\": \"ü\", \"key\": \"b\"}}");
     let expected = "{\"key\":\"a\",\"val\":\"1\"}\n{\"key\":\"b\",\"val\":\"ü\"}\n";
     assert_eq!(load(node, &[], &typed).0, 0);
-    assert_eq!(saved(&cluster), expected);
-    let listed = done(&cluster, &["list", "--print-revision"]);
+    assert_eq!(save_to_string(&cluster), expected);
+    let listed = run_kv(&cluster, &["list", "--print-revision"]);
     let utf16: Vec<u8> = typed.encode_utf16().flat_map(u16::to_le_bytes).collect();
     for (input, is_utf16) in [(listed.into_bytes(), false), (utf16, true)] {
-        done(&cluster, &["delete", "--all"]);
+        run_kv(&cluster, &["delete", "--all"]);
         let (status, _, err) = load(node, &[], input);
         assert_eq!((status, err.contains("UTF-16")), (0, is_utf16), "{err}");
-        assert_eq!(saved(&cluster), expected);
+        assert_eq!(save_to_string(&cluster), expected);
     }
 }
 
 #[test]
 fn a_load_stays_within_the_limits_of_its_member() {
-    let lines = numbered("k", 40, &"v".repeat(1000));
+    let lines = numbered_lines("k", 40, &"v".repeat(1000));
     for limit in ["--max-txn-ops=1", "--max-txn-ops=8", "--max-request-bytes=4096"] {
         let cluster = etcd_member(&[limit]);
         let (status, summary, err) = load(&cluster.stores[0], &[], &lines);
         assert_eq!((status, &summary["created"]), (0, &json!(40)), "{limit}: {err}");
         let (status, summary, err) = load(&cluster.stores[0], &["--overwrite"], &lines);
         assert_eq!((status, &summary["overwritten"]), (0, &json!(40)), "{limit}: {err}");
-        let (status, _, err) = load(&cluster.stores[0], &[], lines.clone() + &numbered("l", 1, &"v".repeat(2 << 20)));
+        let (status, _, err) =
+            load(&cluster.stores[0], &[], lines.clone() + &numbered_lines("l", 1, &"v".repeat(2 << 20)));
         assert!(status == 2 && err.contains("line 41: ") && err.contains("40 kept"), "{limit}: {status} {err}");
     }
 }
@@ -161,18 +162,18 @@ fn a_batch_whose_answer_is_lost_is_written_and_counted_once() {
         let is_second = request.starts_with(b"POST /txn") && batches.fetch_add(1, Ordering::Relaxed) == 1;
         if is_second { Way::Loses } else { Way::Through }
     });
-    let (status, summary, err) = load(&lossy, &["--overwrite"], numbered("k", 300, "v"));
+    let (status, summary, err) = load(&lossy, &["--overwrite"], numbered_lines("k", 300, "v"));
     assert_eq!((status, summary), (0, json!({"created": 300, "overwritten": 0, "kept": 0, "skipped": 0})), "{err}");
-    assert!(done(&cluster, &["get", "--all"]).lines().all(|line| line.ends_with("\"ver\":1}")));
+    assert!(run_kv(&cluster, &["get", "--all"]).lines().all(|line| line.ends_with("\"ver\":1}")));
 }
 
 /// Loads, saves, lists and deletes `count` keys as a user who may use only the prefix `shop/`.
 fn work_in_a_prefix(cluster: &Cluster, credentials: &[(&str, &str)], count: usize) {
     let environment = [credentials, &[("PAXOS_ENDPOINTS", cluster.stores[0].as_str())]].concat();
-    let kv = |arguments: &[&str]| kv_in(&environment, &[&["--timeout-ms=60000"], arguments].concat());
+    let kv = |arguments: &[&str]| kv_with_env(&environment, &[&["--timeout-ms=60000"], arguments].concat());
     let file = cluster.directory.path().join("keys.jsonl");
     let file = file.to_str().expect("text");
-    let lines = numbered("shop/", count, "v");
+    let lines = numbered_lines("shop/", count, "v");
     fs::write(file, &lines).unwrap();
     let (status, out, err) = kv(&["load", file]);
     assert!(status == 0 && out.contains(&format!("\"created\":{count},")), "{status}: {out} {err}");
@@ -181,7 +182,7 @@ fn work_in_a_prefix(cluster: &Cluster, credentials: &[(&str, &str)], count: usiz
     assert_eq!(kv(&["keys", "--prefix=shop/"]).1.lines().count(), count);
     assert_eq!(kv(&["save", "-"]).0, 2);
 
-    fs::write(file, numbered("shop/", 5, "w") + &numbered("secret/", 5, "w")).unwrap();
+    fs::write(file, numbered_lines("shop/", 5, "w") + &numbered_lines("secret/", 5, "w")).unwrap();
     let (status, _, err) = kv(&["load", "--overwrite", file]);
     assert!(status == 2 && err.contains("line 6: ") && err.contains("5 overwritten"), "{status}: {err}");
     let (status, out, err) = kv(&["delete", "--prefix=shop/"]);

@@ -22,7 +22,7 @@ pub(crate) fn until_ready(cluster: &Cluster, node: usize) {
 
 /// Starts three nodes, and waits until they are ready and registered. They are at the highest
 /// feature level, unless `fields` sets another.
-pub(crate) fn raised(fields: &[(&str, Value)]) -> Cluster {
+pub(crate) fn start_registered_cluster(fields: &[(&str, Value)]) -> Cluster {
     let cluster = Cluster::started(3, fields);
     until_registered(&cluster);
     cluster
@@ -115,7 +115,7 @@ fn longest_pause(cluster: &Cluster, other: usize, name: &str, change: impl FnOnc
 #[test]
 fn a_leader_that_stops_or_is_moved_hands_over() {
     const TIMEOUT: Duration = Duration::from_millis(1500);
-    let mut cluster = raised(&[("election_timeout_ms", json!([1500, 3000]))]);
+    let mut cluster = start_registered_cluster(&[("election_timeout_ms", json!([1500, 3000]))]);
     let mut pauses = [Vec::new(), Vec::new()];
     for round in 0..3 {
         let leader = until("a leader", || {
@@ -171,7 +171,7 @@ fn alter(cluster: &Cluster, node: usize, key: &str, val: &str) {
 
 #[test]
 fn a_node_whose_state_has_diverged_stops_permanently_and_is_replaced() {
-    let mut cluster = raised(&[("snapshot_every", json!(64))]);
+    let mut cluster = start_registered_cluster(&[("snapshot_every", json!(64))]);
     assert_eq!(cluster.put(0, "k", "right", None).expect("an answer").status, 200);
     until("node 2 to have the value", || {
         let answer = cluster.ask(2, "GET", "/kvstore/k?consistency=local", None)?;
@@ -209,7 +209,7 @@ fn a_node_whose_state_has_diverged_stops_permanently_and_is_replaced() {
 
 #[test]
 fn an_operator_moves_the_leader() {
-    let cluster = raised(&[]);
+    let cluster = start_registered_cluster(&[]);
     for node in [2, 0, 1] {
         let (status, output, why) = kv(&cluster.stores, &["leader", "move", &node.to_string()]);
         assert_eq!((status, output.trim()), (0, format!(r#"{{"leader":{node}}}"#).as_str()), "{why}");

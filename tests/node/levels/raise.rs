@@ -2,7 +2,7 @@
 
 use super::released::send;
 use crate::access::users::Client;
-use crate::levels::{raised, until_ready};
+use crate::levels::{start_registered_cluster, until_ready};
 use paxos_harness::{Cluster, until};
 use serde_json::json;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,7 +16,8 @@ fn a_write_from_before_an_upgrade_is_not_applied_again_after_it() {
     let other = admin.user("other", "write:");
     assert_eq!(shop.write_once("key", "v"), 2);
     let session = shop.expect_ok("POST", "/session", "");
-    let in_session = |client: &Client<'_>| client.first_in(&session, "PUT", "/kvstore/a", r#"{"val": "secret"}"#);
+    let in_session =
+        |client: &Client<'_>| client.send_first_in_session(&session, "PUT", "/kvstore/a", r#"{"val": "secret"}"#);
     let first = in_session(&shop);
     assert_eq!(first.status, 200);
     for (path, body) in [("/users", r#"{"enforce": false}"#), ("/users/shop", r#"{"token": "add"}"#)] {
@@ -40,7 +41,7 @@ fn a_write_from_before_an_upgrade_is_not_applied_again_after_it() {
 /// Each writer sends each of its writes to all nodes, so its key's version counts them.
 #[test]
 fn writes_during_an_upgrade_are_applied_once() {
-    let cluster = raised(&[("initial_feature_level", json!(1))]);
+    let cluster = start_registered_cluster(&[("initial_feature_level", json!(1))]);
     let done = |node, method: &str, path: &str, headers, body: &str| {
         let exchange = json!({"method": method, "path": path, "headers": headers, "body": body});
         until(path, || Some(send(&cluster, node, &exchange)).filter(|answer| answer.status < 500))
@@ -79,7 +80,7 @@ fn writes_during_an_upgrade_are_applied_once() {
 fn an_upgrade_with_a_million_keys_causes_no_election() {
     const KEYS: u64 = 1_000_000;
     const BATCH: u64 = 32;
-    let cluster = raised(&[("initial_feature_level", json!(1)), ("snapshot_every", json!(256))]);
+    let cluster = start_registered_cluster(&[("initial_feature_level", json!(1)), ("snapshot_every", json!(256))]);
     let leader = cluster.leader(0);
     let done = |method: &str, path: &str, body: serde_json::Value| {
         let body = Some(body).filter(|body| !body.is_null());

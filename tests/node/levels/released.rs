@@ -72,7 +72,7 @@ pub(crate) fn send(cluster: &Cluster, node: usize, exchange: &Value) -> Answer {
 }
 
 /// Sends a request that a node of a release has answered. The answer must be the same.
-fn answers_alike(cluster: &Cluster, node: usize, exchange: &Value) {
+fn assert_answers_as_recorded(cluster: &Cluster, node: usize, exchange: &Value) {
     let Answer { status, body } = send(cluster, node, exchange);
     assert_eq!(exchange["status"], status, "node {node}: {exchange}\n{body}");
     if exchange["answer"]["error"].is_string() {
@@ -85,13 +85,13 @@ fn answers_alike(cluster: &Cluster, node: usize, exchange: &Value) {
 }
 
 /// Asserts that `now` has every field of `before`, with a value of the same type.
-fn has_fields(before: &Value, now: &Value, at: &str) {
+fn assert_has_fields(before: &Value, now: &Value, at: &str) {
     assert_eq!(discriminant(before), discriminant(now), "{at}: {before} and {now}");
     match before {
         Value::Object(fields) => fields.iter().for_each(|(name, value)| {
-            has_fields(value, now.get(name).unwrap_or(&Value::Null), &format!("{at}/{name}"));
+            assert_has_fields(value, now.get(name).unwrap_or(&Value::Null), &format!("{at}/{name}"));
         }),
-        Value::Array(items) => items.iter().zip(elements(now)).for_each(|(item, now)| has_fields(item, now, at)),
+        Value::Array(items) => items.iter().zip(elements(now)).for_each(|(item, now)| assert_has_fields(item, now, at)),
         _ => {}
     }
 }
@@ -112,7 +112,9 @@ fn the_data_of_killed_nodes_is_read_whole() {
     (0..3).for_each(|node| until_ready(&cluster, node));
     let is_whole = |cluster: &Cluster, node: usize| {
         // A repeated operation of a session gets its first answer, and changes nothing.
-        elements(&expected["operations"]).iter().for_each(|operation| answers_alike(cluster, node, operation));
+        elements(&expected["operations"])
+            .iter()
+            .for_each(|operation| assert_answers_as_recorded(cluster, node, operation));
         for entry in elements(&expected["entries"]) {
             let key = utf8_percent_encode(entry["key"].as_str().expect("text"), NON_ALPHANUMERIC).to_string();
             assert_eq!(cluster.get(node, &key).expect("an answer").body, *entry, "at node {node}");
@@ -141,27 +143,27 @@ fn fixed_ports(first: u16) -> TcpListener {
 
 #[test]
 fn a_cluster_at_level_1_keeps_its_users_its_learner_and_its_idempotency_keys() {
-    opens_whole("4200a16", 14_200);
+    assert_data_directories_open("4200a16", 14_200);
 }
 
 #[test]
 fn a_cluster_at_level_2_also_keeps_its_history_and_its_leases() {
-    opens_whole("d5599a87", 14_210);
+    assert_data_directories_open("d5599a87", 14_210);
 }
 
 #[test]
 fn a_cluster_at_level_3_also_keeps_its_roles_passwords_and_owners_of_leases() {
-    opens_whole("620f5095", 14_220);
+    assert_data_directories_open("620f5095", 14_220);
 }
 
 #[test]
 fn a_cluster_at_level_4_keeps_everything_that_level_3_keeps() {
-    opens_whole("e40e13b5", 14_230);
-    opens_whole("e2cf0c4d", 14_240);
+    assert_data_directories_open("e40e13b5", 14_230);
+    assert_data_directories_open("e2cf0c4d", 14_240);
 }
 
 /// Each password in `expected` must sign its user in, and another must not.
-fn knows_passwords(cluster: &Cluster, node: usize, expected: &Value) {
+fn assert_passwords_work(cluster: &Cluster, node: usize, expected: &Value) {
     for (name, password) in expected["passwords"].as_object().into_iter().flatten() {
         for (password, status) in [(password, 200), (&json!("another"), 400)] {
             let body = json!({"name": name, "password": password}).to_string();
@@ -174,7 +176,7 @@ fn knows_passwords(cluster: &Cluster, node: usize, expected: &Value) {
 
 /// Starts nodes on the data directories that `make_store.py` has made. Each node must answer as the
 /// release did.
-fn opens_whole(release: &str, first_port: u16) {
+fn assert_data_directories_open(release: &str, first_port: u16) {
     const LEARNER: usize = 3;
     let samples = samples_of(release);
     let expected = parse(&read(&samples, "expected.json"));
@@ -201,7 +203,9 @@ fn opens_whole(release: &str, first_port: u16) {
     (0..=LEARNER).for_each(|node| until_ready(&cluster, node));
     for node in 0..=LEARNER {
         // Repeated writes come first. The reads after them show that none was done again.
-        elements(&expected["exchanges"]).iter().for_each(|exchange| answers_alike(&cluster, node, exchange));
+        elements(&expected["exchanges"])
+            .iter()
+            .for_each(|exchange| assert_answers_as_recorded(&cluster, node, exchange));
         let config = ask(&cluster, node, "admin", "GET", "/config", "");
         for field in ["level", "members", "settings"] {
             assert_eq!(config[field], expected["config"][field], "{field} at node {node}");
@@ -213,10 +217,12 @@ fn opens_whole(release: &str, first_port: u16) {
     });
     for node in 0..=LEARNER {
         until_ready(&cluster, node);
-        elements(&expected["exchanges"]).iter().for_each(|exchange| answers_alike(&cluster, node, exchange));
+        elements(&expected["exchanges"])
+            .iter()
+            .for_each(|exchange| assert_answers_as_recorded(&cluster, node, exchange));
     }
 
-    (0..=LEARNER).for_each(|node| knows_passwords(&cluster, node, &expected));
+    (0..=LEARNER).for_each(|node| assert_passwords_work(&cluster, node, &expected));
 
     // The learner can take the place of a voter: with two of the old voters it makes a majority.
     until("the change to be accepted", || {
@@ -239,10 +245,10 @@ fn opens_whole(release: &str, first_port: u16) {
 
 #[test]
 fn a_backup_is_restored_whole() {
-    ["06fb914", "4200a16"].into_iter().map(samples_of).for_each(restores_whole);
+    ["06fb914", "4200a16"].into_iter().map(samples_of).for_each(assert_backup_restores);
 }
 
-fn restores_whole(samples: TempDir) {
+fn assert_backup_restores(samples: TempDir) {
     let cluster = Cluster::started(1, &[]);
     until_ready(&cluster, 0);
     let path = |name: &str| samples.path().join(name).to_str().expect("the path is text").to_owned();
@@ -277,7 +283,7 @@ fn restored_with_users(release: &str, format: u32) -> BackupPair {
     fs::write(path("token"), expected["tokens"]["admin"].as_str().expect("a token")).expect("the file can be written");
     let (status, _, output) = kv(&cluster.stores, &["--token-file", &path("token"), "backup", &path("again.ndjson")]);
     assert_eq!(status, 0, "{output}");
-    knows_passwords(&cluster, 0, &expected);
+    assert_passwords_work(&cluster, 0, &expected);
     let lines = |name| read(&samples, name).lines().map(parse).collect::<Vec<Value>>();
     let before = lines("backup.ndjson");
     let mut now = lines("again.ndjson");
@@ -314,10 +320,10 @@ fn requests_are_answered_as_in_the_first_release() {
     let opened = cluster.ask(0, "POST", "/session", None).expect("an answer").body;
     let session = opened["session"].as_str().expect("the name of a session");
     let exchanges = parse(&read(&samples, "exchanges.json").replace("SESSION", session));
-    elements(&exchanges).iter().for_each(|exchange| answers_alike(&cluster, 0, exchange));
+    elements(&exchanges).iter().for_each(|exchange| assert_answers_as_recorded(&cluster, 0, exchange));
 
     let status = cluster.status(0).expect("an answer");
-    has_fields(&parse(&read(&samples, "status.json")), &status, "/status");
+    assert_has_fields(&parse(&read(&samples, "status.json")), &status, "/status");
     let metrics = cluster.ask(0, "GET", "/metrics", None).expect("an answer").body;
     let metrics: BTreeSet<&str> = metrics.as_str().expect("text").lines().collect();
     // A line of the sample is a type, or a metric with its labels and without its value.
@@ -372,10 +378,10 @@ fn peer_messages_are_encoded_as_in_the_first_release() {
 
 #[test]
 fn traces_of_formats_2_to_4_are_replayed() {
-    ["d5599a87", "620f5095", "e40e13b5", "e2cf0c4d"].into_iter().map(samples_of).for_each(replays_traces);
+    ["d5599a87", "620f5095", "e40e13b5", "e2cf0c4d"].into_iter().map(samples_of).for_each(assert_traces_replay);
 }
 
-fn replays_traces(samples: TempDir) {
+fn assert_traces_replay(samples: TempDir) {
     let replay = Command::new(programs::check()).current_dir(&samples).args(["replay", "traces"]).output();
     let replay = replay.expect("check runs");
     let output = text(&replay.stdout) + &text(&replay.stderr);

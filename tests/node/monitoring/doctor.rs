@@ -2,7 +2,7 @@
 //! console in a browser.
 
 use super::metrics::{metrics, sample};
-use crate::access::security::{certify, tls};
+use crate::access::security::{create_certificates, tls};
 use crate::access::users::Client;
 use crate::levels::until_ready;
 use paxos_faults::shim::Shim;
@@ -11,7 +11,7 @@ use paxos_harness::{Cluster, until};
 use serde_json::{Value, json};
 
 /// Returns the titles of the findings. Omits notes, which depend on the build and the machine.
-fn troubles(diagnosis: &Value) -> Vec<&str> {
+fn problem_titles(diagnosis: &Value) -> Vec<&str> {
     let findings = diagnosis["findings"].as_array().into_iter().flatten();
     findings.filter(|it| it["severity"] != "note").filter_map(|it| it["title"].as_str()).collect()
 }
@@ -21,9 +21,9 @@ fn until_found(cluster: &Cluster, node: usize, wanted: &[&str]) -> Value {
     until(&format!("{wanted:?}"), || {
         let (status, printed, _) = kv(&cluster.stores[node..=node], &["doctor", "--json"]);
         let of_kv = serde_json::from_str(&printed).expect("JSON");
-        assert_eq!(status, i32::from(!troubles(&of_kv).is_empty()));
+        assert_eq!(status, i32::from(!problem_titles(&of_kv).is_empty()));
         let of_node = cluster.ask(node, "GET", "/diagnosis", None)?.body;
-        (troubles(&of_kv) == wanted && troubles(&of_node) == wanted).then_some(of_kv)
+        (problem_titles(&of_kv) == wanted && problem_titles(&of_node) == wanted).then_some(of_kv)
     })
 }
 
@@ -64,7 +64,7 @@ fn the_doctor_finds_an_unfinished_upgrade_an_even_number_of_voters_and_a_second_
 #[test]
 fn a_diagnosis_queries_peers_over_tls_and_requires_a_permission() {
     let mut cluster = Cluster::new(3, &[("tls", tls("required", "optional"))]);
-    certify(&cluster);
+    create_certificates(&cluster);
     cluster.start(0);
     // Its peers refuse plain HTTP, so node 0 cannot fall back to that.
     let config = std::fs::read_to_string(&cluster.config).unwrap();

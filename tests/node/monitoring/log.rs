@@ -18,23 +18,23 @@ use std::time::{Duration, Instant};
 const PIPE_BYTES: usize = 64 << 10;
 
 /// A node that logs at level info to a file. It is killed when this is dropped.
-struct Logged {
+struct LoggingNode {
     child: Child,
     log: PathBuf,
 }
 
-impl Logged {
-    fn start(cluster: &Cluster, node: usize, variables: &[(&str, &str)]) -> Logged {
+impl LoggingNode {
+    fn start(cluster: &Cluster, node: usize, variables: &[(&str, &str)]) -> LoggingNode {
         let log = cluster.log(node);
         let file = File::options().create(true).append(true).open(&log).expect("a log file");
         let mut command = Command::new(program("node"));
         command.args(["--log-json", "config.json", &node.to_string()]).current_dir(cluster.directory.path());
         command.env_remove("RUST_LOG").envs(variables.iter().copied()).stdout(Stdio::null()).stderr(file);
-        Logged { child: command.spawn().expect("the program runs"), log }
+        LoggingNode { child: command.spawn().expect("the program runs"), log }
     }
 
     /// Waits for a line whose message has all of these words, and returns its fields.
-    fn says(&self, words: &[&str]) -> Value {
+    fn until_logged(&self, words: &[&str]) -> Value {
         until(&format!("a line with {words:?} in {}", self.log.display()), || {
             let log = std::fs::read_to_string(&self.log).expect("text");
             let mut lines = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
@@ -45,12 +45,12 @@ impl Logged {
         })
     }
 
-    fn end(&mut self) -> ExitStatus {
+    fn wait_for_exit(&mut self) -> ExitStatus {
         until("the end of the node", || self.child.try_wait().expect("a child can be awaited"))
     }
 }
 
-impl Drop for Logged {
+impl Drop for LoggingNode {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -72,10 +72,10 @@ fn a_node_serves_and_exits_while_nobody_reads_its_output() {
     let mut command = Command::new(program("node"));
     command.args(["--log-level=debug", "config.json", "0"]).current_dir(cluster.directory.path());
     let child = command.env_remove("RUST_LOG").stdout(printed).stderr(log).spawn().expect("the program runs");
-    let mut node = Logged { child, log: PathBuf::new() };
+    let mut node = LoggingNode { child, log: PathBuf::new() };
     until("a write", || cluster.put(0, "k", "v", None).filter(|answer| answer.status == 200));
     send_signal(&node.child, "TERM");
-    assert!(node.end().success());
+    assert!(node.wait_for_exit().success());
 }
 
 #[test]
@@ -98,7 +98,8 @@ fn the_log_reports_who_leads_and_who_is_missing() {
     let cluster = Cluster::new(3, &[]);
     // Nodes that bootstrap by themselves listen first, for most of the time until "no quorum".
     (0..3).for_each(|node| cluster.init(node));
-    let mut nodes: Vec<Option<Logged>> = (0..3).map(|node| Some(Logged::start(&cluster, node, &[]))).collect();
+    let mut nodes: Vec<Option<LoggingNode>> =
+        (0..3).map(|node| Some(LoggingNode::start(&cluster, node, &[]))).collect();
     // The leader that a node follows, once it is another one than before.
     let leader = |node: usize, before: Option<usize>| {
         until("a leader", || {
@@ -108,26 +109,26 @@ fn the_log_reports_who_leads_and_who_is_missing() {
     };
     let first = leader(0, None);
     for node in nodes.iter().flatten() {
-        node.says(&["leader", &format!("node {first} "), "leads"]);
+        node.until_logged(&["leader", &format!("node {first} "), "leads"]);
     }
     nodes[first] = None;
     let rest = [(first + 1) % 3, (first + 2) % 3];
     let second = leader(rest[0], Some(first));
     for node in rest {
         let node = nodes[node].as_ref().expect("it runs");
-        node.says(&["leader lost", &format!("node {first} ")]);
-        assert_eq!(node.says(&["leader elected", &format!("node {second} ")])["leader"], second);
+        node.until_logged(&["leader lost", &format!("node {first} ")]);
+        assert_eq!(node.until_logged(&["leader elected", &format!("node {second} ")])["leader"], second);
     }
     let leads = nodes[second].as_ref().expect("it runs");
-    assert_eq!(leads.says(&["is silent"])["peer"], first);
+    assert_eq!(leads.until_logged(&["is silent"])["peer"], first);
     let third = rest.into_iter().find(|node| *node != second).expect("two nodes are left");
     nodes[third] = None;
     let led = nodes[second].as_ref().expect("it runs");
-    led.says(&["quorum lost"]);
-    nodes[first] = Some(Logged::start(&cluster, first, &[]));
+    led.until_logged(&["quorum lost"]);
+    nodes[first] = Some(LoggingNode::start(&cluster, first, &[]));
     let led = nodes[second].as_ref().expect("it runs");
-    led.says(&["quorum regained"]);
-    led.says(&[&format!("node {first} is back")]);
+    led.until_logged(&["quorum regained"]);
+    led.until_logged(&[&format!("node {first} is back")]);
 }
 
 #[test]
@@ -135,18 +136,18 @@ fn the_log_reports_who_leads_and_who_is_missing() {
 fn sighup_is_harmless_and_a_second_sigterm_exits_at_once() {
     // Without a majority a write stays open, and the node waits for it when it stops.
     let cluster = Cluster::new(3, &[]);
-    let mut node = Logged::start(&cluster, 0, &[]);
+    let mut node = LoggingNode::start(&cluster, 0, &[]);
     until("the node to serve", || cluster.status(0));
     for signal in ["HUP", "USR1"] {
         send_signal(&node.child, signal);
-        node.says(&[signal, "does nothing"]);
+        node.until_logged(&[signal, "does nothing"]);
     }
     let url = format!("http://{}/kvstore/k?timeout_ms=20000", cluster.stores[0]);
     let client = thread::spawn(move || request(&url, "PUT", Some(json!({"val": "v"}))));
     until("the write", || (cluster.status(0)?["sizes"]["requests"] == 1).then_some(()));
     let begin = Instant::now();
     send_signal(&node.child, "TERM");
-    node.says(&["stopping"]);
+    node.until_logged(&["stopping"]);
     let status = until("the end of the node", || {
         send_signal(&node.child, "TERM");
         node.child.try_wait().expect("a child can be awaited")
@@ -175,7 +176,7 @@ fn a_service_manager_learns_when_the_node_serves_and_when_it_stops() {
             let length = socket.recv(&mut message).expect("a message");
             text(&message[..length])
         };
-        let mut node = Logged::start(&cluster, 0, &[("NOTIFY_SOCKET", &variable)]);
+        let mut node = LoggingNode::start(&cluster, 0, &[("NOTIFY_SOCKET", &variable)]);
         let mut messages: Vec<String> = Vec::new();
         while !messages.iter().any(|message| message.contains("it leads")) {
             messages.push(next_notification());
@@ -183,6 +184,6 @@ fn a_service_manager_learns_when_the_node_serves_and_when_it_stops() {
         assert!(messages.iter().any(|message| message == "READY=1"), "{messages:?}");
         send_signal(&node.child, "TERM");
         while next_notification() != "STOPPING=1" {}
-        assert!(node.end().success());
+        assert!(node.wait_for_exit().success());
     }
 }

@@ -1,7 +1,7 @@
 //! Tests the metrics of a running cluster. Also compares the documented tables of metrics, routes
 //! and configuration fields with those in the code.
 
-use crate::access::security::{certify, tls};
+use crate::access::security::{create_certificates, tls};
 use paxos::config::Config;
 use paxos::metrics::{DROP_REASONS, Kind, METRICS};
 use paxos_harness::{Cluster, raw, until};
@@ -34,7 +34,7 @@ pub(crate) fn sample(text: &str, name: &str) -> Option<f64> {
 #[test]
 fn a_node_exports_exactly_the_metrics_of_the_table() {
     let mut cluster = Cluster::new(3, &[("connections_max", json!(16)), ("tls", tls("optional", "off"))]);
-    certify(&cluster);
+    create_certificates(&cluster);
     (0..3).for_each(|node| cluster.start(node));
     // Only a leader measures how long its peers take.
     let node = cluster.leader(0);

@@ -12,7 +12,7 @@ use std::sync::OnceLock;
 use tempfile::TempDir;
 
 /// Returns a directory with the traces of three nodes, one of which was killed and restarted.
-fn recorded() -> &'static Path {
+fn recorded_traces() -> &'static Path {
     static RECORDED: OnceLock<TempDir> = OnceLock::new();
     let record = || {
         let traces = tempfile::tempdir().expect("a temporary directory");
@@ -60,9 +60,9 @@ fn replay(arguments: &[&Path]) -> (i32, String) {
 }
 
 /// Returns a copy of the traces, which a test can alter.
-fn copied() -> TempDir {
+fn copy_of_traces() -> TempDir {
     let copy = tempfile::tempdir().expect("a temporary directory");
-    for path in files(recorded()) {
+    for path in files(recorded_traces()) {
         fs::copy(&path, copy.path().join(path.file_name().expect("a name"))).expect("the file can be copied");
     }
     copy
@@ -77,7 +77,7 @@ fn files(directory: &Path) -> Vec<PathBuf> {
 
 /// Calls `alter` on the lines of a file in turn, until it returns true to say that it has changed a
 /// line.
-fn altered(path: &Path, mut alter: impl FnMut(&mut Value) -> bool) {
+fn alter_first_match(path: &Path, mut alter: impl FnMut(&mut Value) -> bool) {
     let mut done = false;
     let lines = fs::read_to_string(path).expect("a file");
     let lines: Vec<String> = lines
@@ -100,7 +100,7 @@ fn file_of(directory: &Path, name: &str) -> PathBuf {
 }
 
 /// Returns the rules that the replay reports as violated.
-fn violated(output: &str) -> Vec<&str> {
+fn violated_rules(output: &str) -> Vec<&str> {
     output
         .lines()
         .filter_map(|line| line.strip_prefix("VIOLATED"))
@@ -110,19 +110,20 @@ fn violated(output: &str) -> Vec<&str> {
 
 #[test]
 fn the_traces_of_real_nodes_replay_without_violations() {
-    let (status, output) = replay(&[recorded()]);
+    let (status, output) = replay(&[recorded_traces()]);
     assert_eq!(status, 0, "{output}");
     assert!(
         output.contains("3 nodes, 4 incarnations") && !output.contains("checked"),
         "all of it is checked: {output}"
     );
-    let of_first = files(recorded()).iter().filter(|path| path.to_string_lossy().contains("node0-life000000")).count();
-    assert!(of_first > 1, "its life has several files: {:?}", files(recorded()));
+    let of_first =
+        files(recorded_traces()).iter().filter(|path| path.to_string_lossy().contains("node0-life000000")).count();
+    assert!(of_first > 1, "its life has several files: {:?}", files(recorded_traces()));
 }
 
 /// Replays the incomplete traces in `directory`, and returns the replay's output. The replay must
 /// find no violation, and must report that it could not check everything.
-fn limited(directory: &Path) -> String {
+fn replay_incomplete(directory: &Path) -> String {
     let (status, output) = replay(&[directory]);
     assert_eq!(status, 0, "{output}");
     assert!(output.contains("checked for senders with complete traces") && output.contains("not checked"), "{output}");
@@ -133,13 +134,13 @@ fn limited(directory: &Path) -> String {
 #[ignore = "takes long: `.ci/run slow`"]
 fn missing_traces_are_reported_as_not_checked() {
     for node in 0..3 {
-        let copy = copied();
+        let copy = copy_of_traces();
         fs::remove_file(file_of(copy.path(), &format!("node{node}-life000000-file0000.ndjson"))).unwrap();
-        let output = limited(copy.path());
+        let output = replay_incomplete(copy.path());
         assert!(output.contains("messages have no sender in the traces"), "{output}");
     }
     let node = |path: &&PathBuf| path.to_string_lossy().contains("node2");
-    let alone: Vec<PathBuf> = files(recorded()).iter().filter(node).cloned().collect();
+    let alone: Vec<PathBuf> = files(recorded_traces()).iter().filter(node).cloned().collect();
     let alone: Vec<&Path> = alone.iter().map(PathBuf::as_path).collect();
     let (status, output) = replay(&alone);
     assert_eq!(status, 0, "{output}");
@@ -153,27 +154,27 @@ fn missing_traces_are_reported_as_not_checked() {
 #[ignore = "takes long: `.ci/run slow`"]
 fn a_truncated_trace_is_checked_as_far_as_it_goes() {
     for (name, before_end) in [("node0-life000000-file0001", 0), ("node2-life000000-file0000", 30)] {
-        let copy = copied();
+        let copy = copy_of_traces();
         let path = file_of(copy.path(), &format!("{name}.ndjson"));
         let text = fs::read_to_string(&path).unwrap();
         let lines: Vec<&str> = text.lines().collect();
         let kept = if before_end == 0 { lines.len() / 2 } else { lines.len() - before_end };
         fs::write(path.with_file_name(format!("{name}-cut.ndjson")), lines[..kept].join("\n") + "\n").unwrap();
         fs::remove_file(&path).unwrap();
-        limited(copy.path());
+        replay_incomplete(copy.path());
     }
 }
 
 #[test]
 fn an_output_that_the_model_does_not_produce_is_a_violation() {
-    let copy = copied();
-    altered(&file_of(copy.path(), "node0-life000000-file0000.ndjson"), |line| {
+    let copy = copy_of_traces();
+    alter_first_match(&file_of(copy.path(), "node0-life000000-file0000.ndjson"), |line| {
         let Some(digest) = line.pointer_mut("/step/out/sends/0/2") else { return false };
         *digest = json!("0123456789abcdef");
         true
     });
     let (status, output) = replay(&[copy.path()]);
-    assert_eq!((status, violated(&output)), (1, vec!["same-outputs"]), "{output}");
+    assert_eq!((status, violated_rules(&output)), (1, vec!["same-outputs"]), "{output}");
     assert!(
         output.contains("the node sends") && output.contains("! BROKEN: same-outputs"),
         "the output shows the steps like a counterexample: {output}"
@@ -182,7 +183,7 @@ fn an_output_that_the_model_does_not_produce_is_a_violation() {
 
 #[test]
 fn a_message_sent_before_its_save_is_durable_is_a_violation() {
-    let copy = copied();
+    let copy = copy_of_traces();
     let path = file_of(copy.path(), "node1-life000000-file0000.ndjson");
     let lines = fs::read_to_string(&path).unwrap();
     let mut lines: Vec<&str> = lines.lines().collect();
@@ -192,20 +193,20 @@ fn a_message_sent_before_its_save_is_durable_is_a_violation() {
     lines.swap(commit, commit + 1);
     fs::write(&path, lines.join("\n") + "\n").unwrap();
     let (status, output) = replay(&[copy.path()]);
-    assert_eq!((status, violated(&output)), (1, vec!["released-after-commit"]), "{output}");
+    assert_eq!((status, violated_rules(&output)), (1, vec!["released-after-commit"]), "{output}");
     assert!(output.contains("node1-life000000-file0000.ndjson:"), "the place is told: {output}");
 }
 
 #[test]
 fn a_received_message_that_nobody_sent_is_a_violation() {
-    let copy = copied();
+    let copy = copy_of_traces();
     // A trace with a received heartbeat is that of a follower.
     let follower = files(copy.path())
         .into_iter()
         .find(|path| fs::read_to_string(path).expect("a file").contains("\"msg\":{\"Heartbeat\""));
     let follower = follower.expect("somebody follows");
     let mut leader = None;
-    altered(&follower, |line| {
+    alter_first_match(&follower, |line| {
         leader = line.pointer("/step/input/Deliver/src").and_then(Value::as_u64);
         let Some(decided) = line.pointer_mut("/step/input/Deliver/msg/Heartbeat/decided") else { return false };
         *decided = json!(decided.as_u64().unwrap() + 1000);
@@ -213,7 +214,7 @@ fn a_received_message_that_nobody_sent_is_a_violation() {
     });
     let refuted = || {
         let (status, output) = replay(&[copy.path()]);
-        assert_eq!((status, violated(&output)), (1, vec!["sent-before-received"]), "{output}");
+        assert_eq!((status, violated_rules(&output)), (1, vec!["sent-before-received"]), "{output}");
     };
     refuted();
     // The sender's complete trace proves that it never sent the altered message. So the replay must
@@ -230,15 +231,15 @@ fn a_received_message_that_nobody_sent_is_a_violation() {
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn a_restart_from_a_state_that_was_not_saved_is_a_violation() {
-    let copy = copied();
-    altered(&file_of(copy.path(), "node2-life000001-file0000.ndjson"), |line| {
+    let copy = copy_of_traces();
+    alter_first_match(&file_of(copy.path(), "node2-life000001-file0000.ndjson"), |line| {
         line["begin"]["at"]["start"]["promised"]["round"] = json!(1000);
         true
     });
     let refuted = || {
         let (status, output) = replay(&[copy.path()]);
         assert_eq!(status, 1, "{output}");
-        assert!(violated(&output).contains(&"starts-from-what-it-saved"), "{output}");
+        assert!(violated_rules(&output).contains(&"starts-from-what-it-saved"), "{output}");
     };
     refuted();
     // Mark the trace from before the restart as cut off. Its missing end could explain a higher
@@ -246,7 +247,7 @@ fn a_restart_from_a_state_that_was_not_saved_is_a_violation() {
     // restarts: the replay must still fail.
     let before = file_of(copy.path(), "node2-life000000-file0000.ndjson");
     fs::rename(&before, file_of(copy.path(), "node2-life000000-file0000-cut.ndjson")).unwrap();
-    altered(&file_of(copy.path(), "node2-life000001-file0000.ndjson"), |line| {
+    alter_first_match(&file_of(copy.path(), "node2-life000001-file0000.ndjson"), |line| {
         line["begin"]["at"]["start"]["promised"]["round"] = json!(0);
         true
     });
@@ -255,7 +256,7 @@ fn a_restart_from_a_state_that_was_not_saved_is_a_violation() {
 
 #[test]
 fn an_invalid_trace_is_reported_with_its_file_and_line() {
-    let copy = copied();
+    let copy = copy_of_traces();
     let path = file_of(copy.path(), "node0-life000000-file0000.ndjson");
     let text = fs::read_to_string(&path).unwrap();
     let mut lines: Vec<&str> = text.lines().collect();

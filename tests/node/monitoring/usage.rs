@@ -14,7 +14,7 @@ fn ask(cluster: &Cluster, token: &str, request: &str, body: Value) -> Answer {
     raw(&cluster.stores[0], bytes.as_bytes()).expect("an answer")
 }
 
-fn done(cluster: &Cluster, token: &str, request: &str, body: Value) -> Value {
+fn expect_ok(cluster: &Cluster, token: &str, request: &str, body: Value) -> Value {
     let answer = ask(cluster, token, request, body);
     assert_eq!(answer.status, 200, "{request}: {}", answer.body);
     answer.body
@@ -36,7 +36,7 @@ fn with_users() -> ClusterWithUsers {
     assert_eq!(cluster.ask(0, "GET", "/whoami", None).unwrap().body, open);
     let admin = node(&cluster, &["token", "config.json", "0"]);
     until("the token to count", || cluster.get(0, "k").filter(|answer| answer.status == 401));
-    let shop = done(&cluster, &admin, "PUT /users/shop", json!({"rights": ["write:a/"]}));
+    let shop = expect_ok(&cluster, &admin, "PUT /users/shop", json!({"rights": ["write:a/"]}));
     ClusterWithUsers { cluster, admin, shop: shop["token"].as_str().unwrap().into() }
 }
 
@@ -44,23 +44,23 @@ fn with_users() -> ClusterWithUsers {
 fn a_user_learns_its_own_permissions_and_roles_and_no_others() {
     let ClusterWithUsers { cluster, admin, shop } = with_users();
     for (role, key) in [("own", "Yg=="), ("other", "Yw==")] {
-        done(&cluster, &admin, "POST /v3/auth/role/add", json!({"name": role}));
-        done(&cluster, &admin, "POST /v3/auth/role/grant", json!({"name": role, "perm": {"key": key}}));
+        expect_ok(&cluster, &admin, "POST /v3/auth/role/add", json!({"name": role}));
+        expect_ok(&cluster, &admin, "POST /v3/auth/role/grant", json!({"name": role, "perm": {"key": key}}));
     }
-    done(&cluster, &admin, "POST /v3/auth/user/grant", json!({"user": "shop", "role": "own"}));
+    expect_ok(&cluster, &admin, "POST /v3/auth/user/grant", json!({"user": "shop", "role": "own"}));
     let grant = json!({"key_base64": "Yg==", "end_base64": "", "read": true, "write": false});
     let own =
         json!({"user": "shop", "needs_rights": true, "rights": ["write:a/"], "roles": ["own"], "grants": [grant]});
-    assert_eq!(done(&cluster, &shop, "GET /whoami", Value::Null), own);
+    assert_eq!(expect_ok(&cluster, &shop, "GET /whoami", Value::Null), own);
     assert_eq!(ask(&cluster, "wrong", "GET /whoami", Value::Null).status, 401);
 }
 
 #[test]
 fn a_token_is_replaced_without_naming_the_permissions() {
     let ClusterWithUsers { cluster, admin, shop: old } = with_users();
-    let new = done(&cluster, &admin, "PUT /users/shop", json!({"token": "new"}));
+    let new = expect_ok(&cluster, &admin, "PUT /users/shop", json!({"token": "new"}));
     assert_eq!(
-        done(&cluster, new["token"].as_str().unwrap(), "GET /whoami", Value::Null)["rights"],
+        expect_ok(&cluster, new["token"].as_str().unwrap(), "GET /whoami", Value::Null)["rights"],
         json!(["write:a/"])
     );
     assert_eq!(ask(&cluster, &old, "GET /whoami", Value::Null).status, 401);
@@ -71,12 +71,12 @@ fn a_token_is_replaced_without_naming_the_permissions() {
 fn the_largest_folders_and_keys_are_named_to_those_who_may_read_them() {
     let ClusterWithUsers { cluster, admin, shop } = with_users();
     let put = |key: String, bytes: usize| json!({"put": {"key": key, "val": "v".repeat(bytes)}});
-    let write = |puts: Vec<Value>| done(&cluster, &admin, "POST /txn", json!({"success": puts}));
+    let write = |puts: Vec<Value>| expect_ok(&cluster, &admin, "POST /txn", json!({"success": puts}));
     write(vec![put("a/x/1".into(), 95), put("a/x/y/2".into(), 93), put("a/x".into(), 147), put("b".into(), 9)]);
     for batch in 0..3 {
         write((0..100).map(|key| put(format!("a/z{batch}{key:02}"), 4)).collect());
     }
-    let usage = done(&cluster, &shop, "GET /usage?prefix=a/", Value::Null);
+    let usage = expect_ok(&cluster, &shop, "GET /usage?prefix=a/", Value::Null);
     assert_eq!((&usage["keys"], &usage["bytes"]), (&json!(303), &json!(3350)));
     let largest = usage["largest"].as_array().unwrap();
     assert_eq!(largest[0], json!({"prefix": "a/x/", "keys": 2, "bytes": 200}));
@@ -85,7 +85,7 @@ fn the_largest_folders_and_keys_are_named_to_those_who_may_read_them() {
         assert_eq!(ask(&cluster, &shop, request, Value::Null).status, 403, "{request}");
     }
     write(vec![put("c".repeat(9000), 1)]);
-    let all = done(&cluster, &admin, "GET /usage", Value::Null);
+    let all = expect_ok(&cluster, &admin, "GET /usage", Value::Null);
     assert_eq!((&all["largest"][0]["prefix"], &all["keys"]), (&json!("c".repeat(512)), &json!(305)));
 }
 
@@ -96,9 +96,9 @@ fn an_administrator_sees_who_makes_the_load_even_on_short_connections() {
     for (request, body) in [("GET /kvstore/a/1", Value::Null), ("POST /v3/kv/range", json!({"key": "YS8x"}))] {
         let busiest = until("shop to lead the list", || {
             thread::scope(|scope| {
-                let asked = scope.spawn(|| done(&cluster, &admin, "GET /clients", Value::Null));
+                let asked = scope.spawn(|| expect_ok(&cluster, &admin, "GET /clients", Value::Null));
                 while !asked.is_finished() {
-                    done(&cluster, &shop, request, body.clone());
+                    expect_ok(&cluster, &shop, request, body.clone());
                 }
                 Some(asked.join().unwrap()["clients"][0].clone()).filter(|first| first["user"] == "shop")
             })
