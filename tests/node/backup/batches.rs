@@ -1,7 +1,7 @@
 //! Tests that a restore uses as few requests as the cluster's feature level allows.
 
 use super::{entries, path, write_entries};
-use crate::kv::proxy::{Way, is_write, way};
+use crate::kv::proxy::{ProxyAction, is_write, start_proxy};
 use paxos::RESTORE_MAX;
 use paxos_harness::{Cluster, kv, text, until};
 use serde_json::{Value, json};
@@ -30,12 +30,12 @@ fn format_1_is_restored_in_large_batches_from_feature_level_2_on() {
         let to = at_level(level);
         let batches = Arc::new(Mutex::new(Vec::new()));
         let seen = batches.clone();
-        let proxy = way(&to.stores[0], move |request| {
+        let proxy = start_proxy(&to.stores[0], move |request| {
             if is_write(request) {
                 let body: Value = serde_json::from_str(text(request).lines().last().expect("a body")).expect("JSON");
                 seen.lock().expect("no thread panicked").extend(body["entries"].as_array().cloned());
             }
-            Way::Through
+            ProxyAction::Forward
         });
         let (status, out, err) = kv(&[proxy], &["restore", path(&file)]);
         assert!(status == 0 && out.contains(r#""restored":70"#), "{status} {out} {err}");

@@ -3,7 +3,7 @@
 
 use super::revisions::{PipedProcess, start_cluster, store_at};
 use super::{python, stdout_of_success, urls};
-use crate::kv::proxy::{Way, way};
+use crate::kv::proxy::{ProxyAction, start_proxy};
 use paxos_client::{Lock, Operation, Store, Txn};
 use paxos_harness::programs::{directory, suspend};
 use paxos_harness::{Cluster, PATIENCE, program, send_signal, until};
@@ -232,11 +232,11 @@ fn a_contender_whose_lease_has_ended_queues_again() {
 fn a_lease_is_valid_from_when_its_renewal_was_sent() {
     const SCRIPT: &str = include_str!("python/lease_validity.py");
     let cluster = start_cluster(1);
-    let slow = way(&cluster.stores[0], |_| {
+    let slow = start_proxy(&cluster.stores[0], |_| {
         let (_open, never) = mpsc::channel::<()>();
         let _ = never.recv_timeout(Duration::from_secs(1));
         let body = r#"{"lease":1,"ttl":6}"#;
-        Way::Answers(format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len()))
+        ProxyAction::AnswerWith(format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len()))
     });
     let mut python = PipedProcess::start(python().args(["-c", SCRIPT, &format!("http://{slow}")]));
     let kept = store_at(&[slow]).keep_alive(1).unwrap().unwrap();

@@ -10,7 +10,7 @@ mod revisions;
 mod rust;
 mod sessions;
 
-use crate::kv::proxy::{Way, is_write, way};
+use crate::kv::proxy::{ProxyAction, is_write, start_proxy};
 use crate::levels::until_ready;
 use paxos::config::Config;
 use paxos_harness::programs::workspace;
@@ -195,9 +195,9 @@ fn a_write_in_a_session_is_done_once_whoever_repeats_it() {
     let cluster = Cluster::started(1, &[]);
     until("a leader", || cluster.get(0, "k").filter(|answer| answer.status == 200));
     let writes = AtomicUsize::new(0);
-    let lossy = way(&cluster.stores[0], move |request| {
+    let lossy = start_proxy(&cluster.stores[0], move |request| {
         let is_lost = is_write(request) && writes.fetch_add(1, Ordering::Relaxed).is_multiple_of(2);
-        if is_lost { Way::Loses } else { Way::Through }
+        if is_lost { ProxyAction::DropAnswer } else { ProxyAction::Forward }
     });
     let output = python().args(["-c", SCRIPT, &format!("http://{lossy}")]).output().expect("there is python3");
     assert_eq!(stdout_of_success(&output), "done\n");

@@ -3,7 +3,7 @@
 
 use super::{python, stdout_of_success, urls};
 use crate::access::security::node;
-use crate::kv::proxy::{Way, way};
+use crate::kv::proxy::{ProxyAction, start_proxy};
 use paxos_client::{Compare, Error, HistoryError, Keys, Operation, Options, Relation, Response, Store, Txn};
 use paxos_harness::background::until_registered;
 use paxos_harness::{Cluster, PATIENCE, kv, program, until, wait};
@@ -176,9 +176,9 @@ fn a_listing_of_several_pages_has_one_revision() {
     store.put_bytes("k0", "beyond the prefix").unwrap();
     // The first key and the last one change together before each page.
     let writer = store.clone();
-    let proxy = [way(&cluster.stores[0], move |_| {
+    let proxy = [start_proxy(&cluster.stores[0], move |_| {
         writer.txn(&Txn::new().then(Operation::put("k/0000", "w")).then(Operation::put("k/1099", "w"))).unwrap();
-        Way::Through
+        ProxyAction::Forward
     })];
     let listing = store_at(&proxy).list("k/").unwrap();
     assert_eq!(listing, store.list_at("k/", listing.revision).unwrap());
@@ -197,7 +197,9 @@ fn a_transaction_whose_answer_is_lost_is_done_once() {
     let cluster = start_cluster(1);
     let store = store_at(&cluster.stores);
     let node = &cluster.stores[0];
-    let lossy = way(node, |request| if request.starts_with(b"POST /txn") { Way::Loses } else { Way::Through });
+    let lossy = start_proxy(node, |request| {
+        if request.starts_with(b"POST /txn") { ProxyAction::DropAnswer } else { ProxyAction::Forward }
+    });
     let both = [lossy.clone(), node.clone()];
     let file = cluster.directory.path().join("txn");
     let version = || store.record("n").unwrap().unwrap().version;

@@ -1,7 +1,7 @@
 //! Tests `kv import` against a mock of etcd's JSON gateway, and `kv restore` with the files that
 //! `etcdctl snapshot save` writes.
 
-use super::proxy::{Way, way};
+use super::proxy::{ProxyAction, start_proxy};
 use paxos::model::mvcc::KeyRange;
 use paxos_client::nodes::{from_base64, to_base64};
 use paxos_harness::{Cluster, kv, text, until};
@@ -32,11 +32,11 @@ fn keys() -> Vec<Value> {
     keys
 }
 
-fn answer(status: u16, body: &str) -> Way {
-    Way::Answers(format!("HTTP/1.1 {status} \r\ncontent-length: {}\r\n\r\n{body}", body.len()))
+fn answer(status: u16, body: &str) -> ProxyAction {
+    ProxyAction::AnswerWith(format!("HTTP/1.1 {status} \r\ncontent-length: {}\r\n\r\n{body}", body.len()))
 }
 
-fn error(status: u16, code: u8, message: &str) -> Option<Way> {
+fn error(status: u16, code: u8, message: &str) -> Option<ProxyAction> {
     Some(answer(status, &json!({"code": code, "message": format!("etcdserver: {message}")}).to_string()))
 }
 
@@ -44,9 +44,9 @@ fn error(status: u16, code: u8, message: &str) -> Option<Way> {
 fn gateway(
     cluster: &Cluster,
     keys: Vec<Value>,
-    intercept: impl Fn(&str) -> Option<Way> + Send + Sync + 'static,
+    intercept: impl Fn(&str) -> Option<ProxyAction> + Send + Sync + 'static,
 ) -> String {
-    way(&cluster.stores[0], move |request| {
+    start_proxy(&cluster.stores[0], move |request| {
         let request = text(request);
         if let Some(answer) = intercept(&request) {
             return answer;
@@ -173,7 +173,7 @@ fn an_import_is_not_resumed_in_a_cluster_whose_only_key_has_a_lease() {
 #[test]
 fn an_import_that_cannot_read_all_writes_nothing_and_says_why() {
     let cluster = start_cluster();
-    let refused = |intercept: fn(&str) -> Option<Way>, status, why| {
+    let refused = |intercept: fn(&str) -> Option<ProxyAction>, status, why| {
         assert_refused(import(&cluster, &gateway(&cluster, keys(), intercept), &[]), status, why);
     };
     refused(|_| Some(answer(200, "<html>")), 1, "is not an etcd server");

@@ -1,6 +1,6 @@
 //! Tests how `kv` logs in to `paxos-etcd` with a user and a password from its environment.
 
-use super::proxy::{Way, way};
+use super::proxy::{ProxyAction, start_proxy};
 use super::requests::kv_with_env;
 use paxos_harness::{Cluster, program, text, until};
 use serde_json::json;
@@ -92,15 +92,18 @@ fn kv_logs_in_again_when_its_token_has_expired() {
     let logins = Arc::new(AtomicUsize::new(0));
     let counted = logins.clone();
     // The first token expires between the opening of the session and the write.
-    let proxy = way(&cluster.stores[0], move |request| {
+    let proxy = start_proxy(&cluster.stores[0], move |request| {
         if text(request).starts_with("POST /v3/auth/authenticate") {
             counted.fetch_add(1, Ordering::Relaxed);
         }
         if request.starts_with(b"PUT") && counted.load(Ordering::Relaxed) == 1 {
             let body = r#"{"error": "no user has this token", "code": "unauthorized"}"#;
-            return Way::Answers(format!("HTTP/1.1 401 Unauthorized\r\ncontent-length: {}\r\n\r\n{body}", body.len()));
+            return ProxyAction::AnswerWith(format!(
+                "HTTP/1.1 401 Unauthorized\r\ncontent-length: {}\r\n\r\n{body}",
+                body.len()
+            ));
         }
-        Way::Through
+        ProxyAction::Forward
     });
     let entry = json!({"key": "k", "val": "v", "ver": 1}).to_string() + "\n";
     assert_eq!(kv_as("root", PASSWORD, &proxy, &["--timeout-ms=60000", "put", "k", "v"]), (0, entry, String::new()));

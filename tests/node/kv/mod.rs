@@ -14,7 +14,7 @@ mod save_load;
 use paxos_harness::background::until_idle;
 use paxos_harness::programs::program;
 use paxos_harness::{Cluster, kv, text, until, wait};
-use proxy::{Way, is_write, start_lossy_proxy, way};
+use proxy::{ProxyAction, is_write, start_lossy_proxy, start_proxy};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -166,18 +166,18 @@ fn a_write_at_a_hanging_node_is_retried_at_the_next_in_the_same_session_and_appl
     let hanging = session_headers.clone();
     let pid = cluster.pid(hangs).to_string();
     // The first node opens the session. It is made to hang just before it receives the write.
-    let first = way(&cluster.stores[hangs], move |request| {
+    let first = start_proxy(&cluster.stores[hangs], move |request| {
         if is_write(request) {
             assert!(Command::new("kill").args(["-STOP", &pid]).status().expect("the program runs").success());
         }
         record_session_headers(&hanging, request);
-        Way::Through
+        ProxyAction::Forward
     });
-    let second = way(&cluster.stores[leader], {
+    let second = start_proxy(&cluster.stores[leader], {
         let session_headers = session_headers.clone();
         move |request| {
             record_session_headers(&session_headers, request);
-            Way::Through
+            ProxyAction::Forward
         }
     });
     let (status, out, err) = kv(&[first, second.clone()], &["--timeout-ms=2000", "put", "k", "v"]);
@@ -220,9 +220,11 @@ fn a_write_whose_answer_is_lost_is_sent_again_and_done_once() {
         let answer = format!("HTTP/1.1 {answer}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
         let choose_action = {
             let answer = answer.clone();
-            move |request: &[u8]| if is_write(request) { Way::Answers(answer.clone()) } else { Way::Through }
+            move |request: &[u8]| {
+                if is_write(request) { ProxyAction::AnswerWith(answer.clone()) } else { ProxyAction::Forward }
+            }
         };
-        let (code, out, err) = kv(&[way(&cluster.stores[0], choose_action)], &["put", "k", "x"]);
+        let (code, out, err) = kv(&[start_proxy(&cluster.stores[0], choose_action)], &["put", "k", "x"]);
         assert_eq!((code, out.as_str()), (4, ""), "{answer}: {err}");
     }
 }
@@ -235,8 +237,8 @@ fn kv_refuses_to_revoke_an_ambiguous_lease_id_that_it_cannot_look_up() {
     assert_eq!(kv(&cluster.stores, &["lease", "grant", "10m", "--id", digits]).0, 0);
     let body = r#"{"error": "not now", "code": "busy"}"#;
     let busy = format!("HTTP/1.1 503 Service Unavailable\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-    let unreadable = way(&cluster.stores[0], move |request| {
-        if request.starts_with(b"GET /leases/") { Way::Answers(busy.clone()) } else { Way::Through }
+    let unreadable = start_proxy(&cluster.stores[0], move |request| {
+        if request.starts_with(b"GET /leases/") { ProxyAction::AnswerWith(busy.clone()) } else { ProxyAction::Forward }
     });
     let (status, _, err) = kv(&[unreadable], &["lease", "revoke", digits]);
     assert!(status == 1 && err.contains("may name two leases"), "{status}: {err}");
@@ -292,13 +294,13 @@ fn a_restore_writes_live_keys_before_tombstones() {
     until("a leader", || to.get(0, "k").filter(|answer| answer.status == 200));
     let bodies = Arc::new(Mutex::new(Vec::new()));
     let passing = bodies.clone();
-    let passes = way(&to.stores[0], move |request| {
+    let passes = start_proxy(&to.stores[0], move |request| {
         if is_write(request) {
             let request = text(request);
             let (_, body) = request.split_once("\r\n\r\n").expect("a body");
             passing.lock().expect("no thread panicked").push(serde_json::from_str::<Value>(body).expect("JSON"));
         }
-        Way::Through
+        ProxyAction::Forward
     });
     let (status, _, err) = kv(&[passes], &["restore", "--resume", file]);
     assert_eq!(status, 0, "{err}");
@@ -326,11 +328,11 @@ fn a_permanently_refused_restore_does_not_suggest_resume() {
         let writes = AtomicUsize::new(0);
         let body = r#"{"error": "so it is"}"#;
         let length = body.len();
-        way(&to.stores[0], move |request| {
+        start_proxy(&to.stores[0], move |request| {
             if is_write(request) && writes.fetch_add(1, Ordering::Relaxed) < times {
-                Way::Answers(format!("HTTP/1.1 {status}\r\ncontent-length: {length}\r\n\r\n{body}"))
+                ProxyAction::AnswerWith(format!("HTTP/1.1 {status}\r\ncontent-length: {length}\r\n\r\n{body}"))
             } else {
-                Way::Through
+                ProxyAction::Forward
             }
         })
     };

@@ -28,18 +28,18 @@ fn message(stream: &mut TcpStream) -> Option<Vec<u8>> {
 }
 
 /// What the proxy does with a request.
-pub(crate) enum Way {
+pub(crate) enum ProxyAction {
     /// Forward the request and the answer.
-    Through,
+    Forward,
     /// Forward the request, and drop the answer.
-    Loses,
+    DropAnswer,
     /// Send this answer instead of forwarding the request.
-    Answers(String),
+    AnswerWith(String),
 }
 
 /// Starts a proxy in front of `node`. For each request, the proxy calls `choose_action` with the
-/// request's bytes, and performs the returned `Way`. Returns the proxy's address.
-pub(crate) fn way(node: &str, choose_action: impl Fn(&[u8]) -> Way + Send + Sync + 'static) -> String {
+/// request's bytes, and performs the returned `ProxyAction`. Returns the proxy's address.
+pub(crate) fn start_proxy(node: &str, choose_action: impl Fn(&[u8]) -> ProxyAction + Send + Sync + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
     let node = node.to_owned();
@@ -53,14 +53,14 @@ pub(crate) fn way(node: &str, choose_action: impl Fn(&[u8]) -> Way + Send + Sync
                 let mut node = TcpStream::connect(node).expect("the node listens");
                 while let Some(request) = message(&mut client) {
                     let action = choose_action(&request);
-                    let answer = if let Way::Answers(answer) = &action {
+                    let answer = if let ProxyAction::AnswerWith(answer) = &action {
                         answer.clone().into_bytes()
                     } else {
                         node.write_all(&request).expect("the connection takes all bytes");
                         let Some(answer) = message(&mut node) else { return };
                         answer
                     };
-                    if matches!(action, Way::Loses) || client.write_all(&answer).is_err() {
+                    if matches!(action, ProxyAction::DropAnswer) || client.write_all(&answer).is_err() {
                         return;
                     }
                 }
@@ -76,5 +76,5 @@ pub(crate) fn is_write(request: &[u8]) -> bool {
 
 /// Starts a proxy in front of `node` that loses the answers to writes.
 pub(crate) fn start_lossy_proxy(node: &str) -> String {
-    way(node, |request| if is_write(request) { Way::Loses } else { Way::Through })
+    start_proxy(node, |request| if is_write(request) { ProxyAction::DropAnswer } else { ProxyAction::Forward })
 }

@@ -1,6 +1,6 @@
 //! Tests `kv` with keys that have empty values, with prefixes, and at earlier revisions.
 
-use super::proxy::{Way, way};
+use super::proxy::{ProxyAction, start_proxy};
 use crate::levels::until_ready;
 use paxos_harness::{Cluster, kv};
 use serde_json::{Value, json};
@@ -68,8 +68,12 @@ fn keys_are_listed_at_a_cluster_without_ranges() {
         ("403 Forbidden", r#"{"error": "this needs feature level 2", "code": "level_too_low"}"#),
     ] {
         let refusal = format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-        let legacy = way(&cluster.stores[0], move |request| {
-            if request.starts_with(b"GET /range") { Way::Answers(refusal.clone()) } else { Way::Through }
+        let legacy = start_proxy(&cluster.stores[0], move |request| {
+            if request.starts_with(b"GET /range") {
+                ProxyAction::AnswerWith(refusal.clone())
+            } else {
+                ProxyAction::Forward
+            }
         });
         assert_eq!(kv(&[legacy], &["keys"]), (0, "a\n".into(), String::new()), "{status}");
     }

@@ -1,6 +1,6 @@
 //! Tests how `kv` chooses its endpoints, and which requests it sends to them.
 
-use super::proxy::{Way, way};
+use super::proxy::{ProxyAction, start_proxy};
 use crate::access::security::{create_certificates, tls};
 use paxos_harness::{Cluster, kv, program, text, until, wait};
 use serde_json::{Value, json};
@@ -156,7 +156,7 @@ fn a_key_with_dot_segments_is_not_changed_on_the_way() {
     let legacy_node = |request: &[u8]| {
         let answer = |status: &str, body: Value| {
             let body = body.to_string();
-            Way::Answers(format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}", body.len()))
+            ProxyAction::AnswerWith(format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}", body.len()))
         };
         let line = text(request).lines().next().unwrap_or_default().to_owned();
         if line.contains("/kvstore/a%2F%2E%2E%2Fb?") {
@@ -166,10 +166,10 @@ fn a_key_with_dot_segments_is_not_changed_on_the_way() {
         } else if line.contains("/kvstore/?key=") {
             answer("405 Method Not Allowed", json!({"error": "the method must be one of: GET"}))
         } else {
-            Way::Through
+            ProxyAction::Forward
         }
     };
-    let legacy_node = [way(&cluster.stores[0], legacy_node)];
+    let legacy_node = [start_proxy(&cluster.stores[0], legacy_node)];
     for command in [&["put", "a/../b", ""][..], &["get", "a/../b"], &["delete", "a/../b"]] {
         assert_eq!(kv(&legacy_node, command).0, 0, "{command:?}");
     }

@@ -2,7 +2,7 @@
 
 use super::files::kv_with_input;
 use super::logins::{PASSWORD, enable_authentication, etcd_member};
-use super::proxy::{Way, way};
+use super::proxy::{ProxyAction, start_proxy};
 use super::ranges::{one_node, put_all, run_kv};
 use super::requests::kv_with_env;
 use crate::access::users::Client;
@@ -64,13 +64,13 @@ fn a_save_is_one_revision_although_clients_write_between_its_pages() {
     assert_eq!(load(&cluster.stores[0], &[], &lines).0, 0);
     let stores = cluster.stores.clone();
     let pages = AtomicUsize::new(0);
-    let busy = way(&cluster.stores[0], move |_| match pages.fetch_add(1, Ordering::Relaxed) {
+    let busy = start_proxy(&cluster.stores[0], move |_| match pages.fetch_add(1, Ordering::Relaxed) {
         1 => {
             assert_eq!(kv(&stores, &["put", "k000399", "new"]).0, 0);
             assert_eq!(kv(&stores, &["delete", "k000398"]).0, 0);
-            Way::Loses
+            ProxyAction::DropAnswer
         }
-        _ => Way::Through,
+        _ => ProxyAction::Forward,
     });
     let (status, out, err) = kv(&[busy], &["save", "-"]);
     assert!(status == 0 && out == lines, "{status}: {err}");
@@ -158,9 +158,9 @@ fn a_load_stays_within_the_limits_of_its_member() {
 fn a_batch_whose_answer_is_lost_is_written_and_counted_once() {
     let cluster = one_node();
     let batches = AtomicUsize::new(0);
-    let lossy = way(&cluster.stores[0], move |request| {
+    let lossy = start_proxy(&cluster.stores[0], move |request| {
         let is_second = request.starts_with(b"POST /txn") && batches.fetch_add(1, Ordering::Relaxed) == 1;
-        if is_second { Way::Loses } else { Way::Through }
+        if is_second { ProxyAction::DropAnswer } else { ProxyAction::Forward }
     });
     let (status, summary, err) = load(&lossy, &["--overwrite"], numbered_lines("k", 300, "v"));
     assert_eq!((status, summary), (0, json!({"created": 300, "overwritten": 0, "kept": 0, "skipped": 0})), "{err}");
