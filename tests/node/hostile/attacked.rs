@@ -164,7 +164,7 @@ pub(crate) fn socket() -> UdpSocket {
 }
 
 /// Opens a connection and sends `hello` as the handshake. Also returns the node's answer.
-pub(crate) fn introduce(address: SocketAddr, hello: &Hello) -> (TcpStream, Result<Hello, Rejection>) {
+pub(crate) fn send_handshake(address: SocketAddr, hello: &Hello) -> (TcpStream, Result<Hello, Rejection>) {
     let mut stream = connect(address);
     stream.write_all(&handshake_frame(hello)).expect("the connection takes all bytes");
     let answer = postcard::from_bytes(&read_frame(&mut stream, Seal::NONE)).expect("an answer");

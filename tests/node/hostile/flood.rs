@@ -1,6 +1,6 @@
 //! Tests a node against floods of connections, messages and datagrams.
 
-use super::attacked::{AttackedCluster, datagram, framed, introduce, socket};
+use super::attacked::{AttackedCluster, datagram, framed, send_handshake, socket};
 use paxos::model::replica::ballot::Ballot;
 use paxos::model::replica::message::Message;
 use paxos::transport::{codec, tcp};
@@ -81,7 +81,7 @@ fn a_node_survives_a_flood_of_messages() {
         let flood = scope.spawn(|| {
             for _ in 0..20 {
                 // Now and then the real peer connects again, which ends this connection.
-                if let (mut stream, Ok(_)) = introduce(attacked.rpc[leader], &hello) {
+                if let (mut stream, Ok(_)) = send_handshake(attacked.rpc[leader], &hello) {
                     let _ = stream.write_all(&frames);
                 }
                 for _ in 0..500 {

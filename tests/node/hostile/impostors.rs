@@ -1,7 +1,7 @@
 //! Tests a node against senders that impersonate a peer, or replay messages that real nodes have
 //! sent.
 
-use super::attacked::{AttackedCluster, datagram, framed, hello, introduce, is_alive, read_frame, socket};
+use super::attacked::{AttackedCluster, datagram, framed, hello, is_alive, read_frame, send_handshake, socket};
 use paxos::model::replica::ballot::Ballot;
 use paxos::model::replica::message::Message;
 use paxos::storage::identity::StoreId;
@@ -50,7 +50,7 @@ fn a_handshake_with_a_wrong_cluster_node_number_or_disk_id_is_refused() {
     let socket = socket();
     for _ in 0..40 {
         for (reason, wrong) in &wrong {
-            let (_, answer) = introduce(attacked.rpc[leader], wrong);
+            let (_, answer) = send_handshake(attacked.rpc[leader], wrong);
             assert_eq!(answer.expect_err("the introduction is refused").name(), *reason);
             socket.send_to(&datagram(wrong, &prepare(peer)), attacked.rpc[leader]).expect("the datagram is sent");
         }
@@ -75,7 +75,7 @@ fn replayed_handshakes_leave_one_connection_per_peer() {
     let mut held = Vec::new();
     for _ in 0..200 {
         for hello in &hellos {
-            let (stream, answer) = introduce(attacked.rpc[leader], hello);
+            let (stream, answer) = send_handshake(attacked.rpc[leader], hello);
             assert!(answer.is_ok(), "it equals the peer's own introduction");
             held.push(stream);
         }
@@ -143,7 +143,7 @@ fn a_peer_whose_disk_id_cannot_be_saved_is_refused_and_logged_once() {
     let socket = socket();
     for store in 0..100 {
         let claimed = hello(1, 0, store);
-        let (_, answer) = introduce(attacked.rpc[0], &claimed);
+        let (_, answer) = send_handshake(attacked.rpc[0], &claimed);
         assert_eq!(answer.expect_err("the introduction is refused").name(), "store");
         socket.send_to(&datagram(&claimed, &prepare(1)), attacked.rpc[0]).expect("the datagram is sent");
     }
@@ -152,6 +152,6 @@ fn a_peer_whose_disk_id_cannot_be_saved_is_refused_and_logged_once() {
     attacked.assert_logged_once(0, "cannot save the disk ID of a peer");
     std::fs::rename(moved, attacked.cluster.data(0)).expect("the directory can be moved");
     // Use node 2, because a late datagram may make the node save a disk ID for node 1.
-    assert!(introduce(attacked.rpc[0], &hello(2, 0, 7)).1.is_ok());
+    assert!(send_handshake(attacked.rpc[0], &hello(2, 0, 7)).1.is_ok());
     attacked.assert_stops_cleanly(MIB_MAX);
 }

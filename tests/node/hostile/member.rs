@@ -2,7 +2,7 @@
 //! node's log may then be wrong, but the node must keep running.
 
 use super::attacked::{
-    AttackedCluster, datagram, framed, hello, introduce, is_alive, is_closed_by_node, send_and_await_close, socket,
+    AttackedCluster, datagram, framed, hello, is_alive, is_closed_by_node, send_and_await_close, send_handshake, socket,
 };
 use super::mutation::corrupt;
 use super::seed;
@@ -179,14 +179,14 @@ impl MessageGenerator {
 
 /// Runs one node for a while and sends it random messages. The test can pose as both of the node's
 /// peers, because a node trusts the first disk ID that it sees for each node number.
-fn life(generator: &mut MessageGenerator) {
+fn run_with_random_messages(generator: &mut MessageGenerator) {
     let mut attacked = AttackedCluster::new(&[0], &[]);
     let socket = socket();
     for turn in 0..20 {
         generator.from = 1 + turn % 2;
         let hello = hello(generator.from as u64, 0, generator.from as u128);
         let seal = Seal::of(&hello);
-        let (mut stream, answer) = introduce(attacked.rpc[0], &hello);
+        let (mut stream, answer) = send_handshake(attacked.rpc[0], &hello);
         assert!(answer.is_ok(), "the introduction is accepted");
         for _ in 0..60 {
             let bytes = codec::encode(&generator.message()).expect("the message is small enough");
@@ -214,7 +214,7 @@ fn a_node_survives_random_messages_from_a_peer() {
         // effect. So half of the runs do without snapshots.
         let kinds = if stream % 2 == 0 { 13 } else { 14 };
         let mut generator = MessageGenerator { random: Random::new(seed(), 20 + stream), from: 1, kinds };
-        life(&mut generator);
+        run_with_random_messages(&mut generator);
     }
 }
 
@@ -270,7 +270,7 @@ fn messages_that_would_decode_to_huge_values_are_dropped() {
     let operations = [&[tag], &length(one.len())[..], &one.repeat(count(one.len())), &[relayed]].concat();
     let entries = [&[decided, from], &length(1)[..], &vec![0; count(1)]].concat();
     for (dropped, body) in (1..).zip([operations, entries]) {
-        let (mut stream, _) = introduce(attacked.rpc[0], &hello);
+        let (mut stream, _) = send_handshake(attacked.rpc[0], &hello);
         stream.write_all(&framed(Seal::of(&hello), &body)).expect("the connection takes all bytes");
         attacked.until_dropped(0, "undecodable", dropped);
         assert!(is_closed_by_node(&mut stream));

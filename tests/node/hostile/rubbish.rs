@@ -1,7 +1,7 @@
 //! Tests a node against random bytes and slightly corrupted input on each of its ports.
 
 use super::attacked::{
-    AttackedCluster, connect, datagram, framed, handshake_frame, introduce, send_and_await_close, socket,
+    AttackedCluster, connect, datagram, framed, handshake_frame, send_and_await_close, send_handshake, socket,
 };
 use super::mutation::{corrupt, random_bytes};
 use super::seed;
@@ -41,7 +41,7 @@ fn random_and_corrupted_handshakes_and_frames_are_dropped() {
     let seal = Seal::of(&hello);
     let frames = framed(seal, &stale_heartbeat()).repeat(3);
     for case in 0..500 {
-        let (stream, _) = introduce(at, &hello);
+        let (stream, _) = send_handshake(at, &hello);
         let garbage = if case % 5 == 0 { random_bytes(&mut random, 3000) } else { corrupt(&mut random, &frames) };
         send_and_await_close(stream, &garbage);
     }

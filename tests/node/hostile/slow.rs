@@ -2,7 +2,7 @@
 //! read their answers.
 
 use super::attacked::{
-    AttackedCluster, connect, framed, handshake_frame, hello, introduce, is_alive, is_closed_by_node, read_frame,
+    AttackedCluster, connect, framed, handshake_frame, hello, is_alive, is_closed_by_node, read_frame, send_handshake,
 };
 use paxos::transport::Rejection;
 use paxos::transport::codec::{self, Hello, MESSAGE_MAX, Seal};
@@ -55,10 +55,10 @@ fn frames_that_are_announced_but_never_sent_use_little_memory() {
             // The largest length that the node accepts, and larger ones.
             let hello = attacked.hello(peer, leader);
             let seal = Seal::of(&hello);
-            let (mut stream, _) = introduce(attacked.rpc[leader], &hello);
+            let (mut stream, _) = send_handshake(attacked.rpc[leader], &hello);
             stream.write_all(&announce(seal, MESSAGE_MAX)).expect("the connection takes all bytes");
             held.push(stream);
-            let (mut stream, _) = introduce(attacked.rpc[leader], &hello);
+            let (mut stream, _) = send_handshake(attacked.rpc[leader], &hello);
             let _ = stream.write_all(&announce(seal, [MESSAGE_MAX + 1, u32::MAX as usize][peer % 2]));
             assert!(is_closed_by_node(&mut stream));
         }

@@ -136,7 +136,7 @@ pub(crate) fn identity_record(cluster: &Cluster, node: usize) -> Option<Value> {
 }
 
 /// Waits until `node` has recorded a handshake with the latest incarnation of `peer`.
-pub(crate) fn until_met(cluster: &Cluster, node: usize, peer: usize) {
+pub(crate) fn until_handshake_recorded(cluster: &Cluster, node: usize, peer: usize) {
     until("a handshake", || {
         (identity_record(cluster, node)?["pins"][peer.to_string()]["runs"] == identity_record(cluster, peer)?["runs"])
             .then_some(())
@@ -405,7 +405,7 @@ fn a_copy_of_one_node_is_fenced_beside_the_original() {
             copy_data(&live.data(2), &copy.data(2));
             live.start(2);
         }
-        (0..2).for_each(|node| until_met(&live, node, 2));
+        (0..2).for_each(|node| until_handshake_recorded(&live, node, 2));
         let original = read_config(&live);
         edit_config(&copy, |config| (0..2).for_each(|node| config["nodes"][node] = original["nodes"][node].clone()));
         copy.start(2);
@@ -426,7 +426,7 @@ fn an_old_copy_of_a_disk_does_not_make_a_majority_that_lacks_a_write() {
     cluster.kill(2);
     copy_data(&cluster.data(2), &old);
     cluster.start(2);
-    (0..2).for_each(|node| until_met(&cluster, node, 2));
+    (0..2).for_each(|node| until_handshake_recorded(&cluster, node, 2));
     cluster.kill(1);
     write(&cluster, 0, "answered");
     cluster.kill(0);
@@ -448,7 +448,7 @@ fn a_node_does_not_trust_known_copies_that_have_removed_it() {
     for (node, copy) in copy.iter().enumerate() {
         copy_data(&cluster.data(node), copy);
         cluster.start(node);
-        until_met(&cluster, 2, node);
+        until_handshake_recorded(&cluster, 2, node);
     }
     write(&cluster, 0, "answered");
     cluster.kill(2);
@@ -579,7 +579,7 @@ fn a_removed_node_makes_no_token_whether_or_not_it_knows_of_its_removal() {
     let mut cluster = start_three_nodes(&[]);
     write(&cluster, 0, "real");
     cluster.kill(2);
-    until_met(&cluster, 0, 1);
+    until_handshake_recorded(&cluster, 0, 1);
     member(&cluster, &["remove", "2", "--wait"]);
     // The stopped node cannot know, so the command leaves the token in its directory.
     assert_succeeds(&cluster, "token", &["2"]);

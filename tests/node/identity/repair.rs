@@ -250,7 +250,7 @@ fn a_damaged_old_copy_is_not_repaired() {
     let copy = cluster.directory.path().join("copy");
     copy_data(&cluster.data(1), &copy);
     cluster.start(1);
-    [0, 2].into_iter().for_each(|node| crate::identity::until_met(&cluster, node, 1));
+    [0, 2].into_iter().for_each(|node| crate::identity::until_handshake_recorded(&cluster, node, 1));
     stop(&mut cluster, 1);
     fs::remove_dir_all(cluster.data(1)).and_then(|()| fs::rename(copy, cluster.data(1))).expect("it can be moved");
     zero_last_record(&cluster.data(1));
