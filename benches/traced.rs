@@ -31,7 +31,7 @@ fn throughput(traced: bool, time: Duration) -> f64 {
     let traces = cluster.directory.path().join("traces").display().to_string();
     let arguments = ["--trace", &traces];
     (0..3).for_each(|node| cluster.start_with(node, if traced { &arguments } else { &[] }));
-    let address = &cluster.stores[cluster.leader(0)];
+    let address = &cluster.http_addresses[cluster.leader(0)];
     // The first writes open connections and sessions, which is not measured.
     write(address, CLIENTS, KEYS, &|begun| begun >= 2_000);
     let begin = Instant::now();

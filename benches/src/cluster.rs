@@ -114,7 +114,7 @@ impl Cluster {
         let begin = Instant::now();
         while begin.elapsed() < LEADER_TIMEOUT {
             for index in self.launcher.running() {
-                if let Some(status) = self.launcher.collect(index)? {
+                if let Some(status) = self.launcher.try_reap(index)? {
                     bail!("node {index} of {:?} ended with {status}{}", self.system, self.launcher.log_tail(index));
                 }
                 let asked = timeout(STATUS_TIMEOUT, is_leader(self.system, self.tls, &self.addresses[index]));

@@ -20,17 +20,17 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Options that the pages mention, and that belong to tools outside this workspace.
-const OPTIONS_OF_OTHERS: &str = "--backup --all-targets --bin --cacert --example --features --git --help --ignored --include-ignored \
+const EXTERNAL_OPTIONS: &str = "--backup --all-targets --bin --cacert --example --features --git --help --ignored --include-ignored \
     --no-default-features \
     --lib --nocapture --path --release --retry --retry-all-errors --root --test --test-threads --timings --tries --version --workspace";
 /// The same for etcd's binaries and Kubernetes.
-const OPTIONS_OF_ETCD: &str = "--advertise-client-urls --bump-revision --data-dir --endpoints --etcd-cafile \
+const ETCD_OPTIONS: &str = "--advertise-client-urls --bump-revision --data-dir --endpoints --etcd-cafile \
     --etcd-certfile --etcd-keyfile --etcd-servers --listen-client-urls --listen-peer-urls --load --mark-compacted \
     --peer-urls --rev";
 /// The same for Docker, Helm and kubectl.
-const OPTIONS_OF_CONTAINERS: &str = "--cluster --detach --for --from --from-file --from-literal --rm --set --tag \
+const CONTAINER_OPTIONS: &str = "--cluster --detach --for --from --from-file --from-literal --rm --set --tag \
     --timeout --values --volumes";
-const NAMES_OF_OTHERS: &str = "RangeStream RESOURCE_EXHAUSTED INVALID_ARGUMENT HttpClient HttpURLConnection net/http proxy_next_upstream retryPost \
+const EXTERNAL_NAMES: &str = "RangeStream RESOURCE_EXHAUSTED INVALID_ARGUMENT HttpClient HttpURLConnection net/http proxy_next_upstream retryPost \
     mem_limit OWNER/REPO ETCD_DATA_DIR member/fixtures member/paxos member/restore member/snap member/snap/db member/wal member/forced \
     member/before-swap member/paxos.new member/abandoned-recovery member.paxos/member/before-swap member/before-recovery";
 /// The first directories of absolute paths. Any other path that begins with `/` is a route.
@@ -147,7 +147,7 @@ fn every_file_that_a_page_names_exists() {
             }
             let (_, extension) = word.rsplit_once('.').unwrap_or_default();
             if word.contains('/') {
-                let is_of_others = word.contains("NAME") || is_one_of(word, NAMES_OF_OTHERS);
+                let is_of_others = word.contains("NAME") || is_one_of(word, EXTERNAL_NAMES);
                 assert!(exists(word) || is_of_others, "{file}: there is no {word}");
             } else if is_one_of(extension, "json md mdb py rs tla toml") {
                 assert!(exists(word) || written.contains(word), "{file}: there is no {word}, and no node writes it");
@@ -250,7 +250,7 @@ fn every_identifier_that_a_page_names_is_in_the_sources() {
     for page in pages() {
         let names = page.quoted().flat_map(|quoted| words(quoted, "_")).filter(is_joined);
         let unknown: Vec<&str> =
-            names.filter(|name| !known.contains(name) && !is_one_of(name, NAMES_OF_OTHERS)).collect();
+            names.filter(|name| !known.contains(name) && !is_one_of(name, EXTERNAL_NAMES)).collect();
         assert!(unknown.is_empty(), "{}: no source has {unknown:?}", page.file);
     }
 }
@@ -304,7 +304,7 @@ fn every_option_that_a_page_names_belongs_to_some_program() {
     }
     let of_etcd = Command::new(program("paxos-etcd")).arg("--help").output().unwrap();
     known.extend(words(&text(&of_etcd.stdout), "-").map(String::from));
-    let of_others = [OPTIONS_OF_OTHERS, OPTIONS_OF_ETCD, OPTIONS_OF_CONTAINERS];
+    let of_others = [EXTERNAL_OPTIONS, ETCD_OPTIONS, CONTAINER_OPTIONS];
     for page in pages() {
         // A dash or a line of a table is no option.
         let options = words(&page.text, "-")
@@ -319,10 +319,10 @@ fn every_option_that_a_page_names_belongs_to_some_program() {
 
 /// Caches the `--help` output of the binaries, by binary and subcommand.
 #[derive(Default)]
-struct Helps(BTreeMap<String, String>);
+struct HelpCache(BTreeMap<String, String>);
 
-impl Helps {
-    fn of(&mut self, name: &str, subcommand: Option<&str>) -> String {
+impl HelpCache {
+    fn help_for(&mut self, name: &str, subcommand: Option<&str>) -> String {
         let words = subcommand.iter().flat_map(|words| words.split(' '));
         let ask = || {
             let output = Command::new(program(name)).args(words).arg("--help").output().expect("the program runs");
@@ -350,24 +350,24 @@ fn invocation<'a>(line: &[&'a str], at: usize) -> Option<(&'a str, Vec<&'a str>)
 
 #[test]
 fn every_command_in_a_page_uses_existing_subcommands_and_options() {
-    let mut helps = Helps::default();
+    let mut helps = HelpCache::default();
     for page in pages() {
         for line in page.command_lines().iter().map(String::as_str).chain(page.quoted()) {
             let line_words: Vec<&str> = line.split_whitespace().collect();
             for (name, arguments) in (0..line_words.len()).filter_map(|at| invocation(&line_words, at)) {
-                let general = helps.of(name, None);
+                let general = helps.help_for(name, None);
                 let commands = general.split_once("Commands:\n").map_or("", |(_, rest)| rest);
                 let commands = commands.lines().take_while(|line| !line.is_empty());
                 let commands: Vec<&str> = commands.filter_map(|line| line.split_whitespace().next()).collect();
                 let subcommand = arguments.iter().copied().find(|word| commands.contains(word));
-                let mut help = helps.of(name, subcommand.filter(|subcommand| *subcommand != "help"));
+                let mut help = helps.help_for(name, subcommand.filter(|subcommand| *subcommand != "help"));
                 // `kv member add` has options that `kv member` has not.
                 if let (Some(subcommand), Some((_, further))) = (subcommand, help.split_once("Commands:\n")) {
                     let further: Vec<&str> =
                         further.lines().filter_map(|line| line.split_whitespace().next()).collect();
                     let last = arguments.iter().copied().find(|word| further.contains(word) && *word != "help");
                     if let Some(last) = last {
-                        help = helps.of(name, Some(&format!("{subcommand} {last}")));
+                        help = helps.help_for(name, Some(&format!("{subcommand} {last}")));
                     }
                 }
                 for option in

@@ -23,7 +23,7 @@ fn a_node_recovers_without_a_restart_after_a_meta_page_write_runs_out_of_space()
     let node = &program("node");
     let mut nodes = Nodes::new(directory.path(), node, &network, &[], &["tcp"], None).unwrap();
     let sender = Sender::default();
-    let store = network.stores()[0];
+    let store = network.http_addresses()[0];
     let put = |val: String| {
         let body = format!("{{\"val\": \"{val}\"}}");
         sender.send(store, HttpRequest::new("PUT", "/kvstore/k", &body), &[], TIMEOUT_MS)
@@ -59,7 +59,7 @@ fn a_node_recovers_without_a_restart_after_a_journal_sync_runs_out_of_space() {
     let node = &program("node");
     let mut nodes = Nodes::new(directory.path(), node, &network, &[], &["tcp"], None).unwrap().with_default_journal();
     let sender = Sender::default();
-    let store = network.stores()[0];
+    let store = network.http_addresses()[0];
     let put = |val: &str| {
         sender.send(store, HttpRequest::new("PUT", "/kvstore/k", &format!("{{\"val\": \"{val}\"}}")), &[], TIMEOUT_MS)
     };
@@ -90,7 +90,7 @@ fn a_node_whose_journal_cannot_be_synced_stops_and_does_not_start_until_it_can()
     let node = &program("node");
     let mut nodes = Nodes::new(directory.path(), node, &network, &[], &["tcp"], None).unwrap().with_default_journal();
     let sender = Sender::default();
-    let store = network.stores()[0];
+    let store = network.http_addresses()[0];
     let put = |val: &str| {
         sender.send(store, HttpRequest::new("PUT", "/kvstore/k", &format!("{{\"val\": \"{val}\"}}")), &[], TIMEOUT_MS)
     };
@@ -139,7 +139,7 @@ fn the_cluster_serves_promptly_after_a_long_network_outage() {
     let node = &program("node");
     let mut nodes = Nodes::new(directory.path(), node, network, &[], &["tcp"; 3], None).unwrap();
     let sender = Sender::default();
-    let store = network.stores()[0];
+    let store = network.http_addresses()[0];
     let write = || {
         matches!(
             sender.send(store, HttpRequest::new("PUT", "/kvstore/k", "{\"val\": \"v\"}"), &[], 500),

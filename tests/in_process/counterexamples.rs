@@ -6,8 +6,8 @@
 //! shows that nodes built from the mutants do reproduce the last step.
 
 use paxos_harness::programs::workspace;
-use paxos_harness::replay::file::{Counterexample, Input, Saved, Seen, Step, read};
-use paxos_harness::replay::{Difference, Verdict, repeat, repeat_from};
+use paxos_harness::replay::file::{Counterexample, Input, ReplayStep, ReportedState, SavedState, read};
+use paxos_harness::replay::{Difference, Verdict, run_replay, run_replay_with};
 use paxos_model::replica::Timer;
 use paxos_model::replica::message::Message;
 
@@ -21,11 +21,12 @@ fn example(name: &str) -> Counterexample {
 /// last step. The description of that difference must contain `reason`.
 fn assert_only_last_step_differs(name: &str, reason: &str) {
     let example = example(name);
-    let repeated = repeat(&example).unwrap();
-    let Difference { step: number, description: why } = repeated.differs.as_ref().expect("the last step is wrong");
+    let replayed = run_replay(&example).unwrap();
+    let Difference { step: number, description: why } =
+        replayed.first_difference.as_ref().expect("the last step is wrong");
     assert_eq!(*number, example.replay.steps.len(), "{name}: {why}");
     assert!(why.contains(reason), "{name}: {why}");
-    assert_eq!(repeated.taken + repeated.passed_over + 1, *number);
+    assert_eq!(replayed.taken + replayed.client_steps_skipped + 1, *number);
 }
 
 #[test]
@@ -51,12 +52,13 @@ fn no_deadline_stays_set_without_its_request() {
 #[test]
 fn a_deposed_leader_answers_no_read() {
     let example = example("read-without-round.json");
-    let repeated = repeat(&example).unwrap();
-    let Difference { step: number, description: why } = repeated.differs.as_ref().expect("the last step is wrong");
+    let replayed = run_replay(&example).unwrap();
+    let Difference { step: number, description: why } =
+        replayed.first_difference.as_ref().expect("the last step is wrong");
     // The first `beginning` steps of the counterexample are scripted, and complete a write. The
     // mutant later answers a read with a state that lacks this write. So the real nodes must differ
     // from the mutant only after the scripted steps.
-    assert!(*number > example.replay.beginning && repeated.taken > 30, "{number}: {why}");
+    assert!(*number > example.replay.beginning && replayed.taken > 30, "{number}: {why}");
     assert!(why.contains("does not send") && why.contains("Answer"), "{why}");
 }
 
@@ -70,8 +72,8 @@ fn without_its_last_step(name: &str) -> Counterexample {
 #[test]
 fn matching_steps_confirm_the_violation() {
     for name in ["accept-ignores-promise.json", "restart-forgets-promise.json"] {
-        let repeated = repeat(&without_its_last_step(name)).unwrap();
-        assert_eq!((&repeated.differs, repeated.verdict()), (&None, Verdict::Broken), "{name}: {repeated}");
+        let replayed = run_replay(&without_its_last_step(name)).unwrap();
+        assert_eq!((&replayed.first_difference, replayed.verdict()), (&None, Verdict::Violated), "{name}: {replayed}");
     }
 }
 
@@ -81,33 +83,39 @@ fn matching_steps_are_inconclusive_for_properties_that_are_not_compared() {
     for property in ["progress", "dead-stays-dead", "timers-as-long", "machine-as-specified", "snapshots", "a new one"]
     {
         example.property = property.into();
-        let repeated = repeat(&example).unwrap();
-        assert_eq!((&repeated.differs, repeated.verdict()), (&None, Verdict::NotShown), "{property}: {repeated}");
-        assert!(repeated.to_string().contains(property));
+        let replayed = run_replay(&example).unwrap();
+        assert_eq!(
+            (&replayed.first_difference, replayed.verdict()),
+            (&None, Verdict::Inconclusive),
+            "{property}: {replayed}"
+        );
+        assert!(replayed.to_string().contains(property));
     }
     example.property = "timers-set".into();
-    assert_eq!(repeat(&example).unwrap().verdict(), Verdict::Broken);
+    assert_eq!(run_replay(&example).unwrap().verdict(), Verdict::Violated);
     // Files of earlier versions have no timers.
     example.replay.steps[0].after.as_mut().expect("the step is that of a node").timers = None;
-    let repeated = repeat(&example).unwrap();
-    assert_eq!((&repeated.differs, repeated.verdict()), (&None, Verdict::NotShown), "{repeated}");
+    let replayed = run_replay(&example).unwrap();
+    assert_eq!((&replayed.first_difference, replayed.verdict()), (&None, Verdict::Inconclusive), "{replayed}");
 }
 
 #[test]
 fn a_difference_in_messages_saves_status_or_timers_is_detected() {
-    let difference_after = |alter: &dyn Fn(&mut Step)| {
+    let difference_after = |alter: &dyn Fn(&mut ReplayStep)| {
         let mut example = without_its_last_step("accept-ignores-promise.json");
         alter(&mut example.replay.steps[0]);
-        let repeated = repeat(&example).unwrap();
-        assert_eq!(repeated.verdict(), Verdict::Differs, "{repeated}");
-        assert_eq!(repeated.taken, 0);
-        repeated.differs.expect("the nodes differ").description
+        let replayed = run_replay(&example).unwrap();
+        assert_eq!(replayed.verdict(), Verdict::Differs, "{replayed}");
+        assert_eq!(replayed.taken, 0);
+        replayed.first_difference.expect("the nodes differ").description
     };
-    let seen =
-        |step: &mut Step, alter: &dyn Fn(&mut Seen)| alter(step.after.as_mut().expect("the step is that of a node"));
+    let seen = |step: &mut ReplayStep, alter: &dyn Fn(&mut ReportedState)| {
+        alter(step.after.as_mut().expect("the step is that of a node"))
+    };
     assert!(difference_after(&|step| drop(step.sends.pop())).contains("it sends [("));
-    let saves =
-        |step: &mut Step, alter: &dyn Fn(&mut Saved)| alter(step.saves.as_mut().expect("the step saves a value"));
+    let saves = |step: &mut ReplayStep, alter: &dyn Fn(&mut SavedState)| {
+        alter(step.saves.as_mut().expect("the step saves a value"))
+    };
     assert!(difference_after(&|step| saves(step, &|saved| saved.promised.round += 1)).contains("it saves"));
     assert!(difference_after(&|step| step.saves = None).contains("and not None"));
     assert!(difference_after(&|step| seen(step, &|seen| seen.decided += 1)).contains("it says"));
@@ -120,15 +128,15 @@ fn a_difference_in_messages_saves_status_or_timers_is_detected() {
 fn a_panic_at_the_first_start_confirms_only_a_no_panic_counterexample() {
     let mut example = without_its_last_step("accept-ignores-promise.json");
     example.replay.steps.clear();
-    assert!(repeat(&example).unwrap_err().contains("no step of a node"));
+    assert!(run_replay(&example).unwrap_err().contains("no step of a node"));
     example.property = "no-panic".into();
-    let repeated = repeat(&example).unwrap();
-    assert_eq!((repeated.taken, repeated.verdict()), (0, Verdict::Differs), "{repeated}");
-    let panics = repeat_from(&example, |_| panic!("as a mutant may")).unwrap();
-    assert_eq!(panics.verdict(), Verdict::Broken, "{panics}");
+    let replayed = run_replay(&example).unwrap();
+    assert_eq!((replayed.taken, replayed.verdict()), (0, Verdict::Differs), "{replayed}");
+    let panics = run_replay_with(&example, |_| panic!("as a mutant may")).unwrap();
+    assert_eq!(panics.verdict(), Verdict::Violated, "{panics}");
     example.property = "agreement".into();
     example.replay.steps = without_its_last_step("accept-ignores-promise.json").replay.steps;
-    let panics = repeat_from(&example, |_| panic!("as a mutant may")).unwrap();
+    let panics = run_replay_with(&example, |_| panic!("as a mutant may")).unwrap();
     assert_eq!(panics.verdict(), Verdict::Differs, "{panics}");
 }
 
@@ -136,16 +144,18 @@ fn a_panic_at_the_first_start_confirms_only_a_no_panic_counterexample() {
 fn a_repeated_message_from_a_node_to_itself_makes_the_replay_inconclusive() {
     let name = "read-without-round.json";
     let mut example = without_its_last_step(name);
-    let own = |step: &Step| matches!(&step.input, Input::Deliver { src, .. } if usize::from(*src) == step.node);
+    let own = |step: &ReplayStep| matches!(&step.input, Input::Deliver { src, .. } if usize::from(*src) == step.node);
     let place = example.replay.steps.iter().position(own).expect("a leader votes");
     example.replay.steps.truncate(place + 1);
-    assert_eq!(repeat(&example).unwrap().verdict(), Verdict::Broken, "{name}");
+    assert_eq!(run_replay(&example).unwrap().verdict(), Verdict::Violated, "{name}");
     // Add a step that delivers the node's message to itself a second time. A real event loop would
     // not do that, because the first delivery took the message out of its queue.
-    let Step { node, input: Input::Deliver { src, msg }, .. } = &example.replay.steps[place] else { unreachable!() };
+    let ReplayStep { node, input: Input::Deliver { src, msg }, .. } = &example.replay.steps[place] else {
+        unreachable!()
+    };
     let Message::Accept { ballot, slot, .. } = msg else { panic!("the leader votes first: {msg:?}") };
     let accepted = Message::Accepted { ballot: *ballot, slot: *slot };
-    let again = Step {
+    let again = ReplayStep {
         node: *node,
         input: Input::Deliver { src: *src, msg: msg.clone() },
         sends: vec![(*src, accepted)],
@@ -155,15 +165,17 @@ fn a_repeated_message_from_a_node_to_itself_makes_the_replay_inconclusive() {
     let node = *node;
     let src = *src;
     example.replay.steps.push(again);
-    let repeated = repeat(&example).unwrap();
-    assert_eq!((repeated.out_of_turn, repeated.verdict()), (1, Verdict::NotShown), "{repeated}");
+    let replayed = run_replay(&example).unwrap();
+    assert_eq!((replayed.irregular_deliveries, replayed.verdict()), (1, Verdict::Inconclusive), "{replayed}");
     // The node has never sent this message to itself.
     let other = (0..).zip(&example.replay.steps).find_map(|(_, step)| match &step.input {
         Input::Deliver { src, msg } if usize::from(*src) != node => Some(msg.clone()),
         _ => None,
     });
     example.replay.steps[place + 1].input = Input::Deliver { src, msg: other.expect("others send to it") };
-    assert!(repeat(&example).unwrap().differs.expect("the nodes differ").description.contains("never sent"));
+    assert!(
+        run_replay(&example).unwrap().first_difference.expect("the nodes differ").description.contains("never sent")
+    );
 }
 
 #[test]

@@ -25,8 +25,8 @@ const FACTOR: u64 = 12;
 /// allows for caches, which favour the small size.
 const RATIO_MAX: u32 = 48;
 /// How many slots one commit saves.
-const SHARED: u64 = 250;
-const ROOM: usize = 1 << 30;
+const SLOTS_PER_COMMIT: u64 = 250;
+const STORE_BYTES_MAX: usize = 1 << 30;
 
 fn replica() -> Replica<Machine> {
     Replica::new(Configuration::of_voters(3), Options::default())
@@ -44,7 +44,7 @@ fn entry(number: u64) -> Entry<Command> {
 }
 
 fn open(path: &Path) -> DiskStore {
-    DiskStore::open(path, "c", 0, ROOM).unwrap()
+    DiskStore::open(path, "c", 0, STORE_BYTES_MAX).unwrap()
 }
 
 /// Measures how long a follower takes to vote for `count` entries, learn that they are decided, and
@@ -64,7 +64,7 @@ fn follow(count: u64, path: &Path) -> Duration {
         for message in [accept, Message::Heartbeat { ballot, decided: slot + 1, round: slot }] {
             saved = step(&replica, &mut state, leader, message).or(saved);
         }
-        if slot % SHARED == SHARED - 1 || slot == count - 1 {
+        if slot % SLOTS_PER_COMMIT == SLOTS_PER_COMMIT - 1 || slot == count - 1 {
             store.commit(saved.as_ref().expect("votes are saved")).unwrap();
         }
     }
@@ -92,7 +92,8 @@ fn start(count: u64, path: &Path) -> Duration {
     let took = begin.elapsed();
     let Options { snapshot_every, tail, .. } = Options::default();
     assert!(
-        state.executor.applied >= count - SHARED && state.durable.snapshot.applied + snapshot_every + SHARED > count
+        state.executor.applied >= count - SLOTS_PER_COMMIT
+            && state.durable.snapshot.applied + snapshot_every + SLOTS_PER_COMMIT > count
     );
     assert!(state.durable.log.len() as u64 <= tail + 2 * snapshot_every, "{} slots", state.durable.log.len());
     took

@@ -15,7 +15,7 @@ use paxos::transport::codec::{self, HEADER, Hello, MESSAGE_MAX, PROTOCOL, Seal};
 use paxos::transport::pins::Pins;
 use paxos::transport::{AddressBook, Kind, Network, Rejection, tcp, udp};
 use paxos::{Command, Msg};
-use paxos_harness::{Cluster, PATIENCE, until};
+use paxos_harness::{Cluster, WAIT_TIMEOUT, until};
 use serde_json::{Value, json};
 use stateright::actor::Id;
 use std::collections::BTreeMap;
@@ -33,7 +33,7 @@ fn dropped(reason: &str) -> u64 {
 }
 
 /// Does something that the transport must drop for `reason`, and waits until it has.
-fn drops(reason: &str, what: impl FnOnce()) {
+fn assert_dropped(reason: &str, what: impl FnOnce()) {
     let before = dropped(reason);
     what();
     until(&format!("something dropped for {reason:?}"), || (dropped(reason) > before).then_some(()));
@@ -79,10 +79,10 @@ fn book(me: Hello, addresses: BTreeMap<u64, String>) -> Arc<AddressBook> {
 
 impl Listener {
     fn new() -> Listener {
-        Listener::pinned(Pins::open(None, 3, false).unwrap())
+        Listener::with_peer_disk_ids(Pins::open(None, 3, false).unwrap())
     }
 
-    fn pinned(pins: impl Into<Arc<Pins>>) -> Listener {
+    fn with_peer_disk_ids(pins: impl Into<Arc<Pins>>) -> Listener {
         dropped("nothing");
         let store = MemoryStore::new("c", 0);
         let number = store.identity().store;
@@ -109,7 +109,7 @@ impl Listener {
     }
 
     /// Opens a connection and introduces itself by `hello`. Also returns the node's answer.
-    fn introduce(&self, hello: &Hello) -> (TcpStream, Result<Hello, Rejection>) {
+    fn handshake(&self, hello: &Hello) -> (TcpStream, Result<Hello, Rejection>) {
         let mut stream = connect(self.address);
         stream.write_all(&framed(Seal::NONE, &postcard::to_stdvec(hello).unwrap())).unwrap();
         let answer = postcard::from_bytes(&read_frame(&mut stream, Seal::NONE).expect("an answer")).unwrap();
@@ -119,7 +119,7 @@ impl Listener {
     /// Opens a connection as node `from`, which the node accepts.
     fn peer(&self, from: u64) -> (TcpStream, Seal) {
         let hello = hello(from, 0, from.into());
-        let (stream, answer) = self.introduce(&hello);
+        let (stream, answer) = self.handshake(&hello);
         assert_eq!(answer, Ok(Hello { store: self.store, ..self::hello(0, from, 0) }));
         (stream, Seal::of(&hello))
     }
@@ -142,7 +142,7 @@ impl Drop for Listener {
 
 fn connect(address: SocketAddr) -> TcpStream {
     let stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     stream
 }
 
@@ -202,8 +202,8 @@ fn a_rejected_handshake_reports_the_reason() {
         (hello(0, 0, 1), Rejection::Sender(0)),
         (hello(1, 0, 99), Rejection::Store(1)),
     ] {
-        drops(rejection.name(), || {
-            let (mut stream, answer) = listener.introduce(&wrong);
+        assert_dropped(rejection.name(), || {
+            let (mut stream, answer) = listener.handshake(&wrong);
             assert_eq!(answer, Err(rejection.clone()));
             assert!(is_closed(&mut stream), "{rejection}");
         });
@@ -220,7 +220,7 @@ fn a_rejected_handshake_saves_no_disk_id() {
         Hello { nodes: 5, ..hello(1, 0, 99) },
         hello(1, 2, 99),
     ] {
-        assert!(listener.introduce(&wrong).1.is_err(), "{wrong:?}");
+        assert!(listener.handshake(&wrong).1.is_err(), "{wrong:?}");
     }
     listener.peer(1);
 }
@@ -230,14 +230,14 @@ fn a_handshake_with_a_wrong_disk_id_does_not_disturb_the_real_peer() {
     let listener = Listener::new();
     let (mut peer, seal) = listener.peer(1);
     for store in 100..120 {
-        assert_eq!(listener.introduce(&hello(1, 0, store)).1, Err(Rejection::Store(1)));
+        assert_eq!(listener.handshake(&hello(1, 0, store)).1, Err(Rejection::Store(1)));
     }
     peer.write_all(&framed(seal, &prepare(1, 1))).unwrap();
     listener.promises(ballot(1, 1));
     // The checksum of each frame is seeded with the `Hello` that opened its connection. So a frame
     // made for the connection of peer 1 is refused on that of peer 2.
     let (mut other, _) = listener.peer(2);
-    drops("frame", || other.write_all(&framed(seal, &prepare(2, 1))).unwrap());
+    assert_dropped("frame", || other.write_all(&framed(seal, &prepare(2, 1))).unwrap());
     assert!(is_closed(&mut other));
 }
 
@@ -245,18 +245,18 @@ fn a_handshake_with_a_wrong_disk_id_does_not_disturb_the_real_peer() {
 fn a_different_disk_id_is_refused_until_the_node_is_replaced() {
     let directory = tempfile::tempdir().unwrap();
     let pins = || Pins::open(Some(directory.path()), 3, false).unwrap();
-    let listener = Listener::pinned(pins());
+    let listener = Listener::with_peer_disk_ids(pins());
     listener.peer(1);
     drop(listener);
-    let listener = Listener::pinned(pins());
-    assert_eq!(listener.introduce(&hello(1, 0, 2)).1, Err(Rejection::Store(1)), "the node remembers the first store");
+    let listener = Listener::with_peer_disk_ids(pins());
+    assert_eq!(listener.handshake(&hello(1, 0, 2)).1, Err(Rejection::Store(1)), "the node remembers the first store");
     drop(listener);
     let other = Pins::open(Some(directory.path()), 5, true).unwrap_err();
     assert!(other.contains("a cluster of 3 nodes, and the configuration has 5"), "{other}");
     assert!(pins().forget(1).unwrap());
-    let listener = Listener::pinned(pins());
-    assert!(listener.introduce(&hello(1, 0, 2)).1.is_ok());
-    assert_eq!(listener.introduce(&hello(1, 0, 1)).1, Err(Rejection::Store(1)));
+    let listener = Listener::with_peer_disk_ids(pins());
+    assert!(listener.handshake(&hello(1, 0, 2)).1.is_ok());
+    assert_eq!(listener.handshake(&hello(1, 0, 1)).1, Err(Rejection::Store(1)));
 }
 
 #[test]
@@ -294,7 +294,7 @@ fn an_invalid_frame_closes_only_its_own_connection() {
     ];
     for (round, (reason, bytes)) in (1..).zip(cases) {
         let (mut stream, seal) = listener.peer(1);
-        drops(reason, || stream.write_all(&bytes(seal)).unwrap());
+        assert_dropped(reason, || stream.write_all(&bytes(seal)).unwrap());
         assert!(is_closed(&mut stream));
         other.write_all(&framed(other_seal, &prepare(round, 2))).unwrap();
         listener.promises(ballot(round, 2));
@@ -307,7 +307,7 @@ fn a_malformed_handshake_closes_the_connection() {
     let noise: Vec<u8> = (0..5000u32).map(|at| at.wrapping_mul(2_654_435_761).to_le_bytes()[3]).collect();
     let hello = postcard::to_stdvec(&hello(1, 0, 1)).unwrap();
     for bytes in [noise, framed(Seal::NONE, b"hello"), framed(Seal::NONE, &hello[..hello.len() - 1]), vec![0; 8]] {
-        drops("introduction", || {
+        assert_dropped("introduction", || {
             let mut stream = connect(listener.address);
             let _ = stream.write_all(&bytes);
             assert!(is_closed(&mut stream));
@@ -320,7 +320,7 @@ fn a_malformed_handshake_closes_the_connection() {
 fn silent_connections_are_bounded_and_do_not_block_peers() {
     let listener = Listener::new();
     let mut silent: Vec<TcpStream> = Vec::new();
-    drops("strangers", || silent.extend((0..tcp::STRANGERS_MAX * 3).map(|_| connect(listener.address))));
+    assert_dropped("strangers", || silent.extend((0..tcp::STRANGERS_MAX * 3).map(|_| connect(listener.address))));
     let (mut peer, seal) = listener.peer(1);
     peer.write_all(&framed(seal, &prepare(1, 1))).unwrap();
     listener.promises(ballot(1, 1));
@@ -353,7 +353,7 @@ fn datagrams_are_validated_like_connections() {
         ("store", datagram(&hello(1, 0, 9), &prepare(2, 1))),
         ("undecodable", datagram(&hello(1, 0, 1), &[0xff; 30])),
     ] {
-        drops(reason, || send(&bytes));
+        assert_dropped(reason, || send(&bytes));
     }
     send(&datagram(&hello(2, 0, 2), &prepare(3, 2)));
     listener.promises(ballot(3, 2));
@@ -408,7 +408,7 @@ fn accept(listener: &TcpListener, number: u64) -> (TcpStream, Seal) {
 
 fn accept_as(listener: &TcpListener, me: &Hello) -> (TcpStream, Seal) {
     let (mut stream, _) = listener.accept().unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     let theirs: Hello = postcard::from_bytes(&read_frame(&mut stream, Seal::NONE).unwrap()).unwrap();
     let answer: Result<Hello, Rejection> = Ok(me.clone());
     stream.write_all(&framed(Seal::NONE, &postcard::to_stdvec(&answer).unwrap())).unwrap();
@@ -467,7 +467,7 @@ fn a_node_reconnects_to_a_restarted_peer() {
 fn a_node_dials_a_peer_at_once_when_that_peer_connects() {
     let (peer, address) = listen();
     let sender = Sender::new(Kind::Tcp, &[(1, address)]);
-    let node = Listener::pinned(sender.pins.clone());
+    let node = Listener::with_peer_disk_ids(sender.pins.clone());
     // Connections that do not last make the pauses grow to a second.
     (0..7).for_each(|_| drop(accept(&peer, 1)));
     let begin = Instant::now();
@@ -503,7 +503,7 @@ fn stalled_and_dead_peers_do_not_delay_other_peers() {
     let before = dropped("queue_full");
     // A sender gives up on a deaf peer after some seconds, which a slow machine may need to fill
     // the queue. Each attempt has a new connection.
-    drops("not_connected", || {
+    assert_dropped("not_connected", || {
         until("a full queue", || {
             send_beside_deaf_and_dead_peers();
             (dropped("queue_full") > before).then_some(())
@@ -532,8 +532,8 @@ fn a_message_that_is_too_large_is_dropped() {
     let (listener, address) = listen();
     let sender = Sender::new(Kind::Tcp, &[(1, address)]);
     let (mut stream, seal) = accept(&listener, 1);
-    drops("too_large", || sender.send(1, &large(MESSAGE_MAX, 0)));
-    drops("unknown_peer", || sender.send(5, &heartbeat(1)));
+    assert_dropped("too_large", || sender.send(1, &large(MESSAGE_MAX, 0)));
+    assert_dropped("unknown_peer", || sender.send(5, &heartbeat(1)));
     sender.send(1, &heartbeat(2));
     assert_eq!(next(&mut stream, seal), heartbeat(2));
 }
@@ -541,7 +541,7 @@ fn a_message_that_is_too_large_is_dropped() {
 #[test]
 fn datagrams_carry_what_fits_and_tcp_the_rest() {
     let (listener, socket, address) = listen_for_both();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     let sender = Sender::new(Kind::Udp, &[(1, address)]);
     let (mut stream, seal) = accept(&listener, 1);
     let mut buffer = vec![0; 1 << 16];
@@ -562,7 +562,7 @@ fn datagrams_carry_what_fits_and_tcp_the_rest() {
     }
 }
 
-fn serves(cluster: &mut Cluster) {
+fn assert_serves_across_failover(cluster: &mut Cluster) {
     let long = "x".repeat(200_000);
     for node in 0..3 {
         let key = format!("k{node}");
@@ -585,7 +585,7 @@ fn serves(cluster: &mut Cluster) {
 
 #[test]
 fn a_cluster_works_over_udp() {
-    serves(&mut Cluster::started(3, &[("transport", json!("udp"))]));
+    assert_serves_across_failover(&mut Cluster::started(3, &[("transport", json!("udp"))]));
 }
 
 #[test]
@@ -597,5 +597,5 @@ fn a_cluster_works_over_both_transports_at_once() {
     }
     std::fs::write(&cluster.config, config.to_string()).unwrap();
     (0..3).for_each(|node| cluster.start(node));
-    serves(&mut cluster);
+    assert_serves_across_failover(&mut cluster);
 }

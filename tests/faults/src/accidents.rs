@@ -91,7 +91,7 @@ impl Mover<'_> {
         let end = Instant::now() + PATIENCE;
         loop {
             self.disturb()?;
-            match self.sender.send(self.load.stores[node], request, &[], 4000) {
+            match self.sender.send(self.load.http_addresses[node], request, &[], 4000) {
                 Attempt::Answer(status, body) if holds(status, &body) => return Ok((status, body)),
                 last if Instant::now() > end => {
                     return Err(format!("node {node} is not {what} within {PATIENCE:?}; its last answer was {last:?}"));
@@ -225,7 +225,7 @@ impl Mover<'_> {
     fn start_copy(&mut self, is_running: bool) -> Result<(), String> {
         // The copy has the last addresses, which no member ever gets.
         let node = self.any_member();
-        let copy = self.load.stores.len() - 1;
+        let copy = self.load.http_addresses.len() - 1;
         let data = self.data(copy);
         if is_running {
             suspend(self.child(node));
@@ -234,7 +234,7 @@ impl Mover<'_> {
         } else {
             self.copy_stopped(node, &data)?;
         }
-        let ip = self.load.stores[0].ip();
+        let ip = self.load.http_addresses[0].ip();
         let NodeAddresses { rpc, http } = addresses(node, ip);
         let NodeAddresses { rpc: new_rpc, http: new_http } = addresses(copy, ip);
         let moved = |text: &str| {

@@ -36,7 +36,7 @@ const PAUSE_US: u64 = 8_000;
 
 /// What all clients of a run share.
 pub(crate) struct Load {
-    pub(crate) stores: Vec<SocketAddr>,
+    pub(crate) http_addresses: Vec<SocketAddr>,
     /// The nodes that clients ask.
     serving: Mutex<Vec<usize>>,
     pub(crate) began: Instant,
@@ -86,10 +86,10 @@ impl Gaps {
 }
 
 impl Load {
-    pub(crate) fn new(stores: Vec<SocketAddr>, seed: u64) -> Load {
+    pub(crate) fn new(http_addresses: Vec<SocketAddr>, seed: u64) -> Load {
         let (stop, operations, gaps, faults) = Default::default();
-        let serving = Mutex::new((0..stores.len()).collect());
-        Load { stores, serving, began: Instant::now(), seed, token: None, stop, operations, gaps, faults }
+        let serving = Mutex::new((0..http_addresses.len()).collect());
+        Load { http_addresses, serving, began: Instant::now(), seed, token: None, stop, operations, gaps, faults }
     }
 
     /// Returns a sender with the administrator's permissions.
@@ -165,7 +165,7 @@ pub(crate) fn fetch_backup(load: &Load, sender: &Sender, node: usize, ms: u64) -
     let mut head = None;
     let mut end = None;
     let mut entries = BTreeMap::new();
-    let whole = sender.lines(load.stores[node], "/backup", ms, |line| {
+    let whole = sender.lines(load.http_addresses[node], "/backup", ms, |line| {
         let Ok(line) = serde_json::from_str::<Value>(line) else { return };
         if let Some(checksum) = line["checksum"].as_str() {
             end = Some(checksum.to_owned());
@@ -332,7 +332,7 @@ impl Client<'_> {
         loop {
             let node = self.node();
             let ms = self.ms();
-            let to = self.load.stores[node];
+            let to = self.load.http_addresses[node];
             // For some writes in a session, the first attempt gets a very short timeout. If it
             // expires, the client retries the write, usually at another node.
             let wait = match gives_up_early {
@@ -376,7 +376,7 @@ impl Client<'_> {
             let node = self.node();
             let ms = self.ms();
             let Attempt::Answer(200, body) =
-                self.sender.send(self.load.stores[node], HttpRequest::new("POST", "/session", ""), &[], ms)
+                self.sender.send(self.load.http_addresses[node], HttpRequest::new("POST", "/session", ""), &[], ms)
             else {
                 return None;
             };
@@ -397,7 +397,7 @@ impl Client<'_> {
         }
         let path = format!("/kvstore/{key}{}", if local { "?consistency=local" } else { "" });
         let begin = self.load.now();
-        match self.sender.send(self.load.stores[node], HttpRequest::new("GET", &path, ""), &[], ms) {
+        match self.sender.send(self.load.http_addresses[node], HttpRequest::new("GET", &path, ""), &[], ms) {
             Attempt::Answer(200, body) => match entry(&body).filter(|_| body["key"] == *key) {
                 Some(current) => {
                     self.versions.insert(key.clone(), current.ver);
@@ -418,7 +418,7 @@ impl Client<'_> {
         let ms = self.ms();
         let prefix = *self.random.pick(&LISTED);
         let begin = self.load.now();
-        if let Some(body) = self.sender.get(self.load.stores[node], &format!("/kvstore/?prefix={prefix}"), ms) {
+        if let Some(body) = self.sender.get(self.load.http_addresses[node], &format!("/kvstore/?prefix={prefix}"), ms) {
             let keys: Option<Vec<String>> = serde_json::from_value(body).ok();
             match keys {
                 Some(keys) => self.history.listings.push(Listing { node, begin, end: self.load.now(), prefix, keys }),

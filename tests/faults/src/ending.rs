@@ -38,7 +38,7 @@ pub(crate) fn progress(load: &Load, nodes: &mut Nodes<'_>) -> Result<u64, String
     for node in 0..nodes.count() {
         let write = HttpRequest::new("PUT", "/kvstore/filling-progress", r#"{"val": "x"}"#);
         until(&format!("node {node} does no write"), nodes, || {
-            matches!(sender.send(load.stores[node], write, &[], 2000), Attempt::Answer(200, _)).then_some(())
+            matches!(sender.send(load.http_addresses[node], write, &[], 2000), Attempt::Answer(200, _)).then_some(())
         })?;
     }
     Ok(load.now() - begin)

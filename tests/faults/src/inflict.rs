@@ -118,7 +118,7 @@ impl<'a> Inflictor<'a> {
     fn all_serve(&mut self, step: &Step) -> Result<(), String> {
         let end = Instant::now() + BACK;
         for node in 0..self.nodes.count() {
-            while self.sender.get(self.load.stores[node], "/readyz", 500).is_none() {
+            while self.sender.get(self.load.http_addresses[node], "/readyz", 500).is_none() {
                 if Instant::now() > end {
                     return Err(format!("node {node} does not serve for {BACK:?} after {step:?}"));
                 }
@@ -145,7 +145,7 @@ impl<'a> Inflictor<'a> {
         let path = format!("/members/{node}");
         let body = format!("{{\"role\": \"{role}\"}}");
         matches!(
-            self.sender.send(self.load.stores[asked], HttpRequest::new("PUT", &path, &body), &[], 1000),
+            self.sender.send(self.load.http_addresses[asked], HttpRequest::new("PUT", &path, &body), &[], 1000),
             Attempt::Answer(200, _)
         )
     }
@@ -162,7 +162,7 @@ impl<'a> Inflictor<'a> {
     }
 
     fn status(&self, node: usize) -> Option<serde_json::Value> {
-        self.sender.get(self.load.stores[node], "/status", STATUS_MS)
+        self.sender.get(self.load.http_addresses[node], "/status", STATUS_MS)
     }
 
     /// The node that leads, or any node if none says that it leads.

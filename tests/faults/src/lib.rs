@@ -143,10 +143,10 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
     for node in 0..settings.nodes {
         nodes.start(node).map_err(|error| format!("{}: {error}", settings.node.display()))?;
     }
-    let mut load = Load::new(network.stores(), settings.seed);
+    let mut load = Load::new(network.http_addresses(), settings.seed);
     let sender = Sender::default();
     let end = Instant::now() + BEGINNING;
-    while !clients::fill(&sender, load.stores[0], FILLING) {
+    while !clients::fill(&sender, load.http_addresses[0], FILLING) {
         nodes.look()?;
         if Instant::now() > end {
             return Err("the cluster does not accept the first writes".into());
@@ -156,7 +156,7 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
     if settings.seed % 2 == 1 {
         let config = directory.join("config.json");
         let end = Instant::now() + BEGINNING;
-        load.token = Some(revisions::enforce(&settings.node, &config, &load.stores, end)?);
+        load.token = Some(revisions::enforce(&settings.node, &config, &load.http_addresses, end)?);
     }
     let steps = schedule::schedule(
         settings.seed,
@@ -230,7 +230,7 @@ fn observe_leaders(load: &Load, watching: &AtomicBool) -> BTreeSet<String> {
     let sender = load.sender();
     let mut ballots = BTreeSet::new();
     while watching.load(Ordering::Relaxed) {
-        for store in &load.stores {
+        for store in &load.http_addresses {
             let status = sender.get(*store, "/status", 200);
             let status = status.filter(|status| status["role"] == "leader");
             ballots.extend(status.and_then(|status| Some(status["ballot"].as_str()?.to_owned())));

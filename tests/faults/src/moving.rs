@@ -159,7 +159,7 @@ impl Mover<'_> {
     /// Kills a node if it is time, and starts it again at once.
     pub(super) fn disturb(&mut self) -> Result<(), String> {
         for number in self.launcher.running() {
-            if let Some(status) = self.launcher.collect(number).map_err(|error| error.to_string())? {
+            if let Some(status) = self.launcher.try_reap(number).map_err(|error| error.to_string())? {
                 return Err(format!("node {number} ended by itself with {status}{}", self.launcher.log_tail(number)));
             }
         }
@@ -186,7 +186,7 @@ impl Mover<'_> {
         while Instant::now() < end {
             self.disturb()?;
             let to = self.load.any(&mut self.random);
-            let answer = self.sender.send(self.load.stores[to], what, &[], ms);
+            let answer = self.sender.send(self.load.http_addresses[to], what, &[], ms);
             if let Attempt::Answer(200, body) = answer {
                 if let Some(taken) = take(body) {
                     return Ok(taken);
@@ -207,7 +207,7 @@ impl Mover<'_> {
 
     /// Adds a node in the place of `old`, and returns the command that starts it.
     pub(super) fn add(&mut self, old: usize, new: usize) -> Result<String, String> {
-        let NodeAddresses { rpc, http } = addresses(new, self.load.stores[0].ip());
+        let NodeAddresses { rpc, http } = addresses(new, self.load.http_addresses[0].ip());
         self.print_step(&format!("node {old} is to be replaced by node {new}"));
         let body = json!({"rpc": rpc, "http": http, "replaces": old}).to_string();
         let command = self.ask(HttpRequest::new("POST", "/members", &body), 2000, |body| {
@@ -342,7 +342,7 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
         mover.start(number, vec!["config.json".into(), number.to_string()])?;
     }
     mover.ask(HttpRequest::new("GET", "/readyz", ""), 2000, |_| Some(()))?;
-    if !clients::fill(&mover.sender, load.stores[0], 20) {
+    if !clients::fill(&mover.sender, load.http_addresses[0], 20) {
         return Err("the cluster does not accept the first writes".into());
     }
     // The time that a new cluster spends listening before it bootstraps does not count as a gap.

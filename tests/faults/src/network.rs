@@ -22,11 +22,11 @@ pub(super) fn own_address(last: u8) -> Ipv4Addr {
     Ipv4Addr::new(127, 64 + (process >> 8 & 0x7f) as u8, (process & 0xff) as u8, last)
 }
 
-/// The addresses of one run: where nodes listen for peers (`rpc`) and for clients (`stores`), and
+/// The addresses of one run: where nodes listen for peers (`rpc`) and for clients (`http_addresses`), and
 /// where the proxy between them listens (`links`).
 pub struct Addresses {
     pub rpc: Vec<SocketAddr>,
-    pub stores: Vec<SocketAddr>,
+    pub http_addresses: Vec<SocketAddr>,
     pub links: SocketAddrV4,
 }
 
@@ -36,7 +36,11 @@ impl Addresses {
         static RUNS: AtomicU32 = AtomicU32::new(0);
         let first = (RUNS.fetch_add(1, Ordering::Relaxed) % 25 * 10) as u8;
         let at = |port| (0..count as u8).map(|node| SocketAddr::from((own_address(first + node + 2), port))).collect();
-        Addresses { rpc: at(RPC_PORT), stores: at(STORE_PORT), links: SocketAddrV4::new(own_address(first + 1), 0) }
+        Addresses {
+            rpc: at(RPC_PORT),
+            http_addresses: at(STORE_PORT),
+            links: SocketAddrV4::new(own_address(first + 1), 0),
+        }
     }
 }
 
@@ -84,9 +88,9 @@ impl Network {
     }
 
     /// The addresses at which the nodes serve clients.
-    pub fn stores(&self) -> Vec<SocketAddr> {
+    pub fn http_addresses(&self) -> Vec<SocketAddr> {
         match self {
-            Network::Proxy { addresses, .. } => addresses.stores.clone(),
+            Network::Proxy { addresses, .. } => addresses.http_addresses.clone(),
             Network::Namespaces(spaces) => spaces.addresses(STORE_PORT),
         }
     }

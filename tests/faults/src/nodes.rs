@@ -57,12 +57,12 @@ impl<'a> Nodes<'a> {
         transports: &[&str],
         trace_mib: Option<u64>,
     ) -> io::Result<Nodes<'a>> {
-        let stores = network.stores();
+        let http_addresses = network.http_addresses();
         let launcher = Launcher::new(directory);
         let library = Shim::build(directory)?;
         let mut entries = Vec::new();
         let mut nodes = Vec::new();
-        for (node, store) in stores.iter().enumerate() {
+        for (node, store) in http_addresses.iter().enumerate() {
             entries.push(launcher.entry(node, network.rpc(node), store));
             entries[node]["transport"] = transports[node].into();
             let mut shim = Shim::new(&library, &directory.join(format!("shim{node}")))?;
@@ -142,7 +142,7 @@ impl<'a> Nodes<'a> {
         send_signal(child, "TERM");
         let end = Instant::now() + STOP_TIME;
         while Instant::now() < end {
-            match self.launcher.collect(node).map_err(|error| error.to_string())? {
+            match self.launcher.try_reap(node).map_err(|error| error.to_string())? {
                 Some(status) if status.success() => return Ok(()),
                 Some(status) => {
                     return Err(format!("node {node} was asked to stop, and ended with {status}{}", self.told(node)));
@@ -187,7 +187,7 @@ impl<'a> Nodes<'a> {
     pub fn look(&mut self) -> Result<usize, String> {
         let mut ended = 0;
         for node in 0..self.count() {
-            let Some(status) = self.launcher.collect(node).map_err(|error| error.to_string())? else { continue };
+            let Some(status) = self.launcher.try_reap(node).map_err(|error| error.to_string())? else { continue };
             if !(self.nodes[node].may_end && status.code() == Some(1)) {
                 return Err(format!("node {node} ended by itself with {status}{}", self.told(node)));
             }

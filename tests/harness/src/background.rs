@@ -21,7 +21,7 @@ fn until_all_registered_at(address: &str) {
 
 /// Waits until every node is ready, knows the disk IDs of all members, and has no open request.
 pub fn until_registered(cluster: &Cluster) {
-    for address in &cluster.stores {
+    for address in &cluster.http_addresses {
         until_all_registered_at(address);
         until("a node's own requests to end", || (get(address, "/status")?["sizes"]["requests"] == 0).then_some(()));
     }
@@ -35,7 +35,7 @@ pub fn until_idle(address: &str) {
 }
 
 /// Waits until `node` has saved the disk ID of `peer`.
-pub fn until_known(cluster: &Cluster, node: usize, peer: usize) {
+pub fn until_disk_id_saved(cluster: &Cluster, node: usize, peer: usize) {
     until("a node to know another", || {
         let known = std::fs::read_to_string(cluster.data(node).join("peers.json")).ok()?;
         known.contains(&format!("\"{peer}\":")).then_some(())

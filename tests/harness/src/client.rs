@@ -1,6 +1,6 @@
 //! Sends HTTP requests to a node, either through an HTTP library or as raw bytes.
 
-use crate::PATIENCE;
+use crate::WAIT_TIMEOUT;
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -15,7 +15,7 @@ pub struct Answer {
 /// Sends a request and returns the answer, or `None` if no answer arrives.
 pub fn request(url: &str, method: &str, body: Option<Value>) -> Option<Answer> {
     let agent: ureq::Agent =
-        ureq::Agent::config_builder().http_status_as_error(false).timeout_global(Some(PATIENCE)).build().into();
+        ureq::Agent::config_builder().http_status_as_error(false).timeout_global(Some(WAIT_TIMEOUT)).build().into();
     let request = ureq::http::Request::builder().method(method).uri(url);
     let mut response = match body {
         Some(body) => agent.run(request.body(body.to_string()).ok()?),
@@ -31,7 +31,7 @@ pub fn request(url: &str, method: &str, body: Option<Value>) -> Option<Answer> {
 /// connection. Returns `None` if it sent no HTTP answer.
 pub fn raw(address: &str, request: &[u8]) -> Option<Answer> {
     let mut stream = TcpStream::connect(address).ok()?;
-    stream.set_read_timeout(Some(PATIENCE)).ok()?;
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).ok()?;
     stream.write_all(request).ok()?;
     answer(stream)
 }

@@ -18,7 +18,7 @@ pub struct Cluster {
     /// The path of the configuration file.
     pub config: PathBuf,
     /// `host:port` at which each node serves clients.
-    pub stores: Vec<String>,
+    pub http_addresses: Vec<String>,
     /// The arguments of nodes that are not in the configuration file.
     joined: BTreeMap<usize, Vec<String>>,
 }
@@ -27,9 +27,9 @@ impl Cluster {
     /// Configures `count` nodes and starts none. `fields` are added to the configuration.
     pub fn new(count: usize, fields: &[(&str, Value)]) -> Cluster {
         let mut cluster = Cluster::empty();
-        cluster.stores = (0..count).map(|_| cluster.address()).collect();
+        cluster.http_addresses = (0..count).map(|_| cluster.address()).collect();
         let peers: Vec<String> = (0..count).map(|_| cluster.address()).collect();
-        let entries = (0..count).map(|node| cluster.launcher.entry(node, &peers[node], &cluster.stores[node]));
+        let entries = (0..count).map(|node| cluster.launcher.entry(node, &peers[node], &cluster.http_addresses[node]));
         cluster.launcher.configure(entries.collect(), fields).expect("the configuration can be written");
         cluster
     }
@@ -37,12 +37,12 @@ impl Cluster {
     fn empty() -> Cluster {
         let directory = tempfile::tempdir().expect("a temporary directory can be made");
         let launcher = Launcher::new(directory.path());
-        Cluster { config: launcher.config(), launcher, directory, stores: Vec::new(), joined: BTreeMap::new() }
+        Cluster { config: launcher.config(), launcher, directory, http_addresses: Vec::new(), joined: BTreeMap::new() }
     }
 
     /// Starts three nodes by the configuration file of the Go original, whose text is `text`.
-    pub fn of_original(text: &str) -> Cluster {
-        let mut cluster = Cluster::of_file(text);
+    pub fn start_from_original_config(text: &str) -> Cluster {
+        let mut cluster = Cluster::from_config_text(text);
         (0..3).for_each(|node| cluster.start(node));
         cluster
     }
@@ -51,18 +51,18 @@ impl Cluster {
     /// the file, node `n` must use `localhost` with port `3000 + n` for peers and port `4000 + n`
     /// for clients. These ports are replaced by free ones, and the rest of the file is used
     /// unchanged.
-    pub fn of_file(text: &str) -> Cluster {
+    pub fn from_config_text(text: &str) -> Cluster {
         let mut cluster = Cluster::empty();
         let mut text = text.to_owned();
-        while text.contains(&format!("\"localhost:{}\"", 3000 + cluster.stores.len())) {
-            let node = cluster.stores.len();
+        while text.contains(&format!("\"localhost:{}\"", 3000 + cluster.http_addresses.len())) {
+            let node = cluster.http_addresses.len();
             for port in [3000 + node, 4000 + node] {
                 let from = format!("\"localhost:{port}\"");
                 let to = cluster.address().replace("127.0.0.1", "localhost");
                 assert!(text.contains(&from), "the file has no {from}");
                 text = text.replace(&from, &format!("\"{to}\""));
                 if port >= 4000 {
-                    cluster.stores.push(to);
+                    cluster.http_addresses.push(to);
                 }
             }
         }
@@ -77,7 +77,7 @@ impl Cluster {
         let config: Value = serde_json::from_str(text).expect("the configuration is JSON");
         let nodes = config["nodes"].as_array().expect("it has nodes").iter();
         let mut cluster = Cluster::empty();
-        cluster.stores = nodes.map(|node| node["store"].as_str().expect("an address").to_owned()).collect();
+        cluster.http_addresses = nodes.map(|node| node["store"].as_str().expect("an address").to_owned()).collect();
         std::fs::write(&cluster.config, text).expect("the configuration can be written");
         cluster
     }
@@ -92,9 +92,9 @@ impl Cluster {
     pub fn join(&mut self, command: &str) {
         let arguments: Vec<String> = command.split(' ').skip(1).map(str::to_owned).collect();
         let http = arguments.iter().skip_while(|argument| *argument != "--http").nth(1).expect("it has an address");
-        let node = self.stores.len();
+        let node = self.http_addresses.len();
         assert!(command.contains(&format!("--node {node} ")), "{command}");
-        self.stores.push(http.clone());
+        self.http_addresses.push(http.clone());
         self.joined.insert(node, arguments);
         self.start(node);
     }
@@ -174,7 +174,7 @@ impl Cluster {
 
     /// Kills the process of a node, and waits until it is gone.
     pub fn kill(&mut self, node: usize) {
-        assert!(self.runs(node), "node {node} does not run");
+        assert!(self.is_running(node), "node {node} does not run");
         self.launcher.kill(node).expect("a child can be killed");
     }
 
@@ -186,12 +186,12 @@ impl Cluster {
 
     /// Waits until the process of a node exits, after a signal or by itself.
     pub fn reap(&mut self, node: usize) -> ExitStatus {
-        assert!(self.runs(node), "node {node} was not started");
-        until("the process to end", || self.launcher.collect(node).expect("a child can be awaited"))
+        assert!(self.is_running(node), "node {node} was not started");
+        until("the process to end", || self.launcher.try_reap(node).expect("a child can be awaited"))
     }
 
     /// Whether a node was started, and was neither killed nor asked to stop since.
-    pub fn runs(&self, node: usize) -> bool {
+    pub fn is_running(&self, node: usize) -> bool {
         self.launcher.child(node).is_some()
     }
 
@@ -237,7 +237,7 @@ impl Cluster {
 
     /// Sends a request to a node. Returns `None` if no answer arrives.
     pub fn ask(&self, node: usize, method: &str, path: &str, body: Option<Value>) -> Option<Answer> {
-        request(&format!("http://{}{path}", self.stores[node]), method, body)
+        request(&format!("http://{}{path}", self.http_addresses[node]), method, body)
     }
 
     /// Reads a key at a node.
@@ -263,7 +263,7 @@ impl Cluster {
     pub fn leader(&self, node: usize) -> usize {
         until("a leader", || {
             let leader = self.status(node)?["leader"].as_u64()? as usize;
-            self.runs(leader).then_some(leader)
+            self.is_running(leader).then_some(leader)
         })
     }
 }
@@ -271,7 +271,7 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            for node in 0..self.stores.len() {
+            for node in 0..self.http_addresses.len() {
                 eprintln!("log of node {node}:\n{}", std::fs::read_to_string(self.log(node)).unwrap_or_default());
             }
         }

@@ -111,7 +111,7 @@ impl Launcher {
     }
 
     /// Returns the exit status of a node whose process has ended, once. It does not wait.
-    pub fn collect(&mut self, node: usize) -> io::Result<Option<ExitStatus>> {
+    pub fn try_reap(&mut self, node: usize) -> io::Result<Option<ExitStatus>> {
         let status = self.children.get_mut(&node).map(Child::try_wait).transpose()?.flatten();
         Ok(status.inspect(|_| drop(self.children.remove(&node))))
     }

@@ -33,19 +33,19 @@ pub use programs::{first_line, kv, program, send_signal, text, wait};
 use std::time::{Duration, Instant};
 
 /// How long a test waits for any one event before it fails.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Calls `attempt` until it returns a value, and returns that. Panics after [`PATIENCE`]; `what`
+/// Calls `attempt` until it returns a value, and returns that. Panics after [`WAIT_TIMEOUT`]; `what`
 /// names the awaited event in the message.
 #[allow(clippy::disallowed_methods, reason = "real nodes take real time")]
 pub fn until<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + WAIT_TIMEOUT;
     let mut pause = Duration::from_millis(1);
     loop {
         if let Some(value) = attempt() {
             return value;
         }
-        assert!(Instant::now() < end, "waited {PATIENCE:?} for {what}");
+        assert!(Instant::now() < end, "waited {WAIT_TIMEOUT:?} for {what}");
         std::thread::park_timeout(pause);
         pause = (pause * 2).min(Duration::from_millis(20));
     }

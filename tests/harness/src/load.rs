@@ -1,5 +1,5 @@
 //! Clients that write without a pause to a [`Cluster`] and remember which writes were acknowledged.
-//! [`Load::judge`] then checks that the cluster still has all of them.
+//! [`Load::check_writes`] then checks that the cluster still has all of them.
 
 use crate::{Cluster, until};
 use serde_json::json;
@@ -18,12 +18,12 @@ pub struct Load {
     stop: AtomicBool,
     clients: AtomicUsize,
     done: AtomicUsize,
-    keys: Mutex<BTreeMap<String, Written>>,
+    keys: Mutex<BTreeMap<String, WriteCounts>>,
 }
 
 /// The writes of one client to its key.
 #[derive(Clone, Copy, Debug, Default)]
-struct Written {
+struct WriteCounts {
     /// Writes that were acknowledged.
     done: u64,
     /// Writes with an unknown outcome: each was applied once or not at all.
@@ -59,13 +59,13 @@ impl Load {
     fn write(&self, cluster: &Cluster, client: usize) {
         let key = format!("{}-{client}", self.name);
         let path = format!("/kvstore/{key}?timeout_ms=1000");
-        let mut written = Written::default();
+        let mut written = WriteCounts::default();
         let mut node = client;
         let mut number = 0;
         while !self.stop.load(Ordering::Relaxed) {
             number += 1;
             let body = json!({"val": number.to_string()});
-            match cluster.ask(node % cluster.stores.len(), "PUT", &path, Some(body)) {
+            match cluster.ask(node % cluster.http_addresses.len(), "PUT", &path, Some(body)) {
                 Some(answer) if answer.status == 200 => {
                     let ver = answer.body["ver"].as_u64().expect("a version");
                     let least = written.done + 1;
@@ -105,7 +105,7 @@ impl Load {
 
     /// Reads every written key at `node`. Panics if an acknowledged write is lost, or if a write
     /// was applied twice.
-    pub fn judge(&self, cluster: &Cluster, node: usize) {
+    pub fn check_writes(&self, cluster: &Cluster, node: usize) {
         for (key, written) in self.keys.lock().expect("no client panicked").iter() {
             let read = until("a read", || cluster.get(node, key).filter(|answer| answer.status == 200));
             let ver = read.body["ver"].as_u64().expect("a version");

@@ -2,8 +2,8 @@
 //! acknowledged write is lost. When the store is nearly full, the node refuses new values but still
 //! accepts deletes.
 
-use super::network::{Network, Node, TIMEOUT_MS, answered, get, put, quick, version};
-use super::store::{Control, Full, GateStore};
+use super::network::{Network, Node, TIMEOUT_MS, await_answer, get, put, version, with_fast_timers};
+use super::store::{Control, ControlledStore, Full};
 use paxos::node::ClientAnswer;
 use paxos::storage::Usage;
 use paxos::storage::disk::DiskStore;
@@ -30,8 +30,8 @@ fn one_of_three_is_full(leader: bool) {
     // The full node cannot save a snapshot, so it can keep up and serve reads only from log
     // entries. A long `tail` makes the other nodes keep those entries.
     let network = Network::default();
-    let options = Options { tail: 1024, ..quick() };
-    let start = |id: usize| network.start(id, 3, options.clone(), GateStore::new(id as u64));
+    let options = Options { tail: 1024, ..with_fast_timers() };
+    let start = |id: usize| network.start(id, 3, options.clone(), ControlledStore::new(id as u64));
     let nodes: Vec<Node> = (0..3).map(start).collect();
     assert_eq!(nodes[0].put("k", "1"), 1);
     let leader_id: usize = until("a leader", || nodes[0].handle.status().borrow().leader).into();
@@ -70,8 +70,8 @@ fn a_full_leader_serves_reads_and_the_cluster_keeps_writing() {
 
 #[test]
 fn a_node_alone_loses_nothing_when_it_is_full_and_writes_again_when_it_is_not() {
-    let store = GateStore::new(0);
-    let node = Network::default().start(0, 1, quick(), store);
+    let store = ControlledStore::new(0);
+    let node = Network::default().start(0, 1, with_fast_timers(), store);
     assert_eq!(node.put("k", "a"), 1);
     node.control.set_full(Some(Full::Log));
     // The node accepts this request before it finds the store full. So the client learns that the
@@ -99,11 +99,11 @@ fn commits_are_not_retried_on_a_completely_full_disk_until_space_is_free() {
         assert_eq!(nodes[0].put("k", "b"), ver);
     }
     until("the store to be full", || is_full(&nodes[2]).then_some(()));
-    let tried = nodes[2].control.begun_now();
+    let tried = nodes[2].control.commits_begun();
     for ver in 21..=40 {
         assert_eq!(nodes[0].put("k", "b"), ver, "the cluster goes on");
     }
-    assert!(nodes[2].control.begun_now() <= tried + 2, "the full disk is not tried again and again");
+    assert!(nodes[2].control.commits_begun() <= tried + 2, "the full disk is not tried again and again");
     nodes[2].control.set_full(None);
     assert_eq!(until("free space", || version(&nodes[2].answer(put("k", "c"), TIMEOUT_MS))), 41);
     for node in nodes {
@@ -113,10 +113,10 @@ fn commits_are_not_retried_on_a_completely_full_disk_until_space_is_free() {
 
 #[test]
 fn a_full_node_stops_cleanly_while_its_free_space_check_is_overdue() {
-    let node = Network::default().start(0, 1, quick(), GateStore::new(0));
+    let node = Network::default().start(0, 1, with_fast_timers(), ControlledStore::new(0));
     assert_eq!(node.put("k", "a"), 1);
     node.control.set_full(Some(Full::Log));
-    node.control.allow(node.control.begun_now());
+    node.control.allow(node.control.commits_begun());
     let lost = node.ask(put("k", "b"), 60_000);
     // Release commits one at a time, until the commit with the new entry fails for lack of space.
     // The node's next commit saves only metadata, such as the promised ballot. The test blocks that
@@ -126,9 +126,9 @@ fn a_full_node_stops_cleanly_while_its_free_space_check_is_overdue() {
         node.control.allow_one();
         is_full(&node).then_some(())
     });
-    assert_eq!(answered(lost), ClientAnswer::Interrupted);
-    node.control.allow(node.control.done_now());
-    until("a commit that is held", || node.control.holds_one().then_some(()));
+    assert_eq!(await_answer(lost), ClientAnswer::Interrupted);
+    node.control.allow(node.control.commits_done());
+    until("a commit that is held", || node.control.is_holding_commit().then_some(()));
     assert_eq!(node.answer(get("k"), 1000), ClientAnswer::Interrupted);
     node.handle.stop();
     let refused = ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline));
@@ -139,8 +139,8 @@ fn a_full_node_stops_cleanly_while_its_free_space_check_is_overdue() {
 
 #[test]
 fn a_nearly_full_store_refuses_values_but_accepts_deletes() {
-    let store = GateStore::new(0);
-    let node = Network::default().start(0, 1, quick(), store);
+    let store = ControlledStore::new(0);
+    let node = Network::default().start(0, 1, with_fast_timers(), store);
     assert_eq!(node.put("k", "a"), 1);
     node.control.set_usage(Usage { used: 90, limit: 100 });
     assert_eq!(node.put("k", "b"), 2, "the node notices the usage at its next commit");
@@ -154,21 +154,21 @@ fn a_nearly_full_store_refuses_values_but_accepts_deletes() {
 
 #[test]
 fn a_commit_that_fails_for_another_reason_is_not_tried_again() {
-    let store = GateStore::new(0);
-    store.control.die_at(2, super::store::Death::Before);
-    let node = Network::default().start(0, 1, quick(), store);
+    let store = ControlledStore::new(0);
+    store.control.die_at(2, super::store::CrashPoint::Before);
+    let node = Network::default().start(0, 1, with_fast_timers(), store);
     let answer = node.ask(put("k", "a"), 60_000);
-    assert_eq!(answered(answer), ClientAnswer::Interrupted);
+    assert_eq!(await_answer(answer), ClientAnswer::Interrupted);
     let control = node.control.clone();
     let why = node.stop().expect_err("it ends");
     assert!(why.contains("commit failed"), "{why}");
-    assert_eq!(control.begun_now(), 2);
+    assert_eq!(control.commits_begun(), 2);
 }
 
 const MIB: usize = 1 << 20;
 
 fn on_disk(network: &Network, id: usize, count: usize, path: &Path, bytes_max: usize) -> Node {
-    with_options(quick(), network, id, count, path, bytes_max)
+    with_options(with_fast_timers(), network, id, count, path, bytes_max)
 }
 
 fn with_options(options: Options, network: &Network, id: usize, count: usize, path: &Path, bytes_max: usize) -> Node {
@@ -217,7 +217,7 @@ fn a_node_with_a_smaller_store_serves_reads_when_full_and_catches_up_after_it_is
     let size = |id: usize| if id == 2 { MIB } else { 64 * MIB };
     // The full node cannot save a snapshot, so it can keep up and serve reads only from log
     // entries. A long `tail` makes the other nodes keep those entries.
-    let options = Options { tail: 1024, ..quick() };
+    let options = Options { tail: 1024, ..with_fast_timers() };
     let start = |id: usize, size| with_options(options.clone(), &network, id, 3, directories[id].path(), size);
     let nodes: Vec<Node> = (0..3).map(|id| start(id, size(id))).collect();
     let value = "v".repeat(50_000);
@@ -245,8 +245,8 @@ fn a_node_with_a_smaller_store_serves_reads_when_full_and_catches_up_after_it_is
 
 #[test]
 fn a_full_store_does_not_refuse_requests_without_values() {
-    let store = GateStore::new(0);
-    let node = Network::default().start(0, 1, quick(), store);
+    let store = ControlledStore::new(0);
+    let node = Network::default().start(0, 1, with_fast_timers(), store);
     node.put("k", "a");
     node.control.set_usage(Usage { used: 100, limit: 100 });
     node.put("k", "");

@@ -1,9 +1,9 @@
 //! Tests nodes whose disk never finishes a commit, and nodes that stop. Every request must be
 //! answered once and in time, and every queue must stay bounded.
 
-use super::network::{Network, Node, Sent, TIMEOUT_MS, answered, get, put, quick, still};
+use super::network::{Network, Node, Sent, TIMEOUT_MS, await_answer, get, put, with_fast_timers, without_timers};
 use super::order::ballot;
-use super::store::{Full, GateStore};
+use super::store::{ControlledStore, Full};
 use paxos::Outcome;
 use paxos::node::{ClientAnswer, Overloaded};
 use paxos_harness::until;
@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 /// A cluster of one node. It has served a write, and from now on its disk hangs.
 fn hanging() -> Node {
-    let node = Network::default().start(0, 1, quick(), GateStore::new(0));
+    let node = Network::default().start(0, 1, with_fast_timers(), ControlledStore::new(0));
     assert_eq!(node.put("k", "a"), 1);
     node.control.allow(0);
     node
@@ -31,11 +31,11 @@ fn a_request_is_answered_by_its_deadline_though_the_disk_hangs() {
     let begin = Instant::now();
     let answers: Vec<_> = (0..50).map(|number| node.ask(put(&format!("k{number}"), "v"), 1500)).collect();
     for answer in answers {
-        assert_eq!(answered(answer), ClientAnswer::Interrupted, "the write may be done");
+        assert_eq!(await_answer(answer), ClientAnswer::Interrupted, "the write may be done");
     }
     let took = begin.elapsed();
     assert!((1500..6000).contains(&took.as_millis()), "{took:?}");
-    let late = answered(node.ask(get("k"), 1000));
+    let late = await_answer(node.ask(get("k"), 1000));
     assert!(matches!(late, ClientAnswer::Interrupted), "{late:?}");
     unhang(node);
 }
@@ -55,7 +55,7 @@ fn requests_still_queued_behind_a_hung_disk_are_refused_at_their_deadline_and_ne
         }
     }
     assert!(overloaded > 0, "the queue is bounded in bytes");
-    let answers: Vec<ClientAnswer> = answers.into_iter().map(answered).collect();
+    let answers: Vec<ClientAnswer> = answers.into_iter().map(await_answer).collect();
     let refused = ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline));
     assert!(answers.iter().all(|answer| *answer == refused || *answer == ClientAnswer::Interrupted));
     let places: Vec<usize> = (0..answers.len()).filter(|place| answers[*place] == refused).collect();
@@ -69,9 +69,9 @@ fn requests_still_queued_behind_a_hung_disk_are_refused_at_their_deadline_and_ne
 
 #[test]
 fn messages_that_come_while_the_disk_hangs_are_bounded() {
-    let store = GateStore::new(0);
+    let store = ControlledStore::new(0);
     store.control.allow(0);
-    let node = Network::default().start(0, 3, still(), store);
+    let node = Network::default().start(0, 3, without_timers(), store);
     node.take(1, Message::Prepare { ballot: ballot(1, 1) });
     node.control.begun(1);
     let mut taken = 0u64;
@@ -94,20 +94,20 @@ fn messages_that_come_while_the_disk_hangs_are_bounded() {
 
 #[test]
 fn a_node_that_writes_a_snapshot_repeats_its_last_acknowledgement_and_sends_nothing_new() {
-    let options = Options { resend: Duration::from_millis(10), snapshot_every: 1, ..still() };
-    let node = Network::default().start(0, 3, options, GateStore::new(0));
+    let options = Options { resend: Duration::from_millis(10), snapshot_every: 1, ..without_timers() };
+    let node = Network::default().start(0, 3, options, ControlledStore::new(0));
     let ballot = ballot(1, 1);
     let is_vote = |sent: &Sent, of| matches!(sent.message, Message::Accepted { slot, .. } if slot == of);
     let is_acknowledgement = |sent: &Sent| matches!(sent.message, Message::HeartbeatAck { .. });
     let acknowledgements = || node.sent().into_iter().filter(is_acknowledgement).count();
     node.take(1, Message::Accept { ballot, slot: 0, entry: Entry::Noop });
     node.sends("a vote", |sent| is_vote(sent, 0));
-    node.control.allow(node.control.done_now());
+    node.control.allow(node.control.commits_done());
     node.take(1, Message::Heartbeat { ballot, decided: 1, round: 0 });
     node.sends("an acknowledgement", is_acknowledgement);
     // The snapshot of slot 1 is saved with this vote.
     node.take(1, Message::Accept { ballot, slot: 1, entry: Entry::Noop });
-    until("the commit", || node.control.holds_one().then_some(()));
+    until("the commit", || node.control.is_holding_commit().then_some(()));
     let before = acknowledgements();
     until("repetitions", || (acknowledgements() >= before + 3).then_some(()));
     assert!(!node.sent().iter().any(|sent| is_vote(sent, 1)));
@@ -118,12 +118,12 @@ fn a_node_that_writes_a_snapshot_repeats_its_last_acknowledgement_and_sends_noth
 fn a_node_whose_disk_hangs_can_be_stopped() {
     let node = hanging();
     let waiting = node.ask(put("k", "b"), 600_000);
-    node.control.begun(node.control.done_now() + 1);
+    node.control.begun(node.control.commits_done() + 1);
     let control = node.control.clone();
     let begin = Instant::now();
     let why = node.stop().expect_err("the node could not save what it had to");
     assert!(why.contains("disk"), "{why}");
-    assert_eq!(answered(waiting), ClientAnswer::Interrupted);
+    assert_eq!(await_answer(waiting), ClientAnswer::Interrupted);
     assert!(begin.elapsed() < Duration::from_secs(15));
     control.allow_all();
 }
@@ -131,14 +131,14 @@ fn a_node_whose_disk_hangs_can_be_stopped() {
 #[test]
 fn concurrent_writes_that_together_exceed_the_message_size_all_succeed() {
     let network = Network::default();
-    let start = |id| network.start(id, 3, Options::default(), GateStore::new(id as u64));
+    let start = |id| network.start(id, 3, Options::default(), ControlledStore::new(id as u64));
     let nodes = [start(0), start(1), start(2)];
     // There is no leader yet. All requests that arrive before there is one are proposed together.
     let value = "v".repeat(1 << 20);
     let write = |number: usize| nodes[number % 3].handle.request(put(&format!("k{number}"), &value), 60_000);
     let answers: Vec<_> = (0..100).map(|number| write(number).expect("the queue is not full")).collect();
     for answer in answers {
-        let answer = answered(answer);
+        let answer = await_answer(answer);
         assert_eq!(super::network::version(&answer), Some(1), "{answer:?}");
     }
     for node in nodes {
@@ -157,7 +157,7 @@ fn every_waiting_request_is_answered_when_a_node_stops() {
             node.stop().expect("the node ends without an error");
         }
         for answer in answers {
-            answered(answer);
+            await_answer(answer);
         }
         assert_eq!(handles[round % 3].request(get("k"), 1000).err(), Some(Overloaded), "the node has stopped");
     }
@@ -165,12 +165,12 @@ fn every_waiting_request_is_answered_when_a_node_stops() {
 
 #[test]
 fn every_waiting_request_is_answered_when_the_store_becomes_full() {
-    let node = Network::default().start(0, 1, quick(), GateStore::new(0));
+    let node = Network::default().start(0, 1, with_fast_timers(), ControlledStore::new(0));
     node.put("k", "a");
     node.control.set_full(Some(Full::Log));
     let answers: Vec<_> = (0..200).map(|number| node.ask(put(&format!("k{number}"), "b"), 60_000)).collect();
     for answer in answers {
-        assert!(matches!(answered(answer), ClientAnswer::Interrupted | ClientAnswer::Full));
+        assert!(matches!(await_answer(answer), ClientAnswer::Interrupted | ClientAnswer::Full));
     }
     node.control.set_full(None);
     assert_eq!(until("free space", || super::network::version(&node.answer(put("k", "c"), TIMEOUT_MS))), 2);

@@ -1,8 +1,8 @@
 //! Kills a node before, during or after one of its disk commits, and restarts it on the same disk.
 //! No acknowledged write may be lost or applied twice.
 
-use super::network::{Network, Node, get, quick, version, write};
-use super::store::{Death, GateStore};
+use super::network::{Network, Node, get, version, with_fast_timers, write};
+use super::store::{ControlledStore, CrashPoint};
 use paxos::node::ClientAnswer;
 use paxos::{Outcome, Request};
 use paxos_harness::until;
@@ -28,7 +28,7 @@ fn write_once(
         let id = OperationId { session, sequence };
         let request = Request::Write { session: Some((id, sequence)), act: write("counter", &sequence.to_string()) };
         let answer = node.handle.request(request, 150).ok()?;
-        let answer = super::network::answered(answer);
+        let answer = super::network::await_answer(answer);
         assert!(
             !matches!(
                 answer,
@@ -47,7 +47,7 @@ fn open_session(nodes: &mut [Option<Node>], restart_dead: &mut dyn FnMut(&mut [O
         at += 1;
         let node = nodes[at % nodes.len()].as_ref()?;
         let request = Request::Write { session: None, act: Act::OpenSession };
-        match super::network::answered(node.handle.request(request, 300).ok()?) {
+        match super::network::await_answer(node.handle.request(request, 300).ok()?) {
             ClientAnswer::Outcome(Outcome::Done(Done::Opened(session))) => Some(session),
             _ => None,
         }
@@ -56,24 +56,24 @@ fn open_session(nodes: &mut [Option<Node>], restart_dead: &mut dyn FnMut(&mut [O
 
 /// Runs writes on three nodes, and makes node `victim` die at its commit number `number`. Returns
 /// whether the node reached that commit.
-fn killed_at(victim: usize, number: u64, death: Death) -> bool {
+fn killed_at(victim: usize, number: u64, death: CrashPoint) -> bool {
     let network = Network::default();
-    let stores: Vec<GateStore> = (0..3).map(GateStore::new).collect();
+    let stores: Vec<ControlledStore> = (0..3).map(ControlledStore::new).collect();
     let control = stores[victim].control.clone();
     control.die_at(number, death);
     let mut nodes: Vec<Option<Node>> =
-        (0..3).map(|id| Some(network.start(id, 3, quick(), stores[id].clone()))).collect();
+        (0..3).map(|id| Some(network.start(id, 3, with_fast_timers(), stores[id].clone()))).collect();
     let mut restart_dead = |nodes: &mut [Option<Node>]| {
         // The node that is started in its place has another control, and does not die.
-        let first = |node: &Node| node.control.is_dead() && (death == Death::In || node.thread.is_finished());
+        let first = |node: &Node| node.control.is_dead() && (death == CrashPoint::In || node.thread.is_finished());
         if nodes[victim].as_ref().is_some_and(first)
             && let Some(node) = nodes[victim].take()
         {
             node.unplug();
-            control.bury();
+            control.release_dead();
             let why = node.thread.join().expect("the node does not panic").expect_err("a failed commit ends the node");
             assert!(why.contains("commit failed"), "{why}");
-            nodes[victim] = Some(network.start(victim, 3, quick(), stores[victim].reopened()));
+            nodes[victim] = Some(network.start(victim, 3, with_fast_timers(), stores[victim].reopened()));
         }
     };
     let session = open_session(&mut nodes, &mut restart_dead);
@@ -87,7 +87,7 @@ fn killed_at(victim: usize, number: u64, death: Death) -> bool {
         }
         let read = until("a read", || {
             let answer = node.handle.request(get("counter"), 300).ok();
-            match answer.map(super::network::answered) {
+            match answer.map(super::network::await_answer) {
                 Some(ClientAnswer::Outcome(Outcome::Answer { answer: Answer::Entry(entry), .. })) => Some(entry),
                 // The node has just died, so its answer does not matter.
                 _ if node.control.is_dead() => {
@@ -98,14 +98,14 @@ fn killed_at(victim: usize, number: u64, death: Death) -> bool {
         });
         assert_eq!((&*read.val, read.ver), (WRITES.to_string().as_str(), WRITES));
     }
-    control.bury();
+    control.release_dead();
     for node in nodes.into_iter().flatten() {
         let _ = node.stop();
     }
     control.is_dead()
 }
 
-fn killed_at_every_commit(death: Death) {
+fn killed_at_every_commit(death: CrashPoint) {
     let mut deaths = 0;
     for victim in 0..3 {
         for number in 1..=9 {
@@ -117,38 +117,38 @@ fn killed_at_every_commit(death: Death) {
 
 #[test]
 fn nothing_is_lost_or_done_twice_when_a_node_dies_before_any_commit() {
-    killed_at_every_commit(Death::Before);
+    killed_at_every_commit(CrashPoint::Before);
 }
 
 #[test]
 fn nothing_is_lost_or_done_twice_when_a_node_dies_in_any_commit() {
-    killed_at_every_commit(Death::In);
+    killed_at_every_commit(CrashPoint::In);
 }
 
 #[test]
 fn nothing_is_lost_or_done_twice_when_a_node_dies_after_any_commit() {
-    killed_at_every_commit(Death::After);
+    killed_at_every_commit(CrashPoint::After);
 }
 
 #[test]
 fn no_write_is_lost_or_applied_twice_when_all_nodes_die_at_once() {
     for number in 1..=9 {
         let network = Network::default();
-        let stores: Vec<GateStore> = (0..3).map(GateStore::new).collect();
+        let stores: Vec<ControlledStore> = (0..3).map(ControlledStore::new).collect();
         let mut nodes: Vec<Option<Node>> =
-            (0..3).map(|id| Some(network.start(id, 3, quick(), stores[id].clone()))).collect();
+            (0..3).map(|id| Some(network.start(id, 3, with_fast_timers(), stores[id].clone()))).collect();
         let session = open_session(&mut nodes, &mut |_| {});
         for sequence in 1..=number {
             assert_eq!(write_once(&mut nodes, session, sequence, &mut |_| {}), sequence);
         }
         for node in nodes.into_iter().flatten() {
             // This has the effect of a power cut: what is not on the disk is lost.
-            node.control.die_at(0, Death::Before);
+            node.control.die_at(0, CrashPoint::Before);
             node.unplug();
             let _ = node.stop();
         }
         let mut nodes: Vec<Option<Node>> =
-            (0..3).map(|id| Some(network.start(id, 3, quick(), stores[id].reopened()))).collect();
+            (0..3).map(|id| Some(network.start(id, 3, with_fast_timers(), stores[id].reopened()))).collect();
         for sequence in number..=number + 1 {
             assert_eq!(write_once(&mut nodes, session, sequence, &mut |_| {}), sequence, "lost, or applied twice");
         }
@@ -161,8 +161,8 @@ fn no_write_is_lost_or_applied_twice_when_all_nodes_die_at_once() {
 #[test]
 fn a_node_that_missed_more_than_fits_into_a_message_catches_up() {
     let network = Network::default();
-    let stores: Vec<GateStore> = (0..3).map(GateStore::new).collect();
-    let start = |id: usize| network.start(id, 3, quick(), stores[id].reopened());
+    let stores: Vec<ControlledStore> = (0..3).map(ControlledStore::new).collect();
+    let start = |id: usize| network.start(id, 3, with_fast_timers(), stores[id].reopened());
     let nodes = [start(0), start(1)];
     let value = "v".repeat(1 << 20);
     for number in 0..70 {

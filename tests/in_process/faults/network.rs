@@ -2,7 +2,7 @@
 //! recorded as it leaves its node. It is then encoded and decoded as on a real connection, and
 //! delivered if both nodes are up.
 
-use super::store::{Control, GateStore};
+use super::store::{Control, ControlledStore};
 use paxos::node::{self, ClientAnswer, Ended, NodeHandle, Peers, Settings};
 use paxos::storage::Store;
 use paxos::transport::codec;
@@ -33,24 +33,24 @@ pub(crate) struct Sent {
 /// The running nodes. Each has an incarnation number that distinguishes it from earlier processes
 /// of the same node.
 #[derive(Clone, Default)]
-pub(crate) struct Network(Arc<Mutex<Ends>>);
+pub(crate) struct Network(Arc<Mutex<Endpoints>>);
 
 #[derive(Default)]
-struct Ends {
+struct Endpoints {
     nodes: Vec<Option<(u64, NodeHandle)>>,
-    lives: u64,
+    incarnations: u64,
 }
 
 /// The connection through which one incarnation of a node sends its messages.
-struct Line {
+struct Connection {
     id: usize,
-    life: u64,
+    incarnation: u64,
     network: Network,
     control: Control,
     sent: Arc<Mutex<Vec<Sent>>>,
 }
 
-impl Peers for Line {
+impl Peers for Connection {
     fn send(&self, dst: Id, message: Msg) {
         let committed = self.control.committed();
         self.sent.lock().unwrap().push(Sent { dst, message: message.clone(), committed });
@@ -59,7 +59,7 @@ impl Peers for Line {
             let ends = self.network.0.lock().unwrap();
             let up = |id: usize| ends.nodes.get(id).and_then(Option::as_ref);
             // A process that is gone sends nothing.
-            if self.control.is_dead() || up(self.id).is_none_or(|(life, _)| *life != self.life) {
+            if self.control.is_dead() || up(self.id).is_none_or(|(incarnation, _)| *incarnation != self.incarnation) {
                 return;
             }
             up(dst.into()).map(|(_, handle)| handle.clone())
@@ -81,20 +81,20 @@ pub(crate) struct Node {
 }
 
 /// Options with short timers and frequent snapshots.
-pub(crate) fn quick() -> Options {
+pub(crate) fn with_fast_timers() -> Options {
     let ms = Duration::from_millis;
     Options { election: ms(60)..ms(120), resend: ms(10), snapshot_every: 4, tail: 2, ..Options::default() }
 }
 
 /// Options whose timers do not run out during a test.
-pub(crate) fn still() -> Options {
+pub(crate) fn without_timers() -> Options {
     let hour = Duration::from_secs(3600);
     Options { election: 2 * hour..3 * hour, resend: hour, ..Options::default() }
 }
 
 impl Network {
     /// Starts node `id` of `count` on a store that the test controls.
-    pub(crate) fn start(&self, id: usize, count: usize, options: Options, store: GateStore) -> Node {
+    pub(crate) fn start(&self, id: usize, count: usize, options: Options, store: ControlledStore) -> Node {
         let control = store.control.clone();
         self.start_on(id, count, options, store, control)
     }
@@ -108,25 +108,25 @@ impl Network {
         store: S,
         control: Control,
     ) -> Node {
-        let life = {
+        let incarnation = {
             let mut ends = self.0.lock().unwrap();
-            ends.lives += 1;
+            ends.incarnations += 1;
             let count = count.max(ends.nodes.len());
             ends.nodes.resize_with(count, || None);
-            ends.lives
+            ends.incarnations
         };
         let sent = Arc::<Mutex<Vec<Sent>>>::default();
-        let line = Line { id, life, network: self.clone(), control: control.clone(), sent: sent.clone() };
+        let line = Connection { id, incarnation, network: self.clone(), control: control.clone(), sent: sent.clone() };
         let configuration = Configuration::of_voters(count);
         let settings = Settings { id: Id::from(id), configuration, options, inputs_max: 10_000 };
         let (handle, thread) = node::start(settings, store, Arc::new(line), None).expect("the node starts");
-        self.0.lock().unwrap().nodes[id] = Some((life, handle.clone()));
+        self.0.lock().unwrap().nodes[id] = Some((incarnation, handle.clone()));
         Node { id, handle, thread, control, sent, network: self.clone() }
     }
 
     /// Starts `count` nodes on empty stores.
     pub(crate) fn cluster(&self, count: usize) -> Vec<Node> {
-        (0..count).map(|id| self.start(id, count, quick(), GateStore::new(id as u64))).collect()
+        (0..count).map(|id| self.start(id, count, with_fast_timers(), ControlledStore::new(id as u64))).collect()
     }
 }
 
@@ -168,7 +168,7 @@ impl Node {
 
     /// Sends a request, and waits for the answer.
     pub(crate) fn answer(&self, request: Request, timeout_ms: u32) -> ClientAnswer {
-        answered(self.ask(request, timeout_ms))
+        await_answer(self.ask(request, timeout_ms))
     }
 
     /// Reads a key, and repeats that until the node answers.
@@ -190,9 +190,9 @@ impl Node {
     }
 }
 
-fn is_unanswered(answered: &ClientAnswer) -> bool {
+fn is_unanswered(answer: &ClientAnswer) -> bool {
     matches!(
-        answered,
+        answer,
         ClientAnswer::Interrupted
             | ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline | Refusal::SessionExpired))
     )
@@ -200,8 +200,8 @@ fn is_unanswered(answered: &ClientAnswer) -> bool {
 
 /// The version of an acknowledged write. `None` if the write was refused, or if its outcome is
 /// unknown.
-pub(crate) fn version(answered: &ClientAnswer) -> Option<u64> {
-    match answered {
+pub(crate) fn version(answer: &ClientAnswer) -> Option<u64> {
+    match answer {
         ClientAnswer::Outcome(Outcome::Done(Done::Applied(Reply::Written(written)))) => match &written[..] {
             [Written::Applied(entry)] => Some(entry.ver),
             other => panic!("{other:?}"),
@@ -211,7 +211,7 @@ pub(crate) fn version(answered: &ClientAnswer) -> Option<u64> {
 }
 
 /// Waits for the answer to a request. Panics if the request will never be answered.
-pub(crate) fn answered(mut answer: oneshot::Receiver<ClientAnswer>) -> ClientAnswer {
+pub(crate) fn await_answer(mut answer: oneshot::Receiver<ClientAnswer>) -> ClientAnswer {
     until("an answer", || match answer.try_recv() {
         Ok(answer) => Some(answer),
         Err(oneshot::error::TryRecvError::Empty) => None,

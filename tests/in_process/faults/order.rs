@@ -2,8 +2,8 @@
 //! that it needs is on the disk. The test controls the store, and so can try every order of commits
 //! and messages.
 
-use super::network::{Network, Node, Sent, answered, put, quick, still, version, write};
-use super::store::GateStore;
+use super::network::{Network, Node, Sent, await_answer, put, version, with_fast_timers, without_timers, write};
+use super::store::ControlledStore;
 use paxos::storage::Store;
 use paxos::{Command, Machine, Msg, Stored};
 use paxos_harness::until;
@@ -38,8 +38,8 @@ struct Expected {
 
 /// Runs the replica alone, without the loop around it. Returns what it sends for each input, and
 /// all its saves.
-fn expected(store: &GateStore, inputs: &[(usize, Msg)]) -> (Vec<Expected>, Vec<Stored>) {
-    let replica = Replica::<Machine>::new(Configuration::of_voters(3), still());
+fn expected(store: &ControlledStore, inputs: &[(usize, Msg)]) -> (Vec<Expected>, Vec<Stored>) {
+    let replica = Replica::<Machine>::new(Configuration::of_voters(3), without_timers());
     let first = Some(store.identity().first_value());
     let mut state: State<Machine> =
         trace::step(&replica, Id::from(0), None, &first, &Input::Start).state.expect("the node starts");
@@ -108,10 +108,10 @@ fn random_input(random: &mut StdRng) -> (usize, Msg) {
 fn run_script(seed: u64) {
     let mut random = StdRng::seed_from_u64(seed);
     let inputs: Vec<_> = (0..30).map(|_| random_input(&mut random)).collect();
-    let store = GateStore::new(0);
+    let store = ControlledStore::new(0);
     let (steps, saves) = expected(&store, &inputs);
     store.control.allow(0);
-    let node = Network::default().start(0, 3, still(), store);
+    let node = Network::default().start(0, 3, without_timers(), store);
     for (src, message) in inputs {
         node.take(src, message);
         match random.random_range(0..6) {
@@ -141,9 +141,9 @@ fn no_message_leaves_before_its_save_is_durable_in_any_order_of_commits() {
 /// Starts node 0 of a three-node cluster and blocks its first disk commit. Sends the node `Accept`
 /// messages for slots 0 and 1, each followed by a heartbeat, and returns the node.
 fn held_at_its_first_vote() -> Node {
-    let store = GateStore::new(0);
+    let store = ControlledStore::new(0);
     store.control.allow(0);
-    let node = Network::default().start(0, 3, still(), store);
+    let node = Network::default().start(0, 3, without_timers(), store);
     let ballot = ballot(1, 1);
     node.take(1, Message::Accept { ballot, slot: 0, entry: entry(1) });
     node.control.begun(1);
@@ -175,13 +175,13 @@ fn messages_wait_only_for_earlier_saves_and_not_for_later_ones() {
 fn the_check_detects_a_vote_that_leaves_before_its_save() {
     // This shows that the tests above can fail. Here the store reports a commit as done before it
     // is durable, and `check_order` must notice that the vote was sent too early.
-    let store = GateStore::new(0);
+    let store = ControlledStore::new(0);
     store.control.allow(0);
     store.control.report_early();
     let control = store.control.clone();
     let inputs = vec![(1, Message::Accept { ballot: ballot(1, 1), slot: 0, entry: entry(1) })];
     let (steps, saves) = expected(&store, &inputs);
-    let node = Network::default().start(0, 3, still(), store);
+    let node = Network::default().start(0, 3, without_timers(), store);
     node.take(1, inputs[0].1.clone());
     let seen = node.sends("the vote", |sent| matches!(sent.message, Message::Accepted { .. }));
     let why = check_order(&seen, &steps, &saves).expect_err("the check detects the early vote");
@@ -192,7 +192,7 @@ fn the_check_detects_a_vote_that_leaves_before_its_save() {
 
 /// A node that leads. The test plays its two peers. Also returns the ballot.
 fn leader() -> (Node, Ballot) {
-    let node = Network::default().start(0, 3, quick(), GateStore::new(0));
+    let node = Network::default().start(0, 3, with_fast_timers(), ControlledStore::new(0));
     let polled = node.sends("a pre-vote", |sent| matches!(sent.message, Message::PreVote { .. }));
     let ballot = polled.iter().find_map(|sent| match sent.message {
         Message::PreVote { ballot, .. } => Some(ballot),
@@ -233,7 +233,7 @@ fn a_leaders_proposal_leaves_while_its_own_vote_is_still_on_its_way_to_the_disk(
     until("both votes", || node.control.committed().filter(|value| value.log.contains_key(&1)));
     node.take(1, Message::Accepted { ballot, slot: 1 });
     assert!(until("the answer", || write.try_recv().ok().map(|answer| version(&answer))).is_some());
-    let done = node.control.done_now();
+    let done = node.control.commits_done();
     node.control.allow(done);
     let mut next = node.ask(put("k", "w"), 10_000);
     let sent = node.sends("the next write", |sent| matches!(sent.message, Message::Accept { slot: 2, .. }));
@@ -246,7 +246,7 @@ fn a_leaders_proposal_leaves_while_its_own_vote_is_still_on_its_way_to_the_disk(
     until("the decision", || (node.handle.status().borrow().applied == 3).then_some(()));
     assert!(next.try_recv().is_err(), "a reply left before the save of an earlier step");
     node.control.allow_all();
-    assert_eq!(version(&answered(next)), Some(2));
+    assert_eq!(version(&await_answer(next)), Some(2));
     node.stop().expect("the node ends without an error");
 }
 
@@ -261,12 +261,12 @@ fn holds(committed: Option<&Stored>, key: &str) -> bool {
 /// `early`, the store is faulty: it reports commits as done at once, and the test releases none
 /// before the answer.
 fn answered_after_its_save(early: bool) -> bool {
-    let store = GateStore::new(0);
+    let store = ControlledStore::new(0);
     store.control.allow(0);
     if early {
         store.control.report_early();
     }
-    let node = Network::default().start(0, 1, quick(), store);
+    let node = Network::default().start(0, 1, with_fast_timers(), store);
     let mut answer = node.ask(put("the key", "v"), 20_000);
     let mut allowed = 0;
     let durable = until("the answer", || {
@@ -275,7 +275,7 @@ fn answered_after_its_save(early: bool) -> bool {
             assert_eq!(version(&answer), Some(1));
             return Some(holds(node.control.committed().as_ref(), "the key"));
         }
-        if !early && node.control.begun_now() > allowed {
+        if !early && node.control.commits_begun() > allowed {
             allowed += 1;
             node.control.allow(allowed);
         }

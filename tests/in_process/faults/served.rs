@@ -1,7 +1,7 @@
 //! Tests a whole node, including its HTTP interface, while its disk hangs. Clients must learn in
 //! time whether their requests may have been carried out, and it must be possible to stop the node.
 
-use super::store::GateStore;
+use super::store::ControlledStore;
 use paxos::config::{Config, NodeConfig};
 use paxos::server::{Server, Sockets};
 use paxos::transport::pins::Pins;
@@ -13,13 +13,13 @@ use tokio::runtime::Runtime;
 struct Served {
     runtime: Runtime,
     server: Server,
-    store: GateStore,
+    store: ControlledStore,
 }
 
 impl Served {
     fn start() -> Served {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        let store = GateStore::new(0);
+        let store = ControlledStore::new(0);
         let nodes = vec![NodeConfig {
             data: "in memory".into(),
             rpc: "127.0.0.1:1".into(),

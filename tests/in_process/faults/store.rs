@@ -5,13 +5,13 @@ use paxos::Stored;
 use paxos::storage::identity::Identity;
 use paxos::storage::memory::MemoryStore;
 use paxos::storage::{CommitError, OpenError, Store, Usage};
-use paxos_harness::PATIENCE;
+use paxos_harness::WAIT_TIMEOUT;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Instant;
 
 /// When the store dies in relation to a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Death {
+pub(crate) enum CrashPoint {
     /// Nothing is written.
     Before,
     /// The commit is written, and the node never hears of it, as if its process were gone.
@@ -35,13 +35,13 @@ pub(crate) enum Full {
 struct State {
     begun: u64,
     /// The latest commit that was not held back, or is no longer.
-    let_go: u64,
+    last_released: u64,
     done: u64,
     /// The number of the last commit that may be carried out. `None` stands for all.
     allowed: Option<u64>,
-    death: Option<(u64, Death)>,
+    death: Option<(u64, CrashPoint)>,
     dead: bool,
-    buried: bool,
+    released: bool,
     full: Option<Full>,
     /// Whether the store reports a commit as done before it is durable. Tests inject this fault to
     /// show that their checks would detect it.
@@ -70,7 +70,7 @@ impl Control {
 
     /// Waits for a condition, and changes the state at the same moment.
     fn wait_and(&self, what: &str, until: impl Fn(&State) -> bool, change: impl FnOnce(&mut State)) {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + WAIT_TIMEOUT;
         let mut state = self.0.0.lock().unwrap();
         while !until(&state) {
             let left = end.checked_duration_since(Instant::now()).unwrap_or_else(|| panic!("waited for {what}"));
@@ -91,8 +91,8 @@ impl Control {
 
     /// If a commit is held back, lets it be carried out, and waits until it is done.
     pub(crate) fn finish_held(&self) {
-        if self.holds_one() {
-            let held = self.begun_now();
+        if self.is_holding_commit() {
+            let held = self.commits_begun();
             self.allow(held);
             self.wait("a commit to end", |state| state.done >= held);
         }
@@ -104,13 +104,13 @@ impl Control {
     }
 
     /// Makes the store die at commit `number`, counted from 1.
-    pub(crate) fn die_at(&self, number: u64, death: Death) {
+    pub(crate) fn die_at(&self, number: u64, death: CrashPoint) {
         self.change(|state| state.death = Some((number, death)));
     }
 
     /// Ends a commit in which the store died. Until then the thread of the dead node waits there.
-    pub(crate) fn bury(&self) {
-        self.change(|state| state.buried = true);
+    pub(crate) fn release_dead(&self) {
+        self.change(|state| state.released = true);
     }
 
     /// Whether the store has died.
@@ -139,17 +139,17 @@ impl Control {
     }
 
     /// How many commits have begun.
-    pub(crate) fn begun_now(&self) -> u64 {
+    pub(crate) fn commits_begun(&self) -> u64 {
         self.read(|state| state.begun)
     }
 
     /// Whether a commit has begun and is held back.
-    pub(crate) fn holds_one(&self) -> bool {
-        self.read(|state| state.begun > state.let_go && state.allowed.is_some_and(|count| count < state.begun))
+    pub(crate) fn is_holding_commit(&self) -> bool {
+        self.read(|state| state.begun > state.last_released && state.allowed.is_some_and(|count| count < state.begun))
     }
 
     /// How many commits are done.
-    pub(crate) fn done_now(&self) -> u64 {
+    pub(crate) fn commits_done(&self) -> u64 {
         self.read(|state| state.done)
     }
 
@@ -162,14 +162,14 @@ impl Control {
 /// A store that a test steers through its [`Control`]. Its data is kept in memory and outlives the
 /// node.
 #[derive(Clone, Debug)]
-pub(crate) struct GateStore {
+pub(crate) struct ControlledStore {
     pub(crate) inner: MemoryStore,
     pub(crate) control: Control,
 }
 
-impl GateStore {
+impl ControlledStore {
     pub(crate) fn new(node: u64) -> Self {
-        GateStore { inner: MemoryStore::new("faults", node), control: Control::default() }
+        ControlledStore { inner: MemoryStore::new("faults", node), control: Control::default() }
     }
 
     /// The same data, as a new process of the node opens it, with a new control.
@@ -177,10 +177,10 @@ impl GateStore {
         let control = Control::default();
         let committed = self.inner.clone().load().unwrap();
         control.change(|state| state.committed = committed);
-        GateStore { inner: self.inner.clone(), control }
+        ControlledStore { inner: self.inner.clone(), control }
     }
 
-    fn lacks_room(&self, value: &Stored) -> bool {
+    fn lacks_space(&self, value: &Stored) -> bool {
         self.control.read(|state| match state.full {
             None => false,
             Some(Full::All) => true,
@@ -202,7 +202,7 @@ impl GateStore {
     }
 }
 
-impl Store for GateStore {
+impl Store for ControlledStore {
     fn identity(&self) -> Identity {
         self.inner.identity()
     }
@@ -227,19 +227,19 @@ impl Store for GateStore {
             return Ok(());
         }
         let allowed = |state: &State| state.allowed.is_none_or(|count| count >= number);
-        self.control.wait_and("the test", allowed, |state| state.let_go = number);
+        self.control.wait_and("the test", allowed, |state| state.last_released = number);
         match self.control.read(|state| state.death) {
             Some((at, death)) if number >= at => {
-                if death != Death::Before && number == at {
+                if death != CrashPoint::Before && number == at {
                     self.write(value)?;
                 }
                 self.control.change(|state| state.dead = true);
-                if death == Death::In {
-                    self.control.wait("the test", |state| state.buried);
+                if death == CrashPoint::In {
+                    self.control.wait("the test", |state| state.released);
                 }
                 Err(CommitError::Failed(format!("the store died {death:?} commit {at}")))
             }
-            _ if self.lacks_room(value) => Err(CommitError::Full("the test says so".into())),
+            _ if self.lacks_space(value) => Err(CommitError::Full("the test says so".into())),
             _ => self.write(value),
         }
     }

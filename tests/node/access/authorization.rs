@@ -7,7 +7,7 @@ use paxos_harness::{Answer, Cluster, until};
 use serde_json::{Value, json};
 
 fn url(cluster: &Cluster, node: usize, path: &str) -> String {
-    format!("http://{}{path}", cluster.stores[node])
+    format!("http://{}{path}", cluster.http_addresses[node])
 }
 
 #[test]

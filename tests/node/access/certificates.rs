@@ -11,7 +11,7 @@ use std::process::Command;
 fn kv(cluster: &Cluster, at: usize, arguments: &[&str]) -> Result<String, String> {
     let mut kv = Command::new(program("kv"));
     kv.current_dir(cluster.directory.path()).env("PAXOS_CA", "tls/ca.pem");
-    let output = kv.arg(format!("--endpoint=https://{}", cluster.stores[at])).args(arguments).output().unwrap();
+    let output = kv.arg(format!("--endpoint=https://{}", cluster.http_addresses[at])).args(arguments).output().unwrap();
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
 }
 
@@ -68,7 +68,7 @@ fn a_node_with_a_revoked_certificate_receives_no_more_data() {
             until(what, || {
                 let mut curl = Command::new("curl");
                 curl.args(["--noproxy", "*", "--cacert"]).arg(files.join("ca.pem"));
-                let output = curl.arg(format!("https://{}/diagnosis", cluster.stores[0])).output().unwrap();
+                let output = curl.arg(format!("https://{}/diagnosis", cluster.http_addresses[0])).output().unwrap();
                 holds(&serde_json::from_slice::<Value>(&output.stdout).ok()?["members"]).then_some(())
             });
         };

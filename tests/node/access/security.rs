@@ -50,7 +50,7 @@ impl Kv<'_> {
     fn run(&self, arguments: &[&str]) -> KvResult {
         let mut kv = Command::new(program("kv"));
         kv.current_dir(self.cluster.directory.path()).env("PAXOS_TOKEN", self.token).env("PAXOS_CA", "tls/ca.pem");
-        for address in &self.cluster.stores {
+        for address in &self.cluster.http_addresses {
             kv.arg(format!("--endpoint={}://{address}", self.scheme));
         }
         let output = kv.args(self.extra_arguments).args(arguments).output().expect("kv is built");
@@ -145,12 +145,12 @@ fn a_running_cluster_changes_to_encrypted_connections_and_back() {
                 cluster.ask(node, "GET", "/readyz", None).filter(|answer| answer.status == 200)
             });
             // Clients can switch to TLS as soon as the node offers it.
-            let encrypted = format!("--endpoint=https://{}", cluster.stores[node]);
+            let encrypted = format!("--endpoint=https://{}", cluster.http_addresses[node]);
             let kv = Kv { cluster: &cluster, scheme: "http", token: "", extra_arguments: &[&encrypted] };
             assert_eq!(kv.run(&["status"]).status == 0, mode.is_some());
         }
     }
-    load.judge(&cluster, 0);
+    load.check_writes(&cluster, 0);
 }
 
 /// Nodes query each other over HTTP, which must also work while permissions are enforced.
@@ -169,12 +169,12 @@ fn a_lost_disk_is_replaced_in_a_cluster_with_users() {
         assert!(cluster.terminate(number.parse().unwrap()).success());
         assert!(node(&cluster, &["replace", "config.json", number, "2"]).contains("will accept the next store"));
         cluster.start(number.parse().unwrap());
-        let url = format!("http://{}/readyz", cluster.stores[number.parse::<usize>().unwrap()]);
+        let url = format!("http://{}/readyz", cluster.http_addresses[number.parse::<usize>().unwrap()]);
         until("the node to be ready", || (ask(&url, "GET", &token, "").status == 200).then_some(()));
     }
     cluster.start(2);
     // The new node's writes must not be mistaken for retries of the old node's writes.
-    let url = format!("http://{}", cluster.stores[2]);
+    let url = format!("http://{}", cluster.http_addresses[2]);
     until("the new node to be ready", || {
         (ask(&format!("{url}/readyz"), "GET", &token, "").status == 200).then_some(())
     });
@@ -201,7 +201,7 @@ pub(crate) fn ask(url: &str, method: &str, token: &str, body: &str) -> Answer {
 #[test]
 fn each_route_requires_its_permission() {
     let mut cluster = Cluster::started(1, &[]);
-    let url = format!("http://{}", cluster.stores[0]);
+    let url = format!("http://{}", cluster.http_addresses[0]);
     assert_eq!(
         ask(&format!("{url}/kvstore/a/1"), "PUT", "", r#"{"val": "secret"}"#).status,
         200,

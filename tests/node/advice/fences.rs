@@ -228,7 +228,7 @@ fn a_wiped_member_that_bootstraps_alone_does_not_displace_its_old_cluster() {
 #[ignore = "takes long: `.ci/run slow`"]
 fn a_member_that_was_restored_again_joins_the_first_restore() {
     let mut hosts = Hosts::start_with_data(Etcd, 3, &[]);
-    let url = format!("http://{}/v3/maintenance/snapshot", hosts.cluster.stores[0]);
+    let url = format!("http://{}/v3/maintenance/snapshot", hosts.cluster.http_addresses[0]);
     let blob = |line| STANDARD.decode(serde_json::from_str::<Value>(line).ok()?["result"]["blob"].as_str()?).ok();
     let lines = hosts.run(&format!("curl -sf -d {{}} {url}"));
     let snapshot: Vec<u8> = lines.lines().filter_map(blob).flatten().collect();

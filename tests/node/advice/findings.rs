@@ -121,10 +121,10 @@ fn another_member_is_asked_if_only_a_fenced_node_answers() {
 fn a_client_with_endpoints_of_two_clusters_is_advised_to_use_only_one() {
     let mut hosts = Hosts::start_with_data(Node, 1, &[]);
     let other = Hosts::start_with_data(Node, 1, &[]);
-    let own = hosts.cluster.stores[0].clone();
-    hosts.cluster.stores[0] += &format!(",http://{}", other.cluster.stores[0]);
+    let own = hosts.cluster.http_addresses[0].clone();
+    hosts.cluster.http_addresses[0] += &format!(",http://{}", other.cluster.http_addresses[0]);
     hosts.finding("two_clusters", 0, "the endpoints of only one");
-    hosts.cluster.stores[0] = own;
+    hosts.cluster.http_addresses[0] = own;
     hosts.assert_data_is_served([0]);
 }
 
@@ -136,13 +136,13 @@ fn a_cloned_node_that_also_leads_is_reported_and_stopped() {
     copy_data(&hosts.cluster.data(0), &copy.cluster.data(0));
     hosts.start([0]);
     copy.start([0]);
-    let own = hosts.cluster.stores[0].clone();
-    hosts.cluster.stores[0] += &format!(",http://{}", copy.cluster.stores[0]);
+    let own = hosts.cluster.http_addresses[0].clone();
+    hosts.cluster.http_addresses[0] += &format!(",http://{}", copy.cluster.http_addresses[0]);
     let found = hosts.finding("two_leaders", 0, "Stop the copies");
-    assert!(found["detail"].as_str().unwrap().contains(&copy.cluster.stores[0]), "{found}");
+    assert!(found["detail"].as_str().unwrap().contains(&copy.cluster.http_addresses[0]), "{found}");
     copy.stop([0]);
     assert!(!hosts.doctor(0).to_string().contains("two_leaders"));
-    hosts.cluster.stores[0] = own;
+    hosts.cluster.http_addresses[0] = own;
     hosts.assert_data_is_served([0]);
 }
 
@@ -226,7 +226,7 @@ fn an_expiring_certificate_is_renewed_and_client_certificates_are_then_required(
     let found = hosts.finding("admits_everybody", 0, "with TLS on every port");
     hosts.run("sed -i s/optional/required/ config.json");
     restart_with_flag(&mut hosts, &found, "");
-    let kv = format!("kv --ca tls/ca.pem --endpoint https://{}", hosts.cluster.stores[0]);
+    let kv = format!("kv --ca tls/ca.pem --endpoint https://{}", hosts.cluster.http_addresses[0]);
     let as_user = format!("{kv} --cert tls/user-ada.pem --cert-key tls/user-ada.key");
     assert_eq!(hosts.run(&format!("{as_user} get --raw owner")), "real");
     hosts.run(&format!("{as_user} doctor"));

@@ -50,7 +50,7 @@ impl Hosts {
                 "paxos-etcd --name m{n} --data-dir data{n} --listen-peer-urls http://{0} --initial-advertise-peer-urls \
                  http://{0} --listen-client-urls http://{1} --advertise-client-urls http://{1} \
                  --initial-cluster {list}",
-                peers[n], cluster.stores[n]
+                peers[n], cluster.http_addresses[n]
             ),
         };
         Hosts { start_commands: (0..count).map(unit).collect(), cluster, peers }
@@ -87,7 +87,7 @@ impl Hosts {
         let here = self.cluster.directory.path();
         let path = format!("{}:{}:{}", directory().display(), std::env::var("PATH").unwrap(), here.display());
         shell.args(["-c", command]).current_dir(here).env_clear().env("PATH", path);
-        shell.env("PAXOS_ENDPOINTS", format!("http://{}", self.cluster.stores[0]));
+        shell.env("PAXOS_ENDPOINTS", format!("http://{}", self.cluster.http_addresses[0]));
         shell
     }
 
@@ -115,7 +115,7 @@ impl Hosts {
 
     pub(super) fn stop(&mut self, hosts: impl IntoIterator<Item = usize>) {
         for host in hosts {
-            if self.cluster.runs(host) {
+            if self.cluster.is_running(host) {
                 self.cluster.terminate(host);
             }
         }
@@ -137,7 +137,7 @@ impl Hosts {
     }
 
     pub(super) fn doctor(&self, host: usize) -> Value {
-        serde_json::from_str(&kv(&self.cluster.stores[host..=host], &["doctor", "--json"]).1).unwrap()
+        serde_json::from_str(&kv(&self.cluster.http_addresses[host..=host], &["doctor", "--json"]).1).unwrap()
     }
 
     /// Waits until the doctor, asked at `host`, has a finding with this `code` and these `words`.
@@ -152,7 +152,8 @@ impl Hosts {
     pub(super) fn follow_advice(&mut self, host: usize, message: &str, from: &str) {
         self.stop([host]);
         let member = (host + 1) % self.start_commands.len();
-        let message = message.replace("URL-OF-A-SERVING-MEMBER", &format!("http://{}", self.cluster.stores[member]));
+        let message =
+            message.replace("URL-OF-A-SERVING-MEMBER", &format!("http://{}", self.cluster.http_addresses[member]));
         let printed: String = quoted_commands(&message, from).into_iter().map(|command| self.run(command)).collect();
         for line in printed.lines() {
             match line.split_once('=') {

@@ -23,14 +23,14 @@ fn format_1_is_restored_in_large_batches_from_feature_level_2_on() {
     assert_eq!((refused.status, &refused.body["code"]), (413, &json!("too_large")));
     write_entries(&from, &written);
     let file = from.directory.path().join("backup");
-    assert_eq!(kv(&from.stores, &["backup", path(&file)]).0, 0);
+    assert_eq!(kv(&from.http_addresses, &["backup", path(&file)]).0, 0);
     assert_eq!(entries(&file), written);
 
     for (level, expected) in [(1, &[32, 32, 6][..]), (2, &[70])] {
         let to = at_level(level);
         let batches = Arc::new(Mutex::new(Vec::new()));
         let seen = batches.clone();
-        let proxy = start_proxy(&to.stores[0], move |request| {
+        let proxy = start_proxy(&to.http_addresses[0], move |request| {
             if is_write(request) {
                 let body: Value = serde_json::from_str(text(request).lines().last().expect("a body")).expect("JSON");
                 seen.lock().expect("no thread panicked").extend(body["entries"].as_array().cloned());

@@ -44,14 +44,14 @@ fn path(file: &Path) -> &str {
 
 /// Makes a backup, and returns its entries.
 fn backup(cluster: &Cluster, file: &Path) -> Vec<Value> {
-    let (status, _, err) = kv(&cluster.stores, &["backup", "--force", path(file)]);
+    let (status, _, err) = kv(&cluster.http_addresses, &["backup", "--force", path(file)]);
     assert_eq!((status, err.as_str()), (0, ""));
     entries(file)
 }
 
 /// Runs `kv restore`, which must fail with exit status `status` and a message that contains `why`.
 fn assert_restore_fails(cluster: &Cluster, arguments: &[&str], status: i32, why: &str) {
-    let (found, out, err) = kv(&cluster.stores, &[&["restore"], arguments].concat());
+    let (found, out, err) = kv(&cluster.http_addresses, &[&["restore"], arguments].concat());
     assert!(found == status && out.is_empty() && err.contains(why), "{found} {out} {err}: not {why:?}");
 }
 
@@ -89,7 +89,7 @@ fn assert_restore_matches_original(format: u64) {
     fill(&from);
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("file");
-    let (status, out, err) = kv(&["127.0.0.1:1".into(), from.stores[2].clone()], &["backup", path(&file)]);
+    let (status, out, err) = kv(&["127.0.0.1:1".into(), from.http_addresses[2].clone()], &["backup", path(&file)]);
     assert_eq!((status, err.as_str()), (0, ""), "the second endpoint is asked");
     let answer: Value = serde_json::from_str(&out).expect("JSON");
     let backup_lines = lines(&file);
@@ -105,7 +105,7 @@ fn assert_restore_matches_original(format: u64) {
     assert_eq!(head["floor"], 5000 + 1990);
 
     let before = fs::read(&file).expect("a backup");
-    let (status, _, err) = kv(&from.stores, &["backup", path(&file)]);
+    let (status, _, err) = kv(&from.http_addresses, &["backup", path(&file)]);
     assert!(status == 1 && err.contains("--force"), "{status} {err}");
     assert_eq!(fs::read(&file).expect("a backup"), before);
     let (status, _, err) = kv(&["127.0.0.1:1".into()], &["backup", "--force", path(&file)]);
@@ -142,7 +142,7 @@ fn assert_restore_matches_original(format: u64) {
         }
     }
     assert_restore_fails(&to, &[path(&file)], 1, "not empty");
-    let (status, out, err) = kv(&to.stores, &["restore", "--resume", path(&file)]);
+    let (status, out, err) = kv(&to.http_addresses, &["restore", "--resume", path(&file)]);
     assert!(status == 0 && if format == 1 { err.contains("open to everybody") } else { err.is_empty() }, "{err}");
     let answer: Value = serde_json::from_str(&out).expect("JSON");
     let floor = &head["floor"];
@@ -158,7 +158,7 @@ fn assert_restore_matches_original(format: u64) {
 
     // `--resume` skips entries that are there already, but not a key that has another value.
     assert_eq!(to.put(0, "key%20%2217%22", "other", None).expect("an answer").status, 200);
-    let (status, out, _) = kv(&to.stores, &["restore", "--resume", path(&file)]);
+    let (status, out, _) = kv(&to.http_addresses, &["restore", "--resume", path(&file)]);
     assert!(status == 3 && out.contains("other"), "{status} {out}");
 }
 
@@ -195,7 +195,7 @@ fn a_backup_is_a_consistent_snapshot_while_clients_write() {
         for round in 0..12 {
             let before = done.load(Ordering::Relaxed);
             let file = directory.path().join(format!("{round}"));
-            let (status, _, err) = kv(&cluster.stores[round % 3..=round % 3], &["backup", path(&file)]);
+            let (status, _, err) = kv(&cluster.http_addresses[round % 3..=round % 3], &["backup", path(&file)]);
             assert_eq!((status, err.as_str()), (0, ""));
             let entries = entries(&file);
             let ver = |key| entries.iter().find(|entry| entry["key"] == key).and_then(|entry| entry["ver"].as_u64());
@@ -212,8 +212,10 @@ fn a_backup_is_a_consistent_snapshot_while_clients_write() {
     cluster.kill(2);
     // A node that is short of CPU time says only that it has no answer.
     until("the refusal to name its cause", || {
-        let (status, _, err) =
-            kv(&cluster.stores[..1], &["--timeout-ms=500", "backup", "--force", path(&directory.path().join("0"))]);
+        let (status, _, err) = kv(
+            &cluster.http_addresses[..1],
+            &["--timeout-ms=500", "backup", "--force", path(&directory.path().join("0"))],
+        );
         assert_eq!(status, 1, "{err}");
         err.contains("no leader").then_some(())
     });
@@ -243,7 +245,7 @@ fn a_slow_backup_reader_blocks_only_further_backups() {
         let body = json!({"entries": large(number)});
         until("a write", || from.ask(0, "POST", "/restore", Some(body.clone())).filter(|answer| answer.status == 200));
     }
-    let address = from.stores[0].clone();
+    let address = from.http_addresses[0].clone();
     let begin = || {
         let mut stream = TcpStream::connect(&address).expect("the node listens");
         stream.write_all(b"GET /backup HTTP/1.1\r\nhost: x\r\n\r\n").expect("the connection takes all bytes");
@@ -257,13 +259,13 @@ fn a_slow_backup_reader_blocks_only_further_backups() {
     assert!(begin().0.contains("503"));
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("file");
-    let (status, _, err) = kv(&from.stores, &["backup", path(&file)]);
+    let (status, _, err) = kv(&from.http_addresses, &["backup", path(&file)]);
     assert!(status == 1 && err.contains("which is the maximum") && !file.exists(), "{status} {err}");
     for number in 8u64..40 {
         assert_eq!(from.put(0, "10", "short", Some(number)).expect("an answer").status, 200);
     }
     drop(slow);
-    until("a place", || (kv(&from.stores, &["backup", path(&file)]).0 == 0).then_some(()));
+    until("a place", || (kv(&from.http_addresses, &["backup", path(&file)]).0 == 0).then_some(()));
 
     // `kv` does not keep an incomplete backup.
     let part = fs::read(&file).expect("a backup");
@@ -275,7 +277,7 @@ fn a_slow_backup_reader_blocks_only_further_backups() {
 
     // Values of the greatest length are restored too.
     let to = Cluster::started(1, &[]);
-    let (status, _, err) = kv(&to.stores, &["restore", path(&file)]);
+    let (status, _, err) = kv(&to.http_addresses, &["restore", path(&file)]);
     assert_eq!((status, err.as_str()), (0, ""));
     assert_eq!(backup(&to, &directory.path().join("again")), entries(&file));
 

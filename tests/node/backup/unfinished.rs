@@ -36,7 +36,7 @@ fn an_unfinished_restore_serves_nobody_until_it_is_resumed() {
     }
     assert!(target.kv(&["restore", &file], 1).contains("kv restore --resume"));
     // With several endpoints, other commands look for a node that is ready.
-    let (status, _, output) = paxos_harness::kv(&[down, to.stores[0].clone()], &["restore", "--resume", &file]);
+    let (status, _, output) = paxos_harness::kv(&[down, to.http_addresses[0].clone()], &["restore", "--resume", &file]);
     assert_eq!(status, 0, "{output}");
     target.expect_ok("GET", "/readyz", Value::Null);
     assert_eq!(target.expect_ok("GET", "/kvstore/b", Value::Null)["val"], "old");
@@ -70,7 +70,7 @@ fn an_interrupted_restore_prints_the_command_that_resumes_it() {
     let output = until("an interruption", || {
         let to = start_at_level(3);
         let mut kv = Command::new(program("kv"));
-        kv.arg(format!("--endpoint=http://{}", to.stores[0])).args(["restore", &backup_path(&from)]);
+        kv.arg(format!("--endpoint=http://{}", to.http_addresses[0])).args(["restore", &backup_path(&from)]);
         let mut kv = kv.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("kv runs");
         until("its beginning", || (to.status(0)?["restoring"] == true || kv.try_wait().ok()?.is_some()).then_some(()));
         if kv.try_wait().ok()?.is_none() {

@@ -38,7 +38,7 @@ impl<'a> Caller<'a> {
     /// Runs `kv`, which must end with `status`. Returns its standard error.
     pub(super) fn kv(&self, arguments: &[&str], status: i32) -> String {
         let mut kv = Command::new(program("kv"));
-        kv.env("PAXOS_TOKEN", self.token).arg(format!("--endpoint=http://{}", self.cluster.stores[0]));
+        kv.env("PAXOS_TOKEN", self.token).arg(format!("--endpoint=http://{}", self.cluster.http_addresses[0]));
         let output = kv.arg("--timeout-ms=60000").args(arguments).output().expect("kv runs");
         assert_eq!(output.status.code(), Some(status), "{arguments:?}: {}", text(&output.stderr));
         text(&output.stderr)

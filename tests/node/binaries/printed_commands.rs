@@ -54,7 +54,7 @@ fn an_encrypted_cluster_is_recovered_and_grows_with_certificates_for_hosts() {
     fs::write(directory.join("the options"), json!({"tls": options}).to_string()).unwrap();
     node(&cluster, &["certs", "config.json", "--node", "1=127.0.0.1"]);
     let kv = |address: &str| format!("paxos-kv --ca tls/ca.pem --endpoint https://{address}");
-    let first = kv(&cluster.stores[0]);
+    let first = kv(&cluster.http_addresses[0]);
     let rpc = cluster.address();
     let http = cluster.address();
     cluster.init(0);
@@ -89,7 +89,7 @@ fn a_printed_command_demands_certificates_as_the_cluster_does() {
     symlink(program("kv"), cluster.directory.path().join("paxos-kv")).unwrap();
     cluster.start_with(0, &["--client-cert-auth"]);
     let kv = "paxos-kv --ca tls/ca.pem --cert tls/user-ada.pem --cert-key tls/user-ada.key";
-    let kv = format!("{kv} --endpoint https://{}", cluster.stores[0]);
+    let kv = format!("{kv} --endpoint https://{}", cluster.http_addresses[0]);
     let rpc = cluster.address();
     let http = cluster.address();
     run_until_success(&cluster, &format!("{kv} put k v"));

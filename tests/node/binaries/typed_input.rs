@@ -23,7 +23,8 @@ fn run(cluster: &Cluster, line: &str) -> (i32, String) {
     let mut words = line.split(' ');
     let mut command = Command::new(program(words.next().unwrap()));
     command.current_dir(directory).env("HOME", directory.join("home")).env("PAXOS_TOKEN", "");
-    let output = command.env("PAXOS_ENDPOINTS", format!("http://{}", cluster.stores[0])).args(words).output().unwrap();
+    let output =
+        command.env("PAXOS_ENDPOINTS", format!("http://{}", cluster.http_addresses[0])).args(words).output().unwrap();
     (output.status.code().unwrap(), text(&output.stdout) + &text(&output.stderr))
 }
 
@@ -89,7 +90,12 @@ fn durations_take_units_and_lists_take_commas() {
     assert_prints(&cluster, "kv put k v --ttl soon", 2, "90s");
     assert_prints(&cluster, "node --watch-progress-ms 5s certs config.json --days 90d", 0, "node0.pem");
     for option in ["--endpoint", "--endpoints"] {
-        assert_prints(&cluster, &format!("kv {option} http://{0},http://{0}, get --raw k", cluster.stores[0]), 0, "v");
+        assert_prints(
+            &cluster,
+            &format!("kv {option} http://{0},http://{0}, get --raw k", cluster.http_addresses[0]),
+            0,
+            "v",
+        );
     }
     assert_prints(&cluster, "kv --endpoint http://a:1,b:x get k", 2, r#""b:x""#);
     assert_prints(&cluster, "kv config set window=16,snapshot_every=128", 0, r#""snapshot_every":128,"window":16"#);
@@ -114,7 +120,7 @@ fn a_compressed_backup_is_restored_or_its_format_is_reported() {
     assert_prints(&from, "kv put k packed", 0, "");
     assert_prints(&from, "kv backup plain.gz", 0, "not compressed");
     let mut packed = GzEncoder::new(Vec::new(), Compression::fast());
-    packed.write_all(kv(&from.stores, &["backup", "-"]).1.as_bytes()).unwrap();
+    packed.write_all(kv(&from.http_addresses, &["backup", "-"]).1.as_bytes()).unwrap();
     let packed = packed.finish().unwrap();
     for (bytes, status, words) in [
         (&b"\x28\xb5\x2f\xfd and so on"[..], 1, "zstdcat FILE | kv restore -"),

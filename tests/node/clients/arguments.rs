@@ -40,7 +40,7 @@ fn a_help_or_version_option_succeeds() {
 fn data_after_two_dashes_is_stored() {
     let cluster = Cluster::started(1, &[]);
     for word in ["-hunter2", "--help", "--file=x"] {
-        assert_eq!(kv(&cluster.stores, &["put", "--", word, word]).0, 0);
-        assert_eq!(kv(&cluster.stores, &["get", "--raw", "--", word]).1, word);
+        assert_eq!(kv(&cluster.http_addresses, &["put", "--", word, word]).0, 0);
+        assert_eq!(kv(&cluster.http_addresses, &["get", "--raw", "--", word]).1, word);
     }
 }

@@ -6,7 +6,7 @@ use super::{python, stdout_of_success, urls};
 use crate::kv::proxy::{ProxyAction, start_proxy};
 use paxos_client::{Lock, Operation, Store, Txn};
 use paxos_harness::programs::{directory, suspend};
-use paxos_harness::{Cluster, PATIENCE, program, send_signal, until};
+use paxos_harness::{Cluster, WAIT_TIMEOUT, program, send_signal, until};
 use std::path::Path;
 use std::process::Command;
 use std::sync::{Mutex, mpsc};
@@ -49,7 +49,7 @@ fn increment(store: &Store, lock: &Lock) -> bool {
 fn a_counter_is_exact_although_holders_and_the_leader_are_paused() {
     const PYTHON: &str = include_str!("python/paused_holder.py");
     let cluster = start_cluster(3);
-    let store = store_at(&cluster.stores);
+    let store = store_at(&cluster.http_addresses);
     // Two holders read the counter, and are paused before they write it. Of the first only `kv` is
     // paused, so that it cannot terminate its command.
     let waits = example("sh").replace("kv txn", "echo $PAXOS_LOCK_TOKEN; read line; trap 'echo $?' EXIT; kv txn");
@@ -106,7 +106,7 @@ struct FinalCounter {
 /// holder has added 1. Then the first holder writes. Returns the final state of the counter.
 fn count_with_late_writes(script: &str, rounds: usize) -> FinalCounter {
     let cluster = start_cluster(3);
-    let store = store_at(&cluster.stores);
+    let store = store_at(&cluster.http_addresses);
     let waits = script.replace("kv txn", "echo read; read line; trap 'echo $?' EXIT; kv --timeout-ms=20000 txn");
     for _ in 0..rounds {
         // `kv` is paused, so it can neither renew the lease nor terminate its command.
@@ -115,7 +115,7 @@ fn count_with_late_writes(script: &str, rounds: usize) -> FinalCounter {
         suspend(&late.child);
         let leader = cluster.leader(0);
         cluster.hang(leader);
-        let others: Vec<String> = (1..3).map(|place| cluster.stores[(leader + place) % 3].clone()).collect();
+        let others: Vec<String> = (1..3).map(|place| cluster.http_addresses[(leader + place) % 3].clone()).collect();
         let others = store_at(&others);
         let lock = until("the lock", || others.lock(NAME, LONG_TTL).ok());
         until("an increment", || increment(&others, &lock).then_some(()));
@@ -152,14 +152,14 @@ fn a_counter_stays_exact_while_one_holder_and_leader_after_the_other_is_paused()
 #[test]
 fn kv_lock_has_the_status_of_its_command_and_releases_the_lock() {
     let cluster = start_cluster(1);
-    let store = store_at(&cluster.stores);
+    let store = store_at(&cluster.http_addresses);
     for (script, status) in
         [("true", 0), ("exit 7", 7), ("kill -KILL $$", 137), ("exec kv delete $PAXOS_LOCK_KEY >&2", 124)]
     {
         assert_eq!(kv_lock(&cluster, &["--ttl=600", "--wait=0"], script).status(), Some(status), "{script}");
     }
     for (command, status) in [("/no/such/command", 127), ("/", 126)] {
-        assert_eq!(paxos_harness::kv(&cluster.stores, &["lock", NAME, "--", command]).0, status);
+        assert_eq!(paxos_harness::kv(&cluster.http_addresses, &["lock", NAME, "--", command]).0, status);
     }
     assert_eq!(store.leases(), Ok(Vec::new()));
 
@@ -184,7 +184,7 @@ fn kv_lock_has_the_status_of_its_command_and_releases_the_lock() {
 #[test]
 fn kv_lock_terminates_its_command_when_the_lock_may_be_lost() {
     let cluster = start_cluster(1);
-    let store = store_at(&cluster.stores);
+    let store = store_at(&cluster.http_addresses);
     let mut broken = kv_lock(&cluster, &["--ttl=600"], "echo $PAXOS_LOCK_KEY; read line");
     store.delete(&broken.line()).unwrap();
     assert_eq!(broken.status(), Some(124));
@@ -208,7 +208,7 @@ fn kv_lock_terminates_its_command_when_the_lock_may_be_lost() {
 #[test]
 fn a_contender_whose_lease_has_ended_queues_again() {
     let cluster = start_cluster(1);
-    let store = store_at(&cluster.stores);
+    let store = store_at(&cluster.http_addresses);
     let holder = store.lock(NAME, LONG_TTL).unwrap();
     let script = include_str!("python/queue_again.py");
     let mut waiting = [
@@ -232,7 +232,7 @@ fn a_contender_whose_lease_has_ended_queues_again() {
 fn a_lease_is_valid_from_when_its_renewal_was_sent() {
     const SCRIPT: &str = include_str!("python/lease_validity.py");
     let cluster = start_cluster(1);
-    let slow = start_proxy(&cluster.stores[0], |_| {
+    let slow = start_proxy(&cluster.http_addresses[0], |_| {
         let (_open, never) = mpsc::channel::<()>();
         let _ = never.recv_timeout(Duration::from_secs(1));
         let body = r#"{"lease":1,"ttl":6}"#;
@@ -240,7 +240,7 @@ fn a_lease_is_valid_from_when_its_renewal_was_sent() {
     });
     let mut python = PipedProcess::start(python().args(["-c", SCRIPT, &format!("http://{slow}")]));
     let kept = store_at(&[slow]).keep_alive(1).unwrap().unwrap();
-    let mut before = PATIENCE;
+    let mut before = WAIT_TIMEOUT;
     until("a renewal in the background", || {
         let remaining = kept.remaining();
         assert!(remaining < Duration::from_secs(5), "{remaining:?}");
@@ -260,7 +260,7 @@ fn the_python_example_does_what_the_page_says() {
 #[test]
 fn a_terminated_kv_lock_holds_the_lock_until_all_child_processes_have_exited() {
     let cluster = start_cluster(1);
-    let store = store_at(&cluster.stores);
+    let store = store_at(&cluster.http_addresses);
     let service =
         r#"trap "trap \"\" TERM; echo stopping; read line; exit" TERM; echo runs; while :; do sleep 0.1; done"#;
     let mut holder = kv_lock(&cluster, &["--ttl=600"], &format!("timeout 600 sh -c '{service}'; true"));

@@ -54,10 +54,10 @@ fn the_configuration_of_the_go_original_is_accepted_unchanged() {
 
 #[test]
 fn the_curl_examples_of_the_go_original_work() {
-    let cluster = Cluster::of_original(ORIGINAL_CONFIG);
+    let cluster = Cluster::start_from_original_config(ORIGINAL_CONFIG);
     (0..3).for_each(|node| until_ready(&cluster, node));
     let curl = |node: usize, path: &str, rest: &[&str]| -> Value {
-        let url = format!("http://{}/kvstore/{path}", cluster.stores[node]);
+        let url = format!("http://{}/kvstore/{path}", cluster.http_addresses[node]);
         let output =
             Command::new("curl").args(["-sS", "--max-time", "20", &url]).args(rest).output().expect("there is curl");
         serde_json::from_str(&stdout_of_success(&output)).expect("the answer is JSON")
@@ -74,15 +74,15 @@ fn the_curl_examples_of_the_go_original_work() {
 
 #[test]
 fn the_python_client_of_the_go_original_works() {
-    let cluster = Cluster::of_original(ORIGINAL_CONFIG);
+    let cluster = Cluster::start_from_original_config(ORIGINAL_CONFIG);
     (0..3).for_each(|node| until_ready(&cluster, node));
     let script = workspace().join("tests/original.py");
-    let output = python().arg(script).args(&cluster.stores).output().expect("there is python3");
+    let output = python().arg(script).args(&cluster.http_addresses).output().expect("there is python3");
     assert_eq!(stdout_of_success(&output), "done\n");
 }
 
 fn urls(cluster: &Cluster) -> Vec<String> {
-    cluster.stores.iter().map(|store| format!("http://{store}")).collect()
+    cluster.http_addresses.iter().map(|store| format!("http://{store}")).collect()
 }
 
 #[test]
@@ -195,7 +195,7 @@ fn a_write_in_a_session_is_done_once_whoever_repeats_it() {
     let cluster = Cluster::started(1, &[]);
     until("a leader", || cluster.get(0, "k").filter(|answer| answer.status == 200));
     let writes = AtomicUsize::new(0);
-    let lossy = start_proxy(&cluster.stores[0], move |request| {
+    let lossy = start_proxy(&cluster.http_addresses[0], move |request| {
         let is_lost = is_write(request) && writes.fetch_add(1, Ordering::Relaxed).is_multiple_of(2);
         if is_lost { ProxyAction::DropAnswer } else { ProxyAction::Forward }
     });

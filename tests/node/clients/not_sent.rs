@@ -57,7 +57,7 @@ fn a_refused_tls_handshake_is_reported_as_not_done() {
     create_certificates(&cluster);
     assert!(cluster.node(&["certs", "config.json", "--into", "other", "--user", "ada"]).status.success());
     cluster.start(0);
-    let node = format!("https://{}", cluster.stores[0]);
+    let node = format!("https://{}", cluster.http_addresses[0]);
     let trusted = paxos_client::tls::of_files(Some(&cluster.directory.path().join("tls/ca.pem")), None);
     let credentials = Credentials { token: None, tls: trusted.expect("a CA") };
     let client = Client::new(std::slice::from_ref(&node), 5000, credentials);
@@ -87,7 +87,7 @@ fn a_failure_before_the_request_is_sent_is_reported_as_not_done() {
 fn a_restore_whose_first_request_finds_no_node_is_not_done() {
     let cluster = Cluster::started(1, &[]);
     let file = cluster.directory.path().join("backup").display().to_string();
-    until("a backup", || (kv(&cluster.stores, &["backup", &file]).0 == 0).then_some(()));
+    until("a backup", || (kv(&cluster.http_addresses, &["backup", &file]).0 == 0).then_some(()));
     let empty = std::fs::read_to_string(&file).expect("a backup");
     // This proxy shows an empty cluster, lets a session be opened, and makes no tunnel afterwards.
     let proxy = TcpListener::bind("127.0.0.1:0").expect("a port is free");
@@ -128,7 +128,8 @@ fn python_takes_addresses_with_and_without_tls_together() {
     const SCRIPT: &str = include_str!("python/mixed_addresses.py");
     let cluster = Cluster::started(1, &[]);
     let closes = start_fake_node("");
-    let addresses = [format!("http://{closes}"), format!("https://{closes}"), format!("http://{}", cluster.stores[0])];
+    let addresses =
+        [format!("http://{closes}"), format!("https://{closes}"), format!("http://{}", cluster.http_addresses[0])];
     assert_eq!(
         stdout_of_success(&python().args(["-c", SCRIPT]).args(addresses).output().expect("there is python3")),
         "None\n"

@@ -6,7 +6,7 @@ use crate::access::security::node;
 use crate::kv::proxy::{ProxyAction, start_proxy};
 use paxos_client::{Compare, Error, HistoryError, Keys, Operation, Options, Relation, Response, Store, Txn};
 use paxos_harness::background::until_registered;
-use paxos_harness::{Cluster, PATIENCE, kv, program, until, wait};
+use paxos_harness::{Cluster, WAIT_TIMEOUT, kv, program, until, wait};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -24,7 +24,7 @@ pub(super) fn start_cluster(nodes: usize) -> Cluster {
 
 pub(super) fn store_at(addresses: &[String]) -> Store {
     let urls = addresses.iter().map(|address| format!("http://{address}"));
-    Store::new(urls, Options { timeout: PATIENCE, ..Options::default() }).unwrap()
+    Store::new(urls, Options { timeout: WAIT_TIMEOUT, ..Options::default() }).unwrap()
 }
 
 /// A child process whose output is read line by line. It is killed when this is dropped.
@@ -43,7 +43,7 @@ impl PipedProcess {
     }
 
     pub(super) fn line(&self) -> String {
-        self.lines.recv_timeout(3 * PATIENCE).expect("a line")
+        self.lines.recv_timeout(3 * WAIT_TIMEOUT).expect("a line")
     }
 
     /// Sends a line to the standard input.
@@ -53,7 +53,7 @@ impl PipedProcess {
 
     /// Waits until no process has the output open any more, and returns the exit status.
     pub(super) fn status(&mut self) -> Option<i32> {
-        assert_eq!(self.lines.recv_timeout(3 * PATIENCE), Err(mpsc::RecvTimeoutError::Disconnected));
+        assert_eq!(self.lines.recv_timeout(3 * WAIT_TIMEOUT), Err(mpsc::RecvTimeoutError::Disconnected));
         self.child.wait().unwrap().code()
     }
 }
@@ -75,7 +75,7 @@ fn run_kv_json(addresses: &[String], arguments: &[&str]) -> Vec<Value> {
 #[test]
 fn the_rust_client_has_transactions_and_leases_for_any_bytes() {
     let cluster = start_cluster(1);
-    let store = store_at(&cluster.stores);
+    let store = store_at(&cluster.http_addresses);
     let key = b"k/\xff\0+";
     let other = "k/empty";
     let mut changes = store.watch_keys(&Keys::prefix("k/"), 0, true).unwrap();
@@ -134,7 +134,7 @@ fn the_python_client_has_transactions_and_leases_for_any_bytes() {
 #[test]
 fn kv_has_binary_values_and_leases() {
     let cluster = start_cluster(1);
-    let all = &cluster.stores;
+    let all = &cluster.http_addresses;
     let file = cluster.directory.path().join("file");
     let path = file.to_str().unwrap();
     std::fs::write(&file, b"\xff\0\n").unwrap();
@@ -168,7 +168,7 @@ fn kv_has_binary_values_and_leases() {
 #[test]
 fn a_listing_of_several_pages_has_one_revision() {
     let cluster = start_cluster(1);
-    let store = store_at(&cluster.stores);
+    let store = store_at(&cluster.http_addresses);
     for hundred in 0..11 {
         let puts = (0..100).map(|one| Operation::put(format!("k/{hundred:02}{one:02}"), "v"));
         store.txn(&puts.fold(Txn::new(), Txn::then)).unwrap();
@@ -176,7 +176,7 @@ fn a_listing_of_several_pages_has_one_revision() {
     store.put_bytes("k0", "beyond the prefix").unwrap();
     // The first key and the last one change together before each page.
     let writer = store.clone();
-    let proxy = [start_proxy(&cluster.stores[0], move |_| {
+    let proxy = [start_proxy(&cluster.http_addresses[0], move |_| {
         writer.txn(&Txn::new().then(Operation::put("k/0000", "w")).then(Operation::put("k/1099", "w"))).unwrap();
         ProxyAction::Forward
     })];
@@ -195,8 +195,8 @@ fn a_listing_of_several_pages_has_one_revision() {
 #[test]
 fn a_transaction_whose_answer_is_lost_is_done_once() {
     let cluster = start_cluster(1);
-    let store = store_at(&cluster.stores);
-    let node = &cluster.stores[0];
+    let store = store_at(&cluster.http_addresses);
+    let node = &cluster.http_addresses[0];
     let lossy = start_proxy(node, |request| {
         if request.starts_with(b"POST /txn") { ProxyAction::DropAnswer } else { ProxyAction::Forward }
     });
@@ -237,19 +237,19 @@ fn watchers(addresses: impl Fn() -> Vec<String>) -> [Box<dyn FnMut() -> String>;
     thread::spawn(move || shown.take(4).try_for_each(|line| sender.send(line)));
     [
         Box::new(move || python.line()),
-        Box::new(move || match kv.lines.recv_timeout(3 * PATIENCE) {
+        Box::new(move || match kv.lines.recv_timeout(3 * WAIT_TIMEOUT) {
             Ok(line) => serde_json::from_str::<Value>(&line).unwrap()["mod_revision"].to_string(),
             Err(_) => if kv.status() == Some(5) { "compacted" } else { "another status" }.into(),
         }),
-        Box::new(move || lines.recv_timeout(3 * PATIENCE).unwrap()),
+        Box::new(move || lines.recv_timeout(3 * WAIT_TIMEOUT).unwrap()),
     ]
 }
 
 #[test]
 fn a_watch_fails_over_when_its_node_hangs() {
     let cluster = start_cluster(3);
-    let store = store_at(&cluster.stores[1..]);
-    let mut watchers = watchers(|| cluster.stores.clone());
+    let store = store_at(&cluster.http_addresses[1..]);
+    let mut watchers = watchers(|| cluster.http_addresses.clone());
     let mut expect = |revision: i64| watchers.iter_mut().for_each(|next| assert_eq!(next(), revision.to_string()));
     expect(store.put_bytes("k/a", "v").unwrap());
     cluster.hang(0);
@@ -321,7 +321,10 @@ fn kv_prepares_users_enforces_them_and_rotates_a_token() {
     let with = |token: &str, arguments: &[&str]| {
         let file = cluster.directory.path().join("token");
         std::fs::write(&file, token).unwrap();
-        kv(&cluster.stores, &[&["--timeout-ms=20000", "--token-file", file.to_str().unwrap()], arguments].concat())
+        kv(
+            &cluster.http_addresses,
+            &[&["--timeout-ms=20000", "--token-file", file.to_str().unwrap()], arguments].concat(),
+        )
     };
     let admin = node(&cluster, &["token", "config.json", "0", "--prepare"]);
     let user = |arguments: &[&str]| {
@@ -348,15 +351,17 @@ fn kv_prepares_users_enforces_them_and_rotates_a_token() {
 fn the_longest_key_and_any_bytes_break_no_listing() {
     const SCRIPT: &str = include_str!("python/longest_key.py");
     let cluster = Cluster::started(1, &[]);
-    let store = store_at(&cluster.stores);
+    let store = store_at(&cluster.http_addresses);
     let longest = format!("p/998{}", "k".repeat((128 << 10) - 5));
     let keys: Vec<String> = (0..999).map(|key| format!("p/{key:03}")).chain([longest.clone(), "p/z".into()]).collect();
     for keys in keys.chunks(100) {
         store.txn(&keys.iter().map(|key| Operation::put(key, "v")).fold(Txn::new(), Txn::then)).unwrap();
     }
     assert_eq!((store.list("p/").unwrap().records.len(), store.record(&longest).unwrap().unwrap().version), (1001, 1));
-    stdout_of_success(&python().args(["-c", SCRIPT, &format!("http://{}", cluster.stores[0])]).output().unwrap());
+    stdout_of_success(
+        &python().args(["-c", SCRIPT, &format!("http://{}", cluster.http_addresses[0])]).output().unwrap(),
+    );
     let file = cluster.directory.path().join("txn.json");
     std::fs::write(&file, "\u{feff}{\"success\": []}\r\n").unwrap();
-    assert_eq!(run_kv_json(&cluster.stores, &["txn", file.to_str().unwrap()])[0]["succeeded"], true);
+    assert_eq!(run_kv_json(&cluster.http_addresses, &["txn", file.to_str().unwrap()])[0]["succeeded"], true);
 }

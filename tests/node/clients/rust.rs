@@ -4,7 +4,7 @@ use paxos_client::{Error, Options, Store};
 use paxos_harness::{Cluster, until};
 
 fn store(cluster: &Cluster) -> Store {
-    let endpoints = cluster.stores.iter().map(|address| format!("http://{address}"));
+    let endpoints = cluster.http_addresses.iter().map(|address| format!("http://{address}"));
     Store::new(endpoints, Options::default()).expect("these are addresses")
 }
 

@@ -2,7 +2,7 @@
 //! bootstrap a second cluster.
 
 use crate::levels::until_ready;
-use paxos_harness::background::until_known;
+use paxos_harness::background::until_disk_id_saved;
 use paxos_harness::{Cluster, kv, text, until};
 use serde_json::{Value, json};
 
@@ -36,7 +36,7 @@ fn two_of_three_nodes_start_at_the_newest_level_and_the_third_comes_later() {
     cluster.start(0);
     cluster.start(1);
     assert_eq!([0, 1].map(|node| level(&cluster, node)), [4, 4]);
-    let (status, output, why) = kv(&cluster.stores[..2], &["upgrade", "finish"]);
+    let (status, output, why) = kv(&cluster.http_addresses[..2], &["upgrade", "finish"]);
     assert_eq!((status, output.trim()), (0, r#"{"level":4}"#), "{why}");
     for number in 0..20 {
         until("a write", || cluster.put(0, &format!("k{number}"), "v", None).filter(|answer| answer.status == 200));
@@ -163,7 +163,7 @@ fn a_survivor_does_not_join_a_cluster_that_wiped_nodes_have_bootstrapped() {
         for node in [0, 1, 2, 0] {
             until("a write", || cluster.put(node, "k", "yes", None).filter(|answer| answer.status == 200));
         }
-        (1..3).for_each(|peer| until_known(&cluster, 0, peer));
+        (1..3).for_each(|peer| until_disk_id_saved(&cluster, 0, peer));
         assert!(cluster.terminate(0).success());
         edit_config(&cluster, |config| config["initial_feature_level"] = json!(2));
         let lose_disks = |cluster: &mut Cluster| {

@@ -20,7 +20,7 @@ fn put_in_session(cluster: &Cluster, session: &str, sequence: u64, key: &str) ->
         "PUT /kvstore/{key} HTTP/1.1\r\nhost: x\r\nconnection: close\r\npaxos-session: {session}\r\npaxos-sequence: {sequence}\r\n\
          content-length: 12\r\n\r\n{{\"val\": \"v\"}}"
     );
-    raw(&cluster.stores[1], request.as_bytes()).expect("an answer")
+    raw(&cluster.http_addresses[1], request.as_bytes()).expect("an answer")
 }
 
 #[test]

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 /// Runs `kv member`, and returns what it prints.
 pub(crate) fn member(cluster: &Cluster, arguments: &[&str]) -> Value {
-    let (status, output, why) = kv(&cluster.stores, &[&["member"], arguments].concat());
+    let (status, output, why) = kv(&cluster.http_addresses, &[&["member"], arguments].concat());
     assert_eq!(status, 0, "{arguments:?}: {output}{why}");
     serde_json::from_str(&output).unwrap_or(Value::String(output))
 }
@@ -36,7 +36,7 @@ pub(crate) fn until_members_settled(cluster: &Cluster) {
 #[test]
 fn a_cluster_grows_from_one_to_five_and_shrinks_again() {
     let mut cluster = Cluster::started(1, &[("snapshot_every", json!(64)), ("initial_feature_level", json!(0))]);
-    let (status, _, why) = kv(&cluster.stores, &["member", "add", "127.0.0.1:1"]);
+    let (status, _, why) = kv(&cluster.http_addresses, &["member", "add", "127.0.0.1:1"]);
     assert!(status == 2 && why.contains("kv upgrade finish"), "{why}");
     until("the level to be raised", || cluster.ask(0, "POST", "/upgrade", None).filter(|answer| answer.status == 200));
     cluster.put(0, "k", "v", None).expect("an answer");
@@ -77,7 +77,7 @@ fn a_cluster_grows_from_one_to_five_and_shrinks_again() {
             assert_eq!((answer.status, &answer.body["code"]), (503, &json!("removed")));
         }
     }
-    let (status, _, why) = kv(&cluster.stores, &["member", "remove", "0"]);
+    let (status, _, why) = kv(&cluster.http_addresses, &["member", "remove", "0"]);
     assert!(status == 2 && why.contains("the only node that votes"), "{why}");
 }
 
@@ -92,7 +92,7 @@ fn a_dead_node_is_replaced_and_refused_when_it_returns() {
     assert_eq!(roles(&cluster).iter().map(|(node, _)| *node).collect::<Vec<_>>(), [0, 1, 3]);
     cluster.kill(1);
     assert_eq!(cluster.put(0, "k", "w", None).expect("an answer").status, 200, "the new node votes");
-    let (status, _, why) = kv(&cluster.stores, &["member", "remove", "3"]);
+    let (status, _, why) = kv(&cluster.http_addresses, &["member", "remove", "3"]);
     assert!(status == 1 && why.contains("nothing was changed"), "{why}");
     cluster.start(1);
     until_ready(&cluster, 1);
@@ -216,11 +216,11 @@ fn roles_and_addresses_are_changed() {
         let answer = cluster.ask(2, "GET", "/members", None)?;
         (answer.body["members"][1]["rpc"] == address.as_str()).then_some(answer)
     });
-    assert_eq!(listed.body["members"][1]["http"], cluster.stores[1].as_str());
+    assert_eq!(listed.body["members"][1]["http"], cluster.http_addresses[1].as_str());
     // A wrong address would cut the node off, so it is refused, even by the node concerned.
     let free = cluster.address();
     for (node, wrong, refused) in [("1", &free, (1, "does not answer")), ("2", &address, (2, "node 1 has"))] {
-        let (status, _, why) = kv(&cluster.stores[2..3], &["member", "set-address", node, wrong]);
+        let (status, _, why) = kv(&cluster.http_addresses[2..3], &["member", "set-address", node, wrong]);
         assert!(status == refused.0 && why.contains(refused.1), "{why}");
     }
     member(&cluster, &["set-address", "2", file["nodes"][2]["rpc"].as_str().expect("an address")]);

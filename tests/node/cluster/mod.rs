@@ -67,7 +67,7 @@ fn the_leader_is_killed_while_writes_are_in_flight_and_nothing_acknowledged_is_l
         });
         cluster.reap(leader);
         cluster.start(leader);
-        load.judge(&cluster, leader);
+        load.check_writes(&cluster, leader);
     }
     gaps.sort();
     assert!(gaps[1] < GAP_MAX, "no writes for {gaps:?}");
@@ -199,7 +199,7 @@ fn nodes_are_killed_at_random_under_load() {
         }
     }
     for node in 0..3 {
-        load.judge(&cluster, node);
+        load.check_writes(&cluster, node);
     }
     println!("{kills} kills, {} writes acknowledged", load.acknowledged());
 }

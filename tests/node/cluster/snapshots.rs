@@ -156,7 +156,7 @@ fn a_lagging_node_catches_up_by_a_snapshot_even_if_it_is_killed_during_the_trans
         for round in rounds {
             write_rounds(&cluster, round..round + 1, &mut last);
             let revision = until("a revision", || cluster.status(0)?["revision"].as_u64());
-            let (status, _, why) = kv(&cluster.stores[..2], &["compact", &revision.to_string()]);
+            let (status, _, why) = kv(&cluster.http_addresses[..2], &["compact", &revision.to_string()]);
             assert_eq!(status, 0, "{why}");
         }
         resource_usage(&cluster)
@@ -256,7 +256,7 @@ fn assert_writes_resume(cluster: &Cluster, node: usize) {
 fn the_cluster_continues_when_the_leader_is_killed_while_it_sends_a_snapshot() {
     let mut cluster = start_with_short_logs();
     kill_during_snapshot_transfer(&mut cluster, |cluster| cluster.leader(0));
-    let left = (0..2).find(|node| cluster.runs(*node)).expect("one of them was killed");
+    let left = (0..2).find(|node| cluster.is_running(*node)).expect("one of them was killed");
     assert_writes_resume(&cluster, left);
     cluster.start(1 - left);
     until("both nodes to have the write", || {
@@ -305,7 +305,7 @@ fn a_node_catches_up_while_clients_write_more_than_the_log_retains_for_it() {
     cluster.kill(2);
     let stop = AtomicBool::new(false);
     let written = AtomicUsize::new(0);
-    let stores = cluster.stores.clone();
+    let stores = cluster.http_addresses.clone();
     std::thread::scope(|scope| {
         for client in 0..6 {
             let stop = &stop;

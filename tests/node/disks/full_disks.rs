@@ -73,7 +73,7 @@ impl MountedNodes {
             return None;
         }
         let mut nodes = MountedNodes(Vec::new());
-        for number in 0..cluster.stores.len() {
+        for number in 0..cluster.http_addresses.len() {
             let data = cluster.data(number);
             let node = cluster.command(number);
             fs::create_dir(&data).expect("a data directory can be made");
@@ -212,7 +212,7 @@ fn a_node_that_is_too_full_to_vote_gets_the_space_that_the_doctor_asks_for() {
     let [small, other] = [1, 2].map(|next| (leader + next) % 3);
     let value = "v".repeat(1_000_000);
     let write = |key: usize| until("a write", || if_ok(cluster.put(leader, &key.to_string(), &value, None)));
-    let doctor = || paxos_harness::programs::kv(&cluster.stores, &["doctor", "--json"]).1;
+    let doctor = || paxos_harness::programs::kv(&cluster.http_addresses, &["doctor", "--json"]).1;
     nodes.fill(small, 6 << 20);
     (0..50).for_each(|key| drop(write(key)));
     until("the advice", || doctor().find("Free space on its file system, including enough for the writes"));

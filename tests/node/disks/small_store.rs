@@ -22,7 +22,7 @@ fn rewrite_and_count_refusals(cluster: &Cluster, clients: usize, writes: usize) 
         let mut node = client;
         for _ in 0..writes / clients {
             until("a write", || {
-                let answer = cluster.put(node % cluster.stores.len(), &key, &value, None)?;
+                let answer = cluster.put(node % cluster.http_addresses.len(), &key, &value, None)?;
                 node += 1;
                 refused += usize::from(answer.status == 503 && answer.body["code"] == "store_full");
                 (answer.status == 200).then_some(())

@@ -35,7 +35,7 @@ impl Member {
     pub(super) fn new(clients: &str, peers: &str) -> Member {
         let mut cluster = Cluster::new(1, &[]);
         let (ca, pem) = authority("ca", |_| ());
-        let url = format!("{clients}://{}", cluster.stores[0]);
+        let url = format!("{clients}://{}", cluster.http_addresses[0]);
         let peer = format!("{peers}://{}", cluster.address());
         let member = Member { cluster, ca, url, peer, runs: false };
         member.write("ca.pem", &pem);
@@ -284,7 +284,7 @@ fn a_port_is_shared_only_with_the_socket_option() {
         // Closed connections of the previous run still have the port.
         socket.set_reuseaddr(true).unwrap();
         socket.set_reuseport(true).unwrap();
-        socket.bind(member.cluster.stores[0].parse().unwrap()).is_ok()
+        socket.bind(member.cluster.http_addresses[0].parse().unwrap()).is_ok()
     };
     member.serve("");
     assert!(!can_share(&member));

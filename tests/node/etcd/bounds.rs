@@ -4,14 +4,14 @@
 use super::grpc::{Client, Message, PUT, RANGE, TXN, WATCH, message};
 use super::one_node;
 use h2::client::Builder;
-use paxos_harness::PATIENCE;
+use paxos_harness::WAIT_TIMEOUT;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
 #[test]
 fn malformed_requests_are_refused_with_little_memory_and_the_connection_stays_open() {
     let cluster = one_node();
-    let client = Client::at(&cluster.stores[0]);
+    let client = Client::at(&cluster.http_addresses[0]);
     client.put("k", "v");
     let before = cluster.memory_kib(0, "VmHWM");
     let nested = |depth| (0..depth).fold(message(), |inner, _| message().with(2, message().with(4, inner)));
@@ -41,8 +41,8 @@ fn malformed_requests_are_refused_with_little_memory_and_the_connection_stays_op
 #[test]
 fn watchers_that_grant_no_window_cost_little_and_delay_nobody() {
     let cluster = one_node();
-    let client = Client::at(&cluster.stores[0]);
-    let stalled = Client::connect_with(&cluster.stores[0], Builder::new().initial_window_size(1000));
+    let client = Client::at(&cluster.http_addresses[0]);
+    let stalled = Client::connect_with(&cluster.http_addresses[0], Builder::new().initial_window_size(1000));
     let mut streams: Vec<_> = (0..50).map(|_| stalled.open(WATCH)).collect();
     for stream in &mut streams {
         stream.send(message().with(1, message().with(1, "k")));
@@ -76,8 +76,8 @@ fn pings_and_any_number_of_streams_are_answered() {
     const RESET: u8 = 3;
     const PING: u8 = 6;
     let cluster = one_node();
-    let mut socket = TcpStream::connect(&cluster.stores[0]).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    let mut socket = TcpStream::connect(&cluster.http_addresses[0]).unwrap();
+    socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     // The preface may come in pieces.
     socket.write_all(b"PRI * HTTP/2.0\r\n").unwrap();
     let mut sent = [b"\r\nSM\r\n\r\n", &frame(4, 0, 0, &[])[..]].concat();
@@ -94,13 +94,13 @@ fn pings_and_any_number_of_streams_are_answered() {
         counts[head[3] as usize] += 1;
     }
     assert_eq!((counts[HEADERS as usize], counts[RESET as usize]), (1100, 0));
-    assert_eq!(Client::at(&cluster.stores[0]).put("k", "v"), 2);
+    assert_eq!(Client::at(&cluster.http_addresses[0]).put("k", "v"), 2);
 }
 
 #[test]
 fn canceled_calls_leak_no_watches() {
     let cluster = one_node();
-    let client = Client::at(&cluster.stores[0]);
+    let client = Client::at(&cluster.http_addresses[0]);
     for _ in 0..12 {
         let streams: Vec<_> =
             (0..100).map(|_| client.begin(WATCH, message().with(1, message().with(1, "k")))).collect();
@@ -115,8 +115,8 @@ fn canceled_calls_leak_no_watches() {
 #[test]
 fn a_wrong_preface_closes_the_connection_at_once() {
     let cluster = one_node();
-    let mut socket = TcpStream::connect(&cluster.stores[0]).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    let mut socket = TcpStream::connect(&cluster.http_addresses[0]).unwrap();
+    socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     socket.write_all(b"PRI * HTTP/2.0\r\n\r\nXX\r\n\r\n").unwrap();
     let ended = socket.read_to_end(&mut Vec::new()).map_err(|error| error.kind());
     assert!(matches!(ended, Ok(_) | Err(std::io::ErrorKind::ConnectionReset)), "{ended:?}");

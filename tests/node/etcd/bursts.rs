@@ -5,7 +5,7 @@ use super::bounds::{frame, headers};
 use super::grpc::{Client, RANGE, WATCH, message};
 use super::one_node;
 use h2::client::Builder;
-use paxos_harness::{Cluster, PATIENCE};
+use paxos_harness::{Cluster, WAIT_TIMEOUT};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
@@ -22,7 +22,7 @@ const END_HEADERS: u8 = 4;
 
 /// Returns a client that accepts any number of small answers, as etcd's Go client does.
 fn client(cluster: &Cluster) -> Client {
-    Client::connect_with(&cluster.stores[0], Builder::new().data_frame_budget(usize::MAX))
+    Client::connect_with(&cluster.http_addresses[0], Builder::new().data_frame_budget(usize::MAX))
 }
 
 #[test]
@@ -55,8 +55,8 @@ struct RawClient(TcpStream);
 
 impl RawClient {
     fn connect(cluster: &Cluster) -> RawClient {
-        let socket = TcpStream::connect(&cluster.stores[0]).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        let socket = TcpStream::connect(&cluster.http_addresses[0]).unwrap();
+        socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         let mut client = RawClient(socket);
         client.send([b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".into(), frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 0])]);
         client.read_until(SETTINGS);

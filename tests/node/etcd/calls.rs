@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 #[test]
 fn both_apis_have_one_keyspace_and_errors_have_the_texts_of_etcd() {
     let cluster = one_node();
-    let client = Client::at(&cluster.stores[0]);
+    let client = Client::at(&cluster.http_addresses[0]);
     assert_eq!(client.call("/grpc.health.v1.Health/Check", message()).unwrap().number(1), 1);
     assert_eq!(client.put("a", "1"), 2);
     assert_eq!(cluster.put(0, "a", "2", None).unwrap().body["ver"], 2);
@@ -51,7 +51,7 @@ fn both_apis_have_one_keyspace_and_errors_have_the_texts_of_etcd() {
 #[test]
 fn leases_are_renewed_in_a_stream_and_their_keys_are_deleted_on_revocation() {
     let cluster = one_node();
-    let client = Client::at(&cluster.stores[0]);
+    let client = Client::at(&cluster.http_addresses[0]);
     client.grant(-5);
     client.call(PUT, message().with(1, "k").with_number(3, -5)).unwrap();
     let mut renewals = client.open("/etcdserverpb.Lease/LeaseKeepAlive");
@@ -70,7 +70,7 @@ fn leases_are_renewed_in_a_stream_and_their_keys_are_deleted_on_revocation() {
 #[test]
 fn a_lock_goes_to_the_oldest_contender_who_still_waits() {
     let cluster = one_node();
-    let client = Client::at(&cluster.stores[0]);
+    let client = Client::at(&cluster.http_addresses[0]);
     let queue = |keys: &[&str]| until("the queue", || (client.keys("m/") == keys).then_some(()));
     let lock = |lease| client.begin("/v3lockpb.Lock/Lock", message().with(1, "m").with_number(2, lease));
     (1..=4).for_each(|lease| client.grant(lease));
@@ -98,7 +98,7 @@ fn a_lock_goes_to_the_oldest_contender_who_still_waits() {
 #[test]
 fn an_observer_sees_each_leader_and_each_value() {
     let cluster = one_node();
-    let client = Client::at(&cluster.stores[0]);
+    let client = Client::at(&cluster.http_addresses[0]);
     let call = |name: &str, request| client.begin(&format!("/v3electionpb.Election/{name}"), request);
     let campaign = |lease, value| call("Campaign", message().with(1, "e").with_number(2, lease).with(3, value));
     (1..=2).for_each(|lease| client.grant(lease));
@@ -117,10 +117,10 @@ fn an_observer_sees_each_leader_and_each_value() {
 #[test]
 fn members_are_listed_and_changed_and_agree_on_a_hash() {
     let mut cluster = start_registered_cluster(&[]);
-    let clients: Vec<Client> = cluster.stores.iter().map(|address| Client::at(address)).collect();
+    let clients: Vec<Client> = cluster.http_addresses.iter().map(|address| Client::at(address)).collect();
     let call = |node: usize, path: &str, request| clients[node].call(&format!("/etcdserverpb.{path}"), request);
     let members = || call(0, "Cluster/MemberList", message().with_number(1, 1)).unwrap().all(2);
-    let urls: Vec<String> = cluster.stores.iter().map(|address| format!("http://{address}")).collect();
+    let urls: Vec<String> = cluster.http_addresses.iter().map(|address| format!("http://{address}")).collect();
     assert_eq!(members().iter().map(|member| member.text(4)).collect::<Vec<_>>(), urls);
 
     let hash = |node, revision| call(node, "Maintenance/HashKV", message().with_number(1, revision)).unwrap().number(2);
@@ -148,7 +148,7 @@ fn members_are_listed_and_changed_and_agree_on_a_hash() {
 fn a_snapshot_has_the_format_that_etcdctl_expects_and_can_be_restored() {
     let cluster = one_node();
     let other = one_node();
-    let client = Client::at(&cluster.stores[0]);
+    let client = Client::at(&cluster.http_addresses[0]);
     let revision = client.put("k", vec![0xfe; 100_000]);
     let mut snapshot = client.begin("/etcdserverpb.Maintenance/Snapshot", message());
     let saved: Vec<u8> = std::iter::from_fn(|| snapshot.next().ok()).flat_map(|part| part.at(3).0).collect();
@@ -156,9 +156,9 @@ fn a_snapshot_has_the_format_that_etcdctl_expects_and_can_be_restored() {
     assert!(blocks.len() % 512 == 0 && sum == &Sha256::digest(blocks)[..]);
     let file = cluster.directory.path().join("saved.db");
     std::fs::write(&file, saved).unwrap();
-    let (status, _, why) = kv(&other.stores, &["restore", file.to_str().unwrap()]);
+    let (status, _, why) = kv(&other.http_addresses, &["restore", file.to_str().unwrap()]);
     assert_eq!(status, 0, "{why}");
-    let kv = Client::at(&other.stores[0]).call(RANGE, message().with(1, "k")).unwrap().at(2);
+    let kv = Client::at(&other.http_addresses[0]).call(RANGE, message().with(1, "k")).unwrap().at(2);
     assert_eq!((kv.number(3), kv.at(5).0), (revision, vec![0xfe; 100_000]));
 }
 
@@ -166,7 +166,7 @@ fn a_snapshot_has_the_format_that_etcdctl_expects_and_can_be_restored() {
 fn below_level_2_a_call_names_the_remedy() {
     let cluster = Cluster::started(1, &[("initial_feature_level", json!(1))]);
     let refused = until("a node", || {
-        Client::at(&cluster.stores[0]).call(RANGE, message().with(1, "k")).err().filter(|it| it.0 != 14)
+        Client::at(&cluster.http_addresses[0]).call(RANGE, message().with(1, "k")).err().filter(|it| it.0 != 14)
     });
     assert!(refused.0 == 9 && refused.1.contains("kv upgrade finish"), "{refused:?}");
 }

@@ -62,7 +62,7 @@ fn members_that_have_lost_their_disks_do_not_bootstrap_again() {
     let mut members = Members::new(3);
     let list = members.list(0..3);
     let root = members.cluster.directory.path().to_owned();
-    let taken = TcpListener::bind(&members.cluster.stores[0]).unwrap();
+    let taken = TcpListener::bind(&members.cluster.http_addresses[0]).unwrap();
     assert_refused(members.with_marker(0, &list), "cannot listen");
     assert!(!root.join("m0.started").exists());
     drop(taken);
@@ -82,7 +82,7 @@ fn members_that_have_lost_their_disks_do_not_bootstrap_again() {
     assert_refused(members.command(0, &list, &["--bootstrap-once=unmounted/m0"]), "its directory does not exist");
 
     let address = members.peers[0].trim_start_matches("http://");
-    let (status, _, advice) = kv(&members.cluster.stores[1..], &["member", "replace", "0", address]);
+    let (status, _, advice) = kv(&members.cluster.http_addresses[1..], &["member", "replace", "0", address]);
     assert!(status == 0 && advice.contains("--initial-cluster-state existing"), "{status}: {advice}");
     members.start_with_marker(0, &list);
     members.until_listed(1, &[1, 2, 0]);

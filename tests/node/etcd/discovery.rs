@@ -78,13 +78,13 @@ fn a_registry_may_need_a_certificate_and_a_password() {
 
     let file = json!({
         "name": "m0",
-        "listen-client-urls": format!("http://{}", members.cluster.stores[0]),
+        "listen-client-urls": format!("http://{}", members.cluster.http_addresses[0]),
         "listen-peer-urls": members.peers[0],
         "initial-advertise-peer-urls": members.peers[0],
         "discovery-config": {
             "token": "shop",
             "client": {
-                "endpoints": [registry.cluster.stores[0]],
+                "endpoints": [registry.cluster.http_addresses[0]],
                 "request-timeout": 30_000_000_000_u64,
                 "secure": {"cacert": "ca.pem", "cert": "own.pem", "key": "own.pem"},
                 "auth": {"username": "root", "password": "secret"},

@@ -15,7 +15,7 @@ const NO_LEADER: &str = "etcdserver: no leader";
 fn without_a_quorum_deadlines_and_hasleader_end_calls_and_a_refused_write_is_never_done() {
     let mut cluster = start_registered_cluster(&[]);
     let own = cluster.leader(0);
-    let client = Client::at(&cluster.stores[own]);
+    let client = Client::at(&cluster.http_addresses[own]);
     let needs_leader = client.with("hasleader", "true");
     let with_deadline = client.with("grpc-timeout", "300m");
     let [mut plain_watch, mut watch_needing_leader] = [&client, &needs_leader].map(|client| {
@@ -64,7 +64,7 @@ fn without_a_quorum_deadlines_and_hasleader_end_calls_and_a_refused_write_is_nev
 fn watches_wait_longer_for_a_leader_if_elections_take_longer() {
     let mut cluster = start_registered_cluster(&[("election_timeout_ms", json!([300, 3000]))]);
     let leader = cluster.leader(0);
-    let client = Client::at(&cluster.stores[(leader + 1) % 3]).with("hasleader", "true");
+    let client = Client::at(&cluster.http_addresses[(leader + 1) % 3]).with("hasleader", "true");
     let mut watch = client.open(WATCH);
     watch.send(message().with(1, message().with(1, "quiet")));
     watch.next().unwrap();
@@ -79,7 +79,7 @@ fn a_watch_that_needs_a_leader_waits_for_the_first_election_after_a_restart() {
     let mut cluster = start_registered_cluster(&[]);
     (0..3).for_each(|node| cluster.kill(node));
     cluster.start(0);
-    let client = Client::at(&cluster.stores[0]).with("hasleader", "true");
+    let client = Client::at(&cluster.http_addresses[0]).with("hasleader", "true");
     let refused = client.with("grpc-timeout", "200m").call(RANGE, message().with(1, "k"));
     assert_eq!(refused, Err((14, "this node is starting: try another node".into())));
     cluster.start(1);
@@ -89,7 +89,7 @@ fn a_watch_that_needs_a_leader_waits_for_the_first_election_after_a_restart() {
 #[test]
 fn a_node_that_stops_ends_its_streams_so_that_clients_go_elsewhere() {
     let mut cluster = one_node();
-    let mut stream = Client::at(&cluster.stores[0]).open(WATCH);
+    let mut stream = Client::at(&cluster.http_addresses[0]).open(WATCH);
     stream.send(message().with(1, message().with(1, "k")));
     stream.next().unwrap();
     assert!(cluster.terminate(0).success());
@@ -102,7 +102,7 @@ fn a_removed_node_closes_grpc_connections_so_that_clients_skip_it() {
     let cluster = start_registered_cluster(&[]);
     until("the removal", || cluster.ask(0, "DELETE", "/members/2", None).filter(|answer| answer.status == 200));
     until("a connection to be closed without a frame", || {
-        let mut socket = TcpStream::connect(&cluster.stores[2]).unwrap();
+        let mut socket = TcpStream::connect(&cluster.http_addresses[2]).unwrap();
         socket.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
         (socket.read(&mut [0]).unwrap_or(0) == 0).then_some(())
     });

@@ -5,7 +5,7 @@ use crate::access::users::Client;
 use crate::levels::released::send;
 use crate::levels::until_ready;
 use crate::monitoring::metrics::{metrics, sample};
-use paxos_harness::{Cluster, PATIENCE, until};
+use paxos_harness::{Cluster, WAIT_TIMEOUT, until};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -41,8 +41,8 @@ fn gateway_answers_match_etcd_and_cross_origin_requests_are_refused() {
 #[test]
 fn each_chunk_of_a_watch_is_one_message_and_it_ends_with_its_client() {
     let cluster = one_node();
-    let mut socket = TcpStream::connect(&cluster.stores[0]).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    let mut socket = TcpStream::connect(&cluster.http_addresses[0]).unwrap();
+    socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     let body = r#"{"create_request": {"key": "YQ=="}}"#;
     write!(socket, "POST /v3/watch HTTP/1.1\r\nhost: node\r\ncontent-length: {}\r\n\r\n{body}", body.len()).unwrap();
     let mut reader = BufReader::new(socket);
@@ -69,8 +69,8 @@ fn watches_of_both_apis_together_leave_connections_for_other_requests() {
     let cluster = Cluster::started(1, &[("connections_max", json!(8))]);
     until_ready(&cluster, 0);
     let begin = |request: &str| {
-        let mut socket = TcpStream::connect(&cluster.stores[0]).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        let mut socket = TcpStream::connect(&cluster.http_addresses[0]).unwrap();
+        socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         socket.write_all(request.as_bytes()).unwrap();
         let mut status = [0; 12];
         socket.read_exact(&mut status).unwrap();

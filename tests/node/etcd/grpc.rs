@@ -5,7 +5,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use h2::client::{Builder, ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
 use hyper::http::{HeaderMap, Request};
-use paxos_harness::PATIENCE;
+use paxos_harness::WAIT_TIMEOUT;
 use percent_encoding::percent_decode;
 use prost::encoding::{decode_varint, encode_varint};
 use std::sync::LazyLock;
@@ -21,7 +21,7 @@ pub(super) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().expect("a runtime"));
 
 fn wait<T>(future: impl Future<Output = T>) -> T {
-    RUNTIME.block_on(async { tokio::time::timeout(PATIENCE, future).await }).expect("the node answers in time")
+    RUNTIME.block_on(async { tokio::time::timeout(WAIT_TIMEOUT, future).await }).expect("the node answers in time")
 }
 
 /// An encoded protobuf message.

@@ -67,7 +67,7 @@ fn a_single_etcd_member_is_imported_only_when_no_write_can_be_lost() {
     running.lock().unwrap();
     assert_refused(members.command(0, &list, &[]), "still running");
     running.unlock().unwrap();
-    let taken = TcpListener::bind(&members.cluster.stores[0]).unwrap();
+    let taken = TcpListener::bind(&members.cluster.http_addresses[0]).unwrap();
     assert_refused(members.command(0, &list, &[]), "cannot listen");
     drop(taken);
     assert!(read(member.clone()) == before && fs::read_dir(&member).unwrap().count() == 2);
@@ -110,7 +110,7 @@ fn a_start_that_fails_neither_forces_a_cluster_nor_counts_as_the_previous_one() 
         members.cluster.kill(0);
         let files = || fs::read_dir(members.path("m0.etcd/member")).unwrap().count();
         let before = files();
-        let _taken = TcpListener::bind(&members.cluster.stores[0]).unwrap();
+        let _taken = TcpListener::bind(&members.cluster.http_addresses[0]).unwrap();
         assert_refused(members.command(0, &list, flags), "cannot listen");
         assert_eq!(files(), before);
     };
@@ -218,7 +218,7 @@ fn a_lone_member_starts_with_the_peer_certificate_of_another_address() {
 #[test]
 fn a_client_that_trusts_the_automatic_certificate_does_so_after_a_restart() {
     let mut members = Members::new(1);
-    let url = format!("https://{}", members.cluster.stores[0]);
+    let url = format!("https://{}", members.cluster.http_addresses[0]);
     let flags = ["--auto-tls", "--listen-client-urls", &url, "--advertise-client-urls", &url];
     let default = "default=http://localhost:2380";
     members.start(0, default, &flags);

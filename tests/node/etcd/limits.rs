@@ -41,7 +41,7 @@ fn start_with_quotas(quotas: &[u64], fields: &[(&str, Value)], flags: &[&str]) -
 
 fn connect(cluster: &Cluster, node: usize) -> Client {
     Client::connect_with(
-        &cluster.stores[node],
+        &cluster.http_addresses[node],
         Builder::new().initial_window_size(4 << 20).initial_connection_window_size(8 << 20),
     )
 }
@@ -190,7 +190,7 @@ fn the_largest_requests_reach_a_peer_a_restart_and_a_backup() {
     let file = cluster.directory.path().join("backup");
     for (at, command) in [(&cluster, "backup"), (&other, "restore")] {
         let done = Command::new(program("kv"))
-            .args(["--endpoint", &format!("http://{}", at.stores[0]), command])
+            .args(["--endpoint", &format!("http://{}", at.http_addresses[0]), command])
             .arg(&file)
             .output()
             .unwrap();
@@ -267,7 +267,7 @@ fn an_answer_has_up_to_2_gib_and_unread_answers_use_little_memory() {
         client.put(&format!("k{number:02}"), vec![0; (1 << 20) - 32]);
     }
     let everything = || txn(1, std::iter::repeat_n(prefix("k"), 128));
-    let stalled = Client::connect_with(&cluster.stores[0], Builder::new().initial_window_size(1000));
+    let stalled = Client::connect_with(&cluster.http_addresses[0], Builder::new().initial_window_size(1000));
     let _unread = Vec::from_iter((0..200).map(|_| stalled.begin(TXN, everything())));
     let bytes = client.begin(TXN, everything()).count_bytes();
     assert!(((2 << 30) - (32 << 10)..2 << 30).contains(&bytes), "{bytes}");
@@ -368,7 +368,7 @@ fn operator_requests_are_served_beyond_the_connection_limit() {
         let mut watch = holder.begin(WATCH, message().with(1, message().with(1, "k")));
         watch.next().ok().map(|_| watch)
     });
-    let _fleet = Vec::from_iter((0..100).map(|_| TcpStream::connect(&cluster.stores[0]).unwrap()));
+    let _fleet = Vec::from_iter((0..100).map(|_| TcpStream::connect(&cluster.http_addresses[0]).unwrap()));
     let call = |path, request| connect(&cluster, 0).call(path, request).map(drop).map_err(|(code, _)| code);
     assert_eq!(call("/etcdserverpb.Cluster/MemberList", message()), Ok(()));
     assert_eq!(["health", "k"].map(|key| call(RANGE, message().with(1, key))), [Ok(()), Err(14)]);
@@ -382,7 +382,7 @@ fn unread_gateway_watches_use_little_memory_and_block_no_other_client() {
     let (cluster, client) = start_with_quotas(&[128], &[], &[]);
     let body = r#"{"create_request": {"key": "aw=="}}"#;
     let watch = |_| {
-        let mut stream = TcpStream::connect(&cluster.stores[0]).unwrap();
+        let mut stream = TcpStream::connect(&cluster.http_addresses[0]).unwrap();
         write!(stream, "POST /v3/watch HTTP/1.1\r\nhost: x\r\ncontent-length: {}\r\n\r\n{body}", body.len()).unwrap();
         stream.peek(&mut [0]).unwrap();
         stream
@@ -408,7 +408,7 @@ fn unread_grpc_watches_use_little_memory_and_block_no_other_client() {
     let _alone = run_exclusively();
     let (cluster, client) = start_with_quotas(&[128], &[], &[]);
     let watch = |_| {
-        let (watcher, stall) = Client::connect_stallable(&cluster.stores[0]);
+        let (watcher, stall) = Client::connect_stallable(&cluster.http_addresses[0]);
         let mut stream = watcher.begin(WATCH, message().with(1, prefix("k")));
         stream.next().unwrap();
         (stall(), stream)
@@ -439,7 +439,7 @@ fn an_upgraded_store_refuses_a_delete_that_would_exhaust_the_memory() {
     let (mut cluster, client) = start_with_quotas(&[QUOTA_MIB], &[("initial_feature_level", json!(2))], &[]);
     (0..1200).for_each(|part| drop(client.call(TXN, puts(part * 100..(part + 1) * 100)).unwrap()));
     (0..30).for_each(|number| _ = client.put(&format!("v{number}"), vec![0; 1 << 20]));
-    assert_eq!(paxos_harness::kv(&cluster.stores, &["upgrade", "finish"]).0, 0);
+    assert_eq!(paxos_harness::kv(&cluster.http_addresses, &["upgrade", "finish"]).0, 0);
     let data_limit = |cluster: &Cluster| cluster.status(0)?["memory"]["data_limit_bytes"].as_u64();
     let before = until("the new level", || data_limit(&cluster));
     cluster.kill(0);
@@ -458,7 +458,7 @@ fn an_upgraded_store_reserves_memory_for_revoking_its_largest_lease() {
     let (mut cluster, client) = start_with_quotas(&[QUOTA_MIB], &[("initial_feature_level", json!(2))], &[]);
     client.call(GRANT, message().with_number(1, 3600).with_number(2, 7)).unwrap();
     client.put("old", "v");
-    assert_eq!(paxos_harness::kv(&cluster.stores, &["upgrade", "finish"]).0, 0);
+    assert_eq!(paxos_harness::kv(&cluster.http_addresses, &["upgrade", "finish"]).0, 0);
     until("the new level", || cluster.status(0)?["memory"]["data_limit_bytes"].as_u64());
     cluster.kill(0);
     // Without the flag, the node goes by the limit of its process, of which it counts 256 MiB.

@@ -19,7 +19,12 @@ fn start_cluster(count: usize, flags: &[&str]) -> (Cluster, Command) {
         let mut command = Command::new(program("paxos-etcd"));
         command.current_dir(cluster.directory.path()).args(flags).arg(format!("--name=m{n}"));
         command.args(["--listen-peer-urls", &peers[n], "--initial-advertise-peer-urls", &peers[n]]);
-        command.args(["--initial-cluster", &list, "--listen-client-urls", &format!("http://{}", cluster.stores[n])]);
+        command.args([
+            "--initial-cluster",
+            &list,
+            "--listen-client-urls",
+            &format!("http://{}", cluster.http_addresses[n]),
+        ]);
         command
     }));
     commands.iter_mut().enumerate().for_each(|(n, command)| cluster.start_as(n, command));
@@ -53,12 +58,12 @@ fn log(cluster: &Cluster) -> String {
 #[test]
 fn a_survivor_answers_an_administrator_from_its_own_state() {
     let (mut cluster, mut command) = start_cluster(2, &["--bcrypt-cost=4"]);
-    let anybody = Client::at(&cluster.stores[0]);
+    let anybody = Client::at(&cluster.http_addresses[0]);
     anybody.call(PUT, two_strings("k", "the last write")).unwrap();
     super::roles::add_users(&anybody);
     let token = auth(&anybody, "Authenticate", two_strings("root", "of root")).unwrap().text(2);
     cluster.kill(1);
-    let url = format!("http://{}/v3", cluster.stores[0]);
+    let url = format!("http://{}/v3", cluster.http_addresses[0]);
     let ask = |path: &str, token: &str| {
         let mut curl = Command::new("curl");
         curl.args(["-s", "--noproxy", "*", "-d", "{}", "-H", &format!("authorization: {token}")]);
@@ -87,7 +92,7 @@ fn a_survivor_answers_an_administrator_from_its_own_state() {
 #[test]
 fn a_member_that_restarts_without_a_quorum_still_demands_a_login() {
     let (mut cluster, mut command) = start_cluster(2, &["--bcrypt-cost=4"]);
-    super::roles::add_users(&Client::at(&cluster.stores[0]));
+    super::roles::add_users(&Client::at(&cluster.http_addresses[0]));
     cluster.kill(0);
     cluster.kill(1);
     cluster.start_as(0, &mut command);
@@ -102,7 +107,7 @@ fn authentication_is_enabled_before_the_member_has_certificates() {
     for path in ["user/add", "user/grant", "enable"] {
         post(&cluster, &format!("/v3/auth/{path}"), root.clone());
     }
-    assert!(auth(&Client::at(&cluster.stores[0]), "AuthDisable", message()).is_err());
+    assert!(auth(&Client::at(&cluster.http_addresses[0]), "AuthDisable", message()).is_err());
     until("the warning", || log(&cluster).find("root has no password"));
 }
 
@@ -123,7 +128,7 @@ fn all_sizes_fall_with_a_compaction() {
         let metric = lines.find_map(|line| line.strip_prefix("etcd_mvcc_db_total_size_in_bytes "));
         [&status["dbSize"], &status["dbSizeInUse"], &metric.into()].map(|size| number(size) >> 18)
     };
-    Client::at(&cluster.stores[0]).call(PUT, two_strings("a", &"v".repeat(1 << 18))).unwrap();
+    Client::at(&cluster.http_addresses[0]).call(PUT, two_strings("a", &"v".repeat(1 << 18))).unwrap();
     post(&cluster, "/v3/kv/deleterange", json!({"key": "YQ=="}));
     until("the history to count", || (sizes() == [1; 3]).then_some(()));
     post(&cluster, "/v3/kv/compaction", json!({"revision": revision(&cluster)}));

@@ -11,7 +11,7 @@ fn start_member(flags: &[&str]) -> (Cluster, Client) {
     let mut cluster = Cluster::new(1, &[]);
     let mut command = Command::new(program("paxos-etcd"));
     let peers = cluster.address();
-    let clients = cluster.stores[0].clone();
+    let clients = cluster.http_addresses[0].clone();
     command.args(["listen", "initial-advertise"].map(|it| format!("--{it}-peer-urls=http://{peers}")));
     command.args(["listen", "advertise"].map(|it| format!("--{it}-client-urls=http://{clients}")));
     command.arg(format!("--initial-cluster=default=http://{peers}")).current_dir(cluster.directory.path());

@@ -17,7 +17,7 @@ fn start_cluster() -> Cluster {
 }
 
 fn fill(cluster: &Cluster, mib: usize) {
-    let client = Client::at(&cluster.stores[0]);
+    let client = Client::at(&cluster.http_addresses[0]);
     for number in 0..mib {
         let put = || message().with(1, format!("k{number}")).with(2, vec![0; 1 << 20]);
         until("a value to be taken", || client.call(PUT, put()).ok());
@@ -27,7 +27,7 @@ fn fill(cluster: &Cluster, mib: usize) {
 /// Waits until the doctor blames the memory of node 2, and returns the remedy.
 fn until_too_small(cluster: &Cluster, severity: &str) -> String {
     until("the finding", || {
-        let diagnosis: Value = serde_json::from_str(&kv(&cluster.stores, &["doctor", "--json"]).1).ok()?;
+        let diagnosis: Value = serde_json::from_str(&kv(&cluster.http_addresses, &["doctor", "--json"]).1).ok()?;
         let finding = diagnosis["findings"].as_array()?.iter().find(|it| it["code"] == "memory_too_small")?;
         (finding["nodes"] == json!([2]) && finding["severity"] == severity).then(|| finding["remedy"].to_string())
     })
@@ -46,7 +46,7 @@ fn a_member_with_little_memory_blocks_no_write_and_is_not_promoted() {
     let mut cluster = start_cluster();
     cluster.kill(2);
     cluster.start_with(2, &SMALL_QUOTA);
-    until("it to lead", || (kv(&cluster.stores, &["leader", "move", "2"]).0 == 0).then_some(()));
+    until("it to lead", || (kv(&cluster.http_addresses, &["leader", "move", "2"]).0 == 0).then_some(()));
     fill(&cluster, 64);
     until_too_small(&cluster, "warning");
     assert_ne!(cluster.leader(0), 2);
@@ -73,7 +73,9 @@ fn a_voter_that_cannot_hold_the_data_stays_out_until_it_gets_more_memory() {
         restart_with_memory_limit(&mut cluster, 2048);
         until_ready(&cluster, 2);
         assert!(
-            Client::at(&cluster.stores[2]).call(RANGE, two_strings("k169", "")).is_ok_and(|it| it.all(2).len() == 1)
+            Client::at(&cluster.http_addresses[2])
+                .call(RANGE, two_strings("k169", ""))
+                .is_ok_and(|it| it.all(2).len() == 1)
         );
         restart_with_memory_limit(&mut cluster, 160);
     }
@@ -89,7 +91,7 @@ fn a_login_is_valid_at_all_members_despite_clock_skew() {
     cluster.start_as(0, command.arg("--etcd-auth"));
     (1..3).for_each(|node| cluster.start(node));
     (0..3).for_each(|node| until_ready(&cluster, node));
-    let at = |node: usize| Client::at(&cluster.stores[node]);
+    let at = |node: usize| Client::at(&cluster.http_addresses[node]);
     add_users(&at(0));
     for (offset_ms, issuer) in [(-86_400_000, 0), (86_400_000, 1)] {
         shim.wall_ms(offset_ms).unwrap();

@@ -11,8 +11,10 @@ use std::io::Write;
 fn http_2_serves_every_route() {
     let cluster = one_node();
     // The watches are read last, and must not fill the window of the connection.
-    let client =
-        Client::connect_with(&cluster.stores[0], h2::client::Builder::new().initial_connection_window_size(1 << 20));
+    let client = Client::connect_with(
+        &cluster.http_addresses[0],
+        h2::client::Builder::new().initial_connection_window_size(1 << 20),
+    );
     let value = "v".repeat(1 << 20);
     let mut watches = [("GET", "/watch?key=k", ""), ("POST", "/v3/watch", r#"{"create_request": {"key": "aw=="}}"#)]
         .map(|(method, path, body)| client.send_plain_http(method, path, body));
@@ -39,7 +41,7 @@ fn http_2_serves_every_route() {
 #[test]
 fn a_request_may_be_compressed_with_gzip_up_to_the_limit_of_a_message() {
     let cluster = one_node();
-    let client = Client::at(&cluster.stores[0]).with("grpc-encoding", "gzip");
+    let client = Client::at(&cluster.http_addresses[0]).with("grpc-encoding", "gzip");
     let put = |bytes, damage: fn(&mut Vec<u8>)| {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
         encoder.write_all(&message().with(1, "k").with(2, vec![0; bytes]).0).unwrap();
@@ -57,6 +59,7 @@ fn a_request_may_be_compressed_with_gzip_up_to_the_limit_of_a_message() {
 #[test]
 fn the_grpc_health_check_rejects_named_services() {
     let cluster = one_node();
-    let check = |name| Client::at(&cluster.stores[0]).call("/grpc.health.v1.Health/Check", message().with(1, name));
+    let check =
+        |name| Client::at(&cluster.http_addresses[0]).call("/grpc.health.v1.Health/Check", message().with(1, name));
     assert_eq!((check("").unwrap().number(1), check("etcd")), (1, Err((5, "unknown service".into()))));
 }

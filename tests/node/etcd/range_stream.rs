@@ -35,7 +35,7 @@ fn all_keys() -> Message {
 #[test]
 fn the_parts_add_up_to_the_answer_of_range() {
     let cluster = one_node();
-    let client = Client::at(&cluster.stores[0]);
+    let client = Client::at(&cluster.http_addresses[0]);
     for batch in 0..30 {
         let put = |n| message().with(2, message().with(1, format!("k{batch:02}{n:02}")).with(2, vec![b'v'; n]));
         client.call(TXN, (0..100).fold(message(), |txn, n| txn.with(2, put(n)))).unwrap();
@@ -71,7 +71,7 @@ fn the_parts_add_up_to_the_answer_of_range() {
 #[test]
 fn a_stream_shows_no_later_write() {
     let cluster = one_node();
-    let client = Client::at(&cluster.stores[0]);
+    let client = Client::at(&cluster.http_addresses[0]);
     for batch in 0..20 {
         let put = |n| message().with(2, message().with(1, format!("k{batch:02}{n:02}")).with(2, [b'v'; 2000]));
         client.call(TXN, (0..100).fold(message(), |txn, n| txn.with(2, put(n)))).unwrap();

@@ -70,7 +70,7 @@ impl CgroupNode {
 
     fn fill(&self, mib: usize) {
         until_ready(&self.cluster, 0);
-        let client = Client::at(&self.cluster.stores[0]);
+        let client = Client::at(&self.cluster.http_addresses[0]);
         for number in 0..mib {
             let put = || message().with(1, format!("k{number}")).with(2, vec![0; 1 << 20]);
             until("a value to be taken", || client.call(PUT, put()).ok());

@@ -55,14 +55,15 @@ fn start_cluster(count: usize, flags: &[&str]) -> (Cluster, Client) {
     let mut cluster = Cluster::new(count, &[]);
     (0..count).for_each(|node| cluster.start_with(node, flags));
     (0..count).for_each(|node| until_ready(&cluster, node));
-    let client = Client::at(&cluster.stores[0]);
+    let client = Client::at(&cluster.http_addresses[0]);
     (cluster, client)
 }
 
 #[test]
 fn creating_the_first_users_requires_the_etcd_auth_flag() {
     let cluster = one_node();
-    let (code, why) = auth(&Client::at(&cluster.stores[0]), "UserAdd", two_strings("root", "mine")).unwrap_err();
+    let (code, why) =
+        auth(&Client::at(&cluster.http_addresses[0]), "UserAdd", two_strings("root", "mine")).unwrap_err();
     assert!(code == 9 && why.contains("--etcd-auth"), "{why}");
 }
 
@@ -76,7 +77,7 @@ fn a_login_holds_at_every_node_until_its_password_changes_and_no_trace_has_a_has
     cluster.kill(2);
     cluster.start_with(2, &flags);
     until_ready(&cluster, 2);
-    let at = |node: usize, token: &str| Client::at(&cluster.stores[node]).with("token", token);
+    let at = |node: usize, token: &str| Client::at(&cluster.http_addresses[node]).with("token", token);
     (0..3).for_each(|node| assert_is_ann(&at(node, &token)));
     let forged = token.replacen("YW5u.", "cm9vdA.", 1);
     assert_eq!(at(0, &forged).call(RANGE, two_strings("a", "")).unwrap_err().0, 16);
@@ -118,7 +119,7 @@ fn a_login_holds_at_a_node_that_has_yet_to_learn_of_any_user() {
         [(PUT, two_strings("w", "v")), (RANGE, two_strings("a", "")), (RANGE, two_strings("a", "c").with_number(7, 1))];
     std::thread::scope(|scope| {
         let calls = calls.map(|(path, request)| {
-            let ann = Client::at(&cluster.stores[2]).with("token", &token);
+            let ann = Client::at(&cluster.http_addresses[2]).with("token", &token);
             scope.spawn(move || ann.call(path, request).map(drop))
         });
         until("the calls to wait", || (cluster.status(2)?["sizes"]["requests"].as_u64()? >= 3).then_some(()));
@@ -145,7 +146,7 @@ fn snapshots_and_backups_restore_keys_and_passwords_unless_they_are_damaged() {
     anybody.grant(7);
     anybody.call(PUT, two_strings("a", "leased").with_number(3, 7)).unwrap();
     (0..20).for_each(|number| _ = anybody.put(&format!("b{}", number % 7), vec![number; 3000]));
-    assert_eq!(kv(&old.stores, &["put", "b9", "v", "--ver", "40"]).0, 0);
+    assert_eq!(kv(&old.http_addresses, &["put", "b9", "v", "--ver", "40"]).0, 0);
     add_users(&anybody);
     let token = auth(&anybody, "Authenticate", two_strings("root", "of root")).unwrap().text(2);
     let snapshot = |client: &Client| client.begin("/etcdserverpb.Maintenance/Snapshot", message());
@@ -157,7 +158,7 @@ fn snapshots_and_backups_restore_keys_and_passwords_unless_they_are_damaged() {
         Vec::from_iter(std::iter::from_fn(|| stream.next().ok()).flat_map(|part| part.at(3).as_ref().to_vec()));
     fs::write(file("snapshot"), &bytes).unwrap();
     fs::write(file("token"), &token).unwrap();
-    assert_eq!(kv(&old.stores, &["--token-file", &file("token"), "backup", &file("backup")]).0, 0);
+    assert_eq!(kv(&old.http_addresses, &["--token-file", &file("token"), "backup", &file("backup")]).0, 0);
     fs::write(file("short"), &bytes[..bytes.len() - 32]).unwrap();
     bytes[20_000] ^= 1;
     fs::write(file("damaged"), bytes).unwrap();
@@ -168,10 +169,10 @@ fn snapshots_and_backups_restore_keys_and_passwords_unless_they_are_damaged() {
     for source in ["snapshot", "backup"] {
         let (new, anybody) = start_cluster(1, &[]);
         for (name, why) in [("short", "truncated"), ("damaged", "damaged")] {
-            let (status, _, output) = kv(&new.stores, &["restore", &file(name)]);
+            let (status, _, output) = kv(&new.http_addresses, &["restore", &file(name)]);
             assert!(status == 1 && output.contains(why) && output.contains("nothing was written"), "{output}");
         }
-        let (status, _, output) = kv(&new.stores, &["restore", &file(source)]);
+        let (status, _, output) = kv(&new.http_addresses, &["restore", &file(source)]);
         assert_eq!(status, 0, "{output}");
         assert_eq!(
             anybody.with("token", &token).call(RANGE, two_strings("a", "")).unwrap_err().0,
@@ -182,6 +183,6 @@ fn snapshots_and_backups_restore_keys_and_passwords_unless_they_are_damaged() {
         assert_eq!(records(&log_in(&anybody, "root", "of root")), records(&root), "{source}");
         fs::write(file("new token"), auth(&anybody, "Authenticate", two_strings("ann", "of ann")).unwrap().text(2))
             .unwrap();
-        assert!(kv(&new.stores, &["--token-file", &file("new token"), "get", "b9"]).1.contains(r#""ver":40"#));
+        assert!(kv(&new.http_addresses, &["--token-file", &file("new token"), "get", "b9"]).1.contains(r#""ver":40"#));
     }
 }

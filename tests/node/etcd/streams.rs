@@ -6,7 +6,7 @@ use super::grpc::{Client, KEEP_ALIVE, Message, PUT, RANGE, Stream, WATCH, messag
 use super::swap::Members;
 use crate::levels::until_ready;
 use h2::client::Builder;
-use paxos_harness::{Cluster, PATIENCE, until};
+use paxos_harness::{Cluster, WAIT_TIMEOUT, until};
 use serde_json::json;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -16,7 +16,7 @@ fn start_member(flags: &[&str]) -> (Members, Client) {
     let mut members = Members::new(1);
     members.start(0, &members.list([0]), flags);
     members.until_ready(0);
-    let client = Client::at(&members.cluster.stores[0]);
+    let client = Client::at(&members.cluster.http_addresses[0]);
     (members, client)
 }
 
@@ -86,7 +86,7 @@ fn a_list_of_endpoints_is_accepted_in_the_authority_header() {
     let (members, client) = start_member(&[]);
     let list = b"127.0.0.1:2379,127.0.0.1:2381";
     let head = [&[1, list.len() as u8], &list[..], &headers(PUT)].concat();
-    let _socket = raw_call(&members.cluster.stores[0], &head, b"\0\0\0\0\x03\x0a\x01k", true);
+    let _socket = raw_call(&members.cluster.http_addresses[0], &head, b"\0\0\0\0\x03\x0a\x01k", true);
     until("the put", || (client.keys("k") == ["k"]).then_some(()));
 }
 
@@ -108,7 +108,7 @@ fn dashboards_find_keys_operations_and_watchers() {
 fn stalled_uploads_are_evicted_but_a_stalled_watch_is_not() {
     let cluster = Cluster::started(1, &[("connections_max", json!(8))]);
     until_ready(&cluster, 0);
-    let address = &cluster.stores[0];
+    let address = &cluster.http_addresses[0];
     let watcher = Client::connect_with(address, Builder::new().initial_window_size(1000));
     let mut unread = watch(&watcher, message().with(1, "k"));
     let revision = watcher.put("k", vec![0; 10_000]);
@@ -121,7 +121,7 @@ fn stalled_uploads_are_evicted_but_a_stalled_watch_is_not() {
     assert!(newcomer().is_none(), "all connections have watches");
     assert_eq!(unread.next().unwrap().revision(), revision);
     for mut socket in stalled {
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         let ended = socket.read_to_end(&mut Vec::new()).map_err(|error| error.kind());
         assert!(matches!(ended, Ok(_) | Err(std::io::ErrorKind::ConnectionReset)), "{ended:?}");
     }
@@ -160,8 +160,8 @@ fn thousands_of_stalled_clients_stay_within_the_quota_and_keep_nobody_out() {
     cluster.init(0);
     cluster.start_as(0, cluster.command(0).arg("--memory-max-mib=256"));
     until_ready(&cluster, 0);
-    let address = &cluster.stores[0];
-    let client = Client::at(&cluster.stores[0]);
+    let address = &cluster.http_addresses[0];
+    let client = Client::at(&cluster.http_addresses[0]);
     let mut kept = watch(&client, message().with(1, "kept"));
     client.put("k", vec![0; 1 << 20]);
     let _stalled = Vec::from_iter((0..3000).map(|number| match number % 3 {

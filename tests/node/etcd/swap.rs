@@ -28,7 +28,7 @@ impl Members {
 
     /// Returns the flags of member `n`, each with its value.
     fn flags(&self, n: usize, list: &str) -> Vec<(&'static str, String)> {
-        let clients = format!("http://{}", self.cluster.stores[n]);
+        let clients = format!("http://{}", self.cluster.http_addresses[n]);
         vec![
             ("name", format!("m{n}")),
             ("listen-peer-urls", self.peers[n].clone()),
@@ -76,11 +76,9 @@ impl Members {
     }
 
     pub(super) fn until_listed(&self, at: usize, members: &[usize]) -> Vec<Value> {
-        let wanted = Vec::from_iter(
-            members
-                .iter()
-                .map(|n| json!([format!("m{n}"), [self.peers[*n]], [format!("http://{}", self.cluster.stores[*n])]])),
-        );
+        let wanted = Vec::from_iter(members.iter().map(|n| {
+            json!([format!("m{n}"), [self.peers[*n]], [format!("http://{}", self.cluster.http_addresses[*n])]])
+        }));
         until("the members to be listed", || {
             let listed = self.post(at, "cluster/member/list", json!({}))["members"].as_array()?.clone();
             let shown = listed.iter().map(|it| json!([it["name"], it["peerURLs"], it["clientURLs"]]));
@@ -373,7 +371,7 @@ fn a_member_is_added_although_its_likely_client_port_is_taken() {
     // Member 0 guesses the new client port from the distance between its own two ports. Here the
     // guess is the peer port of member 1.
     let port = |address: &str| address.rsplit_once(':').unwrap().1.parse::<i32>().unwrap();
-    let distance = port(&members.peers[0]) - port(&members.cluster.stores[0]);
+    let distance = port(&members.peers[0]) - port(&members.cluster.http_addresses[0]);
     let rpc = format!("127.0.0.1:{}", port(&members.peers[1]) + distance);
     // A dry run connects to nothing, so the port need not be this test's.
     let body = json!({"rpc": rpc, "role": "learner"});
@@ -478,7 +476,7 @@ fn the_history_is_compacted_as_the_flag_says() {
 fn a_late_initial_member_starts_with_state_existing_and_a_failed_start_saves_nothing() {
     let mut members = Members::new(3);
     let list = members.list(0..3);
-    let taken = std::net::TcpListener::bind(&members.cluster.stores[2]).unwrap();
+    let taken = std::net::TcpListener::bind(&members.cluster.http_addresses[2]).unwrap();
     assert_refused(members.command(2, &members.list([2]), &[]), "cannot listen");
     drop(taken);
     (0..2).for_each(|n| members.start(n, &list, &["--initial-cluster-token=ours"]));
@@ -505,7 +503,11 @@ fn a_token_expires_as_the_flags_say() {
     let is_valid = |(n, token): &(usize, String)| {
         let mut curl = Command::new("curl");
         curl.args(["-sf", "--noproxy", "*", "-d", "{}", "-H", &format!("authorization: {token}")]);
-        curl.arg(format!("http://{}/v3/auth/user/list", members.cluster.stores[*n])).output().unwrap().status.success()
+        curl.arg(format!("http://{}/v3/auth/user/list", members.cluster.http_addresses[*n]))
+            .output()
+            .unwrap()
+            .status
+            .success()
     };
     let [unused, used, fixed] = [0, 0, 1].map(log_in);
     assert!(is_valid(&fixed));
@@ -520,7 +522,7 @@ fn a_token_expires_as_the_flags_say() {
 fn client_cert_auth_admits_only_valid_certificates_of_the_ca() {
     let mut cluster = Cluster::new(1, &[("tls", tls("required", "required"))]);
     crate::access::security::create_certificates(&cluster);
-    let url = format!("https://{}", cluster.stores[0]);
+    let url = format!("https://{}", cluster.http_addresses[0]);
     let directory = cluster.directory.path().to_owned();
     let ask = |user: &str, path: &str, more: &[&str]| {
         let mut curl = Command::new("curl");
@@ -563,7 +565,7 @@ fn a_fenced_node_answers_a_probe_that_offers_both_versions_of_http() {
     cluster.start_with(0, &["--require-init"]);
     let mut curl = Command::new("curl");
     curl.current_dir(cluster.directory.path()).args(["-s", "--noproxy", "*", "--cacert", "tls/ca.pem"]);
-    curl.arg(format!("https://{}/status", cluster.stores[0]));
+    curl.arg(format!("https://{}/status", cluster.http_addresses[0]));
     let status = until("an answer", || serde_json::from_slice::<Value>(&curl.output().unwrap().stdout).ok());
     assert!(status["fenced"].is_string(), "{status}");
 }

@@ -52,7 +52,7 @@ fn a_single_member_needs_no_tcp_port() {
 fn members_of_a_cluster_serve_a_socket_beside_tcp() {
     let mut members = Members::new(2);
     let list = members.list(0..2);
-    let both = format!("--listen-client-urls=unix:m0.sock,http://{}", members.cluster.stores[0]);
+    let both = format!("--listen-client-urls=unix:m0.sock,http://{}", members.cluster.http_addresses[0]);
     let without_tcp = ["--listen-peer-urls=unix://peers.sock"];
     assert_refused(members.command(0, &list, &without_tcp), "this member has peers, which need TCP");
     assert_refused(members.command(0, "m0=unix://a:1,m1=unix://b:1", &[]), "only a single member");

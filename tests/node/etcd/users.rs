@@ -11,7 +11,7 @@ use std::process::Command;
 #[test]
 fn a_token_is_the_password_and_every_call_needs_one() {
     let cluster = one_node();
-    let anonymous = Client::at(&cluster.stores[0]);
+    let anonymous = Client::at(&cluster.http_addresses[0]);
     let login =
         |name, token: &str| anonymous.call("/etcdserverpb.Auth/Authenticate", message().with(1, name).with(2, token));
     assert_eq!(login("shop", "any"), Err((9, "etcdserver: authentication is not enabled".into())));
@@ -91,12 +91,15 @@ fn with_tls_alpn_selects_http_2_and_plaintext_clients_are_advised_to_use_https()
     let mut cluster = Cluster::new(1, &[("tls", tls("required", "required"))]);
     node(&cluster, &["certs", "config.json"]);
     cluster.start(0);
-    let ran = Command::new("python3").args(["-c", SCRIPT, &cluster.stores[0]]).current_dir(&cluster.directory).output();
+    let ran = Command::new("python3")
+        .args(["-c", SCRIPT, &cluster.http_addresses[0]])
+        .current_dir(&cluster.directory)
+        .output();
     let ran = ran.unwrap();
     // Frame 4 is SETTINGS.
     assert_eq!(text(&ran.stdout), "h2 frame 4\nh2 frame 4\n", "{}", text(&ran.stderr));
     // The node closes such a connection after a second, which a slow client may miss.
-    let ask = || Client::at(&cluster.stores[0]).call(RANGE, message()).err().filter(|(code, _)| *code != -1);
+    let ask = || Client::at(&cluster.http_addresses[0]).call(RANGE, message()).err().filter(|(code, _)| *code != -1);
     let refused = paxos_harness::until("an answer", || catch_unwind(AssertUnwindSafe(ask)).ok()?);
     assert!(refused.0 == 14 && refused.1.contains("https://"), "{refused:?}");
 }
@@ -104,7 +107,7 @@ fn with_tls_alpn_selects_http_2_and_plaintext_clients_are_advised_to_use_https()
 #[test]
 fn allowed_renewals_succeed_in_a_batch_with_a_denied_one() {
     let cluster = one_node();
-    let anonymous = Client::at(&cluster.stores[0]);
+    let anonymous = Client::at(&cluster.http_addresses[0]);
     for (id, key) in [(1, "shop/a"), (2, "secret"), (3, "shop/b")] {
         anonymous.grant(id);
         anonymous.call(PUT, message().with(1, key).with_number(3, id)).unwrap();

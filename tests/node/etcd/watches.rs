@@ -17,7 +17,7 @@ fn events(answer: &Message) -> (i64, Vec<(String, String)>) {
 #[test]
 fn a_stream_carries_watches_with_their_own_options() {
     let cluster = one_node();
-    let client = Client::at(&cluster.stores[0]);
+    let client = Client::at(&cluster.http_addresses[0]);
     let mut stream = client.open(WATCH);
     let a = || message().with(1, "a");
     let old = client.put("a", "1");
@@ -51,7 +51,7 @@ fn a_stream_carries_watches_with_their_own_options() {
 #[test]
 fn progress_comes_after_all_events_up_to_it_and_before_all_later_ones() {
     let cluster = one_node();
-    let client = Client::at(&cluster.stores[0]);
+    let client = Client::at(&cluster.http_addresses[0]);
     let mut stream = client.open(WATCH);
     let keys = ["a", "b", "c"];
     keys.iter().for_each(|key| drop(create(&mut stream, message().with(1, key))));
@@ -83,7 +83,7 @@ fn a_quiet_watch_gets_progress_but_a_watch_of_a_future_revision_does_not() {
     let mut cluster = Cluster::new(1, &[]);
     cluster.start_with(0, &["--watch-progress-ms", "20"]);
     crate::levels::until_ready(&cluster, 0);
-    let client = Client::at(&cluster.stores[0]);
+    let client = Client::at(&cluster.http_addresses[0]);
     let mut stream = client.open(WATCH);
     create(&mut stream, message().with(1, "quiet").with_number(3, 1000).with_number(4, 1));
     create(&mut stream, message().with(1, "quiet").with_number(4, 1));
@@ -100,7 +100,7 @@ fn a_quiet_watch_gets_progress_but_a_watch_of_a_future_revision_does_not() {
 #[test]
 fn only_a_watch_that_takes_fragments_gets_a_revision_in_parts() {
     let cluster = one_node();
-    let client = Client::at(&cluster.stores[0]);
+    let client = Client::at(&cluster.http_addresses[0]);
     for key in ["k1", "k2", "k3"] {
         client.put(key, vec![0; 700_000]);
     }
@@ -121,7 +121,7 @@ fn only_a_watch_that_takes_fragments_gets_a_revision_in_parts() {
 #[test]
 fn watches_of_the_same_keys_each_get_their_own_events_once() {
     let cluster = one_node();
-    let client = Client::at(&cluster.stores[0]);
+    let client = Client::at(&cluster.http_addresses[0]);
     let mut stream = client.open(WATCH);
     let a = || message().with(1, "a");
     let before = client.put("a", "0");

@@ -4,7 +4,7 @@
 use paxos::storage::identity::StoreId;
 use paxos::transport::Rejection;
 use paxos::transport::codec::{self, HEADER, Hello, PROTOCOL, Seal};
-use paxos_harness::{Cluster, PATIENCE, raw, until};
+use paxos_harness::{Cluster, WAIT_TIMEOUT, raw, until};
 use serde_json::Value;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream, UdpSocket};
@@ -104,7 +104,7 @@ impl AttackedCluster {
 
     /// Asserts that each running node can write and read.
     pub(crate) fn assert_serves(&self, val: &str) {
-        for node in (0..3).filter(|node| self.cluster.runs(*node)) {
+        for node in (0..3).filter(|node| self.cluster.is_running(*node)) {
             let key = format!("served{node}");
             until("a write", || self.cluster.put(node, &key, val, None).filter(|answer| answer.status == 200));
             let entry = until("a read", || self.cluster.get(node, &key).filter(|answer| answer.status == 200));
@@ -123,7 +123,7 @@ impl AttackedCluster {
     /// but does not assert that the nodes still serve. A hostile peer can keep a node from serving
     /// with messages that the node has to accept.
     pub(crate) fn assert_stops_cleanly(&mut self, mib_max: u64) {
-        for node in (0..3).filter(|node| self.cluster.runs(*node)).collect::<Vec<_>>() {
+        for node in (0..3).filter(|node| self.cluster.is_running(*node)).collect::<Vec<_>>() {
             let kib = self.cluster.memory_kib(node, "VmHWM");
             assert!(kib < mib_max << 10, "node {node} had {} MiB of memory", kib >> 10);
             assert!(self.cluster.terminate(node).success(), "node {node} stops as it is asked to");
@@ -140,7 +140,7 @@ pub(crate) fn hello(from: u64, to: u64, store: u128) -> Hello {
 
 pub(crate) fn connect(address: SocketAddr) -> TcpStream {
     let stream = TcpStream::connect(address).expect("the node listens");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a read timeout can be set");
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a read timeout can be set");
     stream.set_nodelay(true).expect("the option can be set");
     stream
 }

@@ -126,7 +126,7 @@ fn replayed_datagrams_change_nothing() {
             socket.send_to(&captured[at], attacked.rpc[2]).expect("the datagram is sent");
         }
         std::thread::park_timeout(Duration::from_millis(10));
-        assert!(is_alive(&attacked.cluster.stores[2]));
+        assert!(is_alive(&attacked.cluster.http_addresses[2]));
     }
     let entry = attacked.cluster.get(2, "served0").expect("an answer").body;
     assert_eq!(entry["val"], "newer");

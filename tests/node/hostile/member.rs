@@ -201,7 +201,7 @@ fn run_with_random_messages(generator: &mut MessageGenerator) {
         let message = codec::encode(&generator.message()).expect("the message is small enough");
         let nearly = framed(seal, &corrupt(&mut generator.random, &message));
         send_and_await_close(stream, &nearly);
-        assert!(is_alive(&attacked.cluster.stores[0]));
+        assert!(is_alive(&attacked.cluster.http_addresses[0]));
     }
     attacked.until_dropped(0, "undecodable", 1);
     attacked.assert_stops_cleanly(MIB_MAX);

@@ -86,7 +86,7 @@ fn random_and_corrupted_datagrams_are_dropped() {
 #[test]
 fn a_node_survives_random_and_corrupted_http_requests() {
     let (attacked, leader) = AttackedCluster::start_serving(&[("request_timeout_ms", json!(1000))]);
-    let at = attacked.cluster.stores[leader].parse().expect("an address");
+    let at = attacked.cluster.http_addresses[leader].parse().expect("an address");
     let close = "host: x\r\nconnection: close\r\n";
     let body = r#"{"key": "k", "val": "é\u0041\n", "ver": 7}"#;
     let length = body.len();

@@ -79,7 +79,7 @@ fn frames_that_are_announced_but_never_sent_use_little_memory() {
 #[test]
 fn unfinished_requests_time_out_and_connections_are_limited() {
     let (attacked, leader) = AttackedCluster::start_serving(&[("connections_max", json!(300))]);
-    let at = attacked.cluster.stores[leader].parse().expect("an address");
+    let at = attacked.cluster.http_addresses[leader].parse().expect("an address");
     let head = b"PUT /kvstore/k?timeout_ms=700 HTTP/1.1\r\nhost: x\r\ncontent-length: 5000\r\n\r\n";
     let mut heads: Vec<TcpStream> = (0..100).map(|_| connect(at)).collect();
     let mut bodies: Vec<TcpStream> = (0..100).map(|_| connect(at)).collect();
@@ -94,7 +94,7 @@ fn unfinished_requests_time_out_and_connections_are_limited() {
         for stream in &mut bodies {
             let _ = stream.write_all(b" ");
         }
-        assert!(is_alive(&attacked.cluster.stores[leader]));
+        assert!(is_alive(&attacked.cluster.http_addresses[leader]));
     }
     attacked.assert_serves("beside those that are slow");
     assert!(bodies.iter_mut().all(is_closed_by_node) && begun.elapsed() < DURATION_MAX, "a body has a time");
@@ -116,7 +116,7 @@ fn unfinished_requests_time_out_and_connections_are_limited() {
     });
     assert!(attacked.cluster.put((leader + 1) % 3, "k", "v", None).expect("an answer").status == 200);
     drop(more);
-    until("a place", || is_alive(&attacked.cluster.stores[leader]).then_some(()));
+    until("a place", || is_alive(&attacked.cluster.http_addresses[leader]).then_some(()));
     assert!(attacked.metric(leader, "paxos_http_connections_refused_total") > 0);
     attacked.assert_serves_and_stops_cleanly(MIB_MAX);
 }
@@ -126,7 +126,7 @@ fn a_node_serves_while_clients_do_not_read_their_answers() {
     let (attacked, leader) = AttackedCluster::start_serving(&[]);
     let put = attacked.cluster.put(leader, "large", &"v".repeat(1 << 20), None);
     assert_eq!(put.expect("an answer").status, 200);
-    let at = attacked.cluster.stores[leader].parse().expect("an address");
+    let at = attacked.cluster.http_addresses[leader].parse().expect("an address");
     let mut held = Vec::new();
     for _ in 0..60 {
         let mut stream = connect(at);
@@ -150,7 +150,7 @@ fn unread_answers_use_little_memory() {
     let (attacked, leader) = AttackedCluster::start_serving(&[]);
     let put = attacked.cluster.put(leader, "large", &"\u{1}".repeat(1 << 20), None);
     assert_eq!(put.expect("an answer").status, 200);
-    let at = attacked.cluster.stores[leader].parse().expect("an address");
+    let at = attacked.cluster.http_addresses[leader].parse().expect("an address");
     let asks = || {
         let mut stream = connect(at);
         stream.write_all(b"GET /kvstore/large HTTP/1.1\r\nhost: x\r\n\r\n").expect("the connection takes all bytes");

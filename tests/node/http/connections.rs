@@ -12,7 +12,7 @@ const POLL: &[u8] = b"GET /kvstore/k?wait_ver_gt=9&timeout_ms=60000 HTTP/1.1\r\n
 
 /// Opens a connection whose request waits for a version of a key.
 fn poll(cluster: &Cluster) -> TcpStream {
-    let mut stream = TcpStream::connect(&cluster.stores[0]).expect("the node listens");
+    let mut stream = TcpStream::connect(&cluster.http_addresses[0]).expect("the node listens");
     stream.write_all(POLL).expect("the connection takes all bytes");
     stream
 }
@@ -56,7 +56,7 @@ fn a_vanished_client_does_not_block_a_new_connection() {
     until("a leader", || (status() == 200).then_some(()));
     // The client's kernel resets a connection when it gives up on it. To cause a reset, the test
     // closes a socket that holds an unread answer.
-    let mut reset = TcpStream::connect(&cluster.stores[0]).expect("the node listens");
+    let mut reset = TcpStream::connect(&cluster.http_addresses[0]).expect("the node listens");
     reset.write_all(&[b"GET /healthz HTTP/1.1\r\nhost: x\r\n\r\n", POLL].concat()).expect("all bytes are taken");
     reset.peek(&mut [0]).expect("an answer");
     until_connection_count(&cluster, 2);
@@ -70,7 +70,7 @@ fn a_vanished_client_does_not_block_a_new_connection() {
         stream.shutdown(Shutdown::Write).expect("the connection is open");
     }
     // This one is idle after a request.
-    let mut idle = TcpStream::connect(&cluster.stores[0]).expect("the node listens");
+    let mut idle = TcpStream::connect(&cluster.http_addresses[0]).expect("the node listens");
     idle.write_all(b"GET /healthz HTTP/1.1\r\nhost: x\r\n\r\n").expect("the connection takes all bytes");
     idle.peek(&mut [0]).expect("an answer");
     let polls = [(); 4].map(|()| admitted_poll(&cluster));
@@ -116,7 +116,7 @@ fn failures_to_accept_a_connection_are_logged_once_and_retried() {
     };
     limit(files());
     let held: Vec<TcpStream> =
-        (0..3).map(|_| TcpStream::connect(&cluster.stores[0]).expect("the node listens")).collect();
+        (0..3).map(|_| TcpStream::connect(&cluster.http_addresses[0]).expect("the node listens")).collect();
     let logged = || {
         let log = std::fs::read_to_string(cluster.log(0)).expect("a log");
         log.lines().filter(|line| line.contains("cannot take a client's connection")).count()
@@ -140,6 +140,6 @@ fn a_connection_is_kept_and_carries_requests_one_after_the_other() {
         let length = body.len();
         requests.push(format!("PUT /kvstore/k HTTP/1.1\r\nhost: x\r\n{close}content-length: {length}\r\n\r\n{body}"));
     }
-    raw(&cluster.stores[0], requests.concat().as_bytes()).expect("answers");
+    raw(&cluster.http_addresses[0], requests.concat().as_bytes()).expect("answers");
     assert_eq!(ask(&cluster, "GET", "/kvstore/k", None).body, json!({"key": "k", "val": "19", "ver": 20}));
 }

@@ -90,7 +90,11 @@ fn keys_are_percent_decoded_utf8_of_up_to_511_bytes() {
     }
     for bad in ["%", "%2", "a%zz"] {
         let request = format!("GET /kvstore/{bad} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
-        assert_error(&raw(&cluster.stores[0], request.as_bytes()).expect("an answer"), 400, &["key", "hexadecimal"]);
+        assert_error(
+            &raw(&cluster.http_addresses[0], request.as_bytes()).expect("an answer"),
+            400,
+            &["key", "hexadecimal"],
+        );
     }
 }
 
@@ -141,6 +145,6 @@ fn head_answers_as_get_does_without_a_body_and_nothing_may_be_cached() {
     }
     let (head, _) = send(&cluster, 0, "GET /backup", "", "");
     assert!(head.contains("cache-control: no-store"), "{head}");
-    let malformed = raw(&cluster.stores[0], b"nonsense\r\n\r\n");
+    let malformed = raw(&cluster.http_addresses[0], b"nonsense\r\n\r\n");
     assert!(matches!(malformed, Some(Answer { status: 400, .. })), "{malformed:?}");
 }

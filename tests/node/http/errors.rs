@@ -19,7 +19,7 @@ fn the_table_of_codes_in_the_documentation_is_that_of_the_node() {
 #[test]
 fn cross_origin_writes_are_refused() {
     let cluster = one_node();
-    let own = &cluster.stores[0];
+    let own = &cluster.http_addresses[0];
     for (headers, status) in [
         ("origin: http://elsewhere.example\r\ncontent-type: text/plain\r\n", 403),
         ("origin: null\r\n", 403),
@@ -45,7 +45,7 @@ fn malformed_bodies_and_parameters_are_reported() {
         let length = body.len();
         let head =
             format!("PUT /kvstore/k HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n");
-        raw(&cluster.stores[0], (head + body).as_bytes()).expect("an answer")
+        raw(&cluster.http_addresses[0], (head + body).as_bytes()).expect("an answer")
     };
     for (body, words) in [
         ("", &["body", "val"][..]),
@@ -76,7 +76,7 @@ fn malformed_bodies_and_parameters_are_reported() {
     }
     let bytes =
         b"PUT /kvstore/k HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: 11\r\n\r\n{\"val\":\"\xff\"}";
-    assert_error(&raw(&cluster.stores[0], bytes).expect("an answer"), 400, &["column 9", "0xff", "UTF-8"]);
+    assert_error(&raw(&cluster.http_addresses[0], bytes).expect("an answer"), 400, &["column 9", "0xff", "UTF-8"]);
     let body = || Some(json!({"val": "v", "ver": 7}));
     assert_error(&ask(&cluster, "PUT", "/kvstore/k?ver=7", body()), 400, &["\"ver\""]);
     assert_error(&ask(&cluster, "DELETE", "/kvstore/k", body()), 400, &["body", "?ver="]);
@@ -138,7 +138,7 @@ fn a_body_is_read_whatever_its_type_is_and_however_it_was_saved() {
         let length = body.len();
         let head =
             format!("PUT /kvstore/k HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n");
-        let put = raw(&cluster.stores[0], &[head.as_bytes(), &body].concat()).expect("an answer");
+        let put = raw(&cluster.http_addresses[0], &[head.as_bytes(), &body].concat()).expect("an answer");
         assert_eq!((put.status, put.body["val"].as_str()), (200, Some("Zürich")));
     }
     for (kind, val) in [("application/x-www-form-urlencoded", "a"), ("text/html; charset=latin1", "b"), ("", "c")] {
@@ -147,7 +147,7 @@ fn a_body_is_read_whatever_its_type_is_and_however_it_was_saved() {
         let request = format!(
             "PUT /kvstore/k HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-type: {kind}\r\ncontent-length: {length}\r\n\r\n{body}"
         );
-        let put = raw(&cluster.stores[0], request.as_bytes()).expect("an answer");
+        let put = raw(&cluster.http_addresses[0], request.as_bytes()).expect("an answer");
         assert_eq!((put.status, put.body["val"].as_str()), (200, Some(val)));
     }
 }
@@ -171,7 +171,7 @@ fn values_and_bodies_are_bounded_also_in_chunks() {
             bytes.extend_from_slice(b"\r\n");
         }
         bytes.extend_from_slice(b"0\r\n\r\n");
-        raw(&cluster.stores[0], &bytes).expect("an answer")
+        raw(&cluster.http_addresses[0], &bytes).expect("an answer")
     };
     assert_eq!(chunked(&escaped).status, 200);
     let too_long = format!("{{\"val\": \"{}\"}}", "v".repeat(8 * VALUE_MAX));

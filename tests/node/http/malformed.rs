@@ -2,7 +2,7 @@
 //! must get an answer that says what is wrong, and earlier answers on the same connection must stay
 //! intact.
 
-use paxos_harness::{Answer, Cluster, PATIENCE, until};
+use paxos_harness::{Answer, Cluster, WAIT_TIMEOUT, until};
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -19,8 +19,8 @@ fn one_node() -> Cluster {
 }
 
 fn connect(cluster: &Cluster) -> TcpStream {
-    let stream = TcpStream::connect(&cluster.stores[0]).expect("the node listens");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a read timeout can be set");
+    let stream = TcpStream::connect(&cluster.http_addresses[0]).expect("the node listens");
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a read timeout can be set");
     stream
 }
 

@@ -17,7 +17,7 @@ mod waiting;
 mod watches;
 
 use paxos::http::{ErrorCode, StoreCode};
-use paxos_harness::{Answer, Cluster, PATIENCE, answer, until};
+use paxos_harness::{Answer, Cluster, WAIT_TIMEOUT, answer, until};
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -67,12 +67,12 @@ fn code(answer: &Answer) -> &str {
 /// Sends a request with `headers`, each of which ends with a line break. Returns the head of the
 /// response in lower case, and the answer.
 fn send(cluster: &Cluster, node: usize, request: &str, headers: &str, body: &str) -> (String, Answer) {
-    let mut stream = TcpStream::connect(&cluster.stores[node]).expect("the node listens");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a read timeout can be set");
+    let mut stream = TcpStream::connect(&cluster.http_addresses[node]).expect("the node listens");
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a read timeout can be set");
     let length = body.len();
     let bytes = format!(
         "{request} HTTP/1.1\r\nhost: {}\r\nconnection: close\r\n{headers}content-length: {length}\r\n\r\n{body}",
-        cluster.stores[node]
+        cluster.http_addresses[node]
     );
     stream.write_all(bytes.as_bytes()).expect("the connection takes all bytes");
     let mut response = Vec::new();

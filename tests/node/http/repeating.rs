@@ -16,7 +16,7 @@ fn sessions_let_a_write_be_sent_again_and_be_done_once() {
             "PUT /kvstore/k HTTP/1.1\r\nhost: x\r\nconnection: close\r\npaxos-session: {session}\r\npaxos-sequence: {sequence}\r\n\
              content-length: {length}\r\n\r\n{body}"
         );
-        raw(&cluster.stores[node], request.as_bytes()).expect("an answer")
+        raw(&cluster.http_addresses[node], request.as_bytes()).expect("an answer")
     };
     let first = send(0, "1", "a");
     assert_eq!((first.status, first.body["ver"].as_u64()), (200, Some(1)));
@@ -38,7 +38,7 @@ fn sessions_let_a_write_be_sent_again_and_be_done_once() {
     assert_eq!(cluster.get(0, "k").expect("an answer").body["ver"], 2);
     assert_error(&cluster.ask(0, "DELETE", "/session/x", None).expect("an answer"), 400, &["slot.position"]);
     let half = b"PUT /kvstore/k HTTP/1.1\r\nhost: x\r\nconnection: close\r\npaxos-session: 1.0\r\ncontent-length: 13\r\n\r\n{\"val\": \"v\"}\n";
-    assert_error(&raw(&cluster.stores[0], half).expect("an answer"), 400, &["go together"]);
+    assert_error(&raw(&cluster.http_addresses[0], half).expect("an answer"), 400, &["go together"]);
     assert!(cluster.terminate(0).success());
 }
 

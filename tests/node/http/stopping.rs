@@ -25,7 +25,7 @@ fn the_node_reports_its_status() {
     );
     assert_eq!((status["snapshot"].as_u64(), status["first"].as_u64()), (Some(0), Some(0)), "{status}");
     assert!(status["sizes"]["sessions"].as_u64() > Some(0), "{status}");
-    assert_eq!(status["members"][0]["store"].as_str(), Some(cluster.stores[0].as_str()));
+    assert_eq!(status["members"][0]["store"].as_str(), Some(cluster.http_addresses[0].as_str()));
     assert!(
         status["sizes"]["store_bytes"].as_u64() > Some(0) && status["sizes"]["log_slots"].as_u64() > Some(0),
         "{status}"
@@ -37,7 +37,7 @@ fn a_signal_stops_the_node_after_it_has_answered_open_requests() {
     for signal in ["TERM", "INT"] {
         let mut cluster = Cluster::started(1, &[]);
         cluster.put(0, "k", "a", Some(1)).expect("an answer");
-        let address = cluster.stores[0].clone();
+        let address = cluster.http_addresses[0].clone();
         let begin = Instant::now();
         let mut waiting = TcpStream::connect(&address).expect("the node listens");
         let request = b"GET /kvstore/k?wait_ver_gt=1&timeout_ms=60000 HTTP/1.1\r\nhost: x\r\n\r\n";
@@ -69,7 +69,7 @@ fn at_shutdown_open_reads_are_refused_and_open_writes_have_an_unknown_outcome() 
     cluster.ask(0, "GET", "/readyz", None).expect("an answer");
     cluster.hang(1);
     cluster.hang(2);
-    let address = cluster.stores[0].clone();
+    let address = cluster.http_addresses[0].clone();
     let asked = |method: &str, path: &str| {
         let body = if method == "PUT" { r#"{"val": "v"}"# } else { "" };
         let length = body.len();
@@ -99,7 +99,7 @@ fn at_shutdown_open_reads_are_refused_and_open_writes_have_an_unknown_outcome() 
 #[test]
 fn a_slow_client_cannot_delay_a_shutdown_beyond_its_deadline() {
     let mut cluster = Cluster::started(1, &[]);
-    let mut half = TcpStream::connect(&cluster.stores[0]).expect("the node listens");
+    let mut half = TcpStream::connect(&cluster.http_addresses[0]).expect("the node listens");
     let head = b"PUT /kvstore/k?timeout_ms=60000 HTTP/1.1\r\nhost: x\r\ncontent-length: 99\r\n\r\n{";
     half.write_all(head).expect("the connection takes all bytes");
     until("the request to begin", || {

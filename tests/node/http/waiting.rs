@@ -81,7 +81,7 @@ fn requests_end_by_their_deadline_without_a_quorum_or_a_complete_body() {
     assert_eq!((status["leader"].clone(), status["decided"].as_u64()), (Value::Null, Some(0)), "{status}");
     // The head announces a body that never arrives.
     let stalled = in_time("a body that does not come", &mut || {
-        let mut stream = TcpStream::connect(&cluster.stores[0]).expect("the node listens");
+        let mut stream = TcpStream::connect(&cluster.http_addresses[0]).expect("the node listens");
         let head =
             b"PUT /kvstore/k?timeout_ms=300 HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: 99\r\n\r\n{";
         stream.write_all(head).expect("the connection takes all bytes");
@@ -104,7 +104,7 @@ fn local_reads_are_served_without_a_quorum_once_a_read_was_confirmed() {
     let write =
         format!("PUT /kvstore/w?timeout_ms=60000 HTTP/1.1\r\nhost: x\r\ncontent-length: {length}\r\n\r\n{body}");
     let waiting = [(); 9].map(|()| {
-        let mut stream = TcpStream::connect(&cluster.stores[0]).expect("the node listens");
+        let mut stream = TcpStream::connect(&cluster.http_addresses[0]).expect("the node listens");
         stream.write_all(write.as_bytes()).expect("the connection takes all bytes");
         stream
     });

@@ -2,7 +2,7 @@
 
 use super::transactions::{AuthHeaders, admin_and_app};
 use super::{ask, assert_error, code, expect_ok, field_of_each, one_node, put_all, send};
-use paxos_harness::{Cluster, PATIENCE, until};
+use paxos_harness::{Cluster, WAIT_TIMEOUT, until};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -29,8 +29,8 @@ impl Watch {
 
     /// Opens a watch. Returns `None` if the node answers with 503 or 504.
     fn try_open(cluster: &Cluster, node: usize, query: &str, headers: &str) -> Option<Watch> {
-        let mut stream = TcpStream::connect(&cluster.stores[node]).expect("the node listens");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a read timeout can be set");
+        let mut stream = TcpStream::connect(&cluster.http_addresses[node]).expect("the node listens");
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a read timeout can be set");
         let request = format!("GET /watch?{query} HTTP/1.1\r\nhost: x\r\n{headers}\r\n");
         stream.write_all(request.as_bytes()).expect("the connection takes all bytes");
         let mut stream = BufReader::new(stream);
@@ -94,7 +94,7 @@ impl Watch {
                 return WatchEnd { error: line, events };
             }
             events.extend(line["events"].as_array().into_iter().flatten().cloned());
-            assert!(begin.elapsed() < 3 * PATIENCE, "the watch does not end");
+            assert!(begin.elapsed() < 3 * WAIT_TIMEOUT, "the watch does not end");
         }
     }
 }
@@ -190,7 +190,7 @@ fn watches_are_limited_and_keep_their_connections() {
     assert_error(&ask(&cluster, "GET", "/watch?key=k", None), 503, &["6 watches", "connections_max"]);
     // These take the other connections. Further clients evict them, although the watches have been
     // silent for longer at times.
-    let connect = || TcpStream::connect(&cluster.stores[0]).expect("the node listens");
+    let connect = || TcpStream::connect(&cluster.http_addresses[0]).expect("the node listens");
     let mut idle = Vec::new();
     for _ in 0..2 {
         idle.extend([connect(), connect()]);

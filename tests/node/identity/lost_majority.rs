@@ -58,7 +58,7 @@ fn old_nodes_that_return_are_fenced_and_the_old_command_line_starts_nothing() {
     cluster.kill(1);
     cluster.start(1);
     until_fenced(&cluster, 1);
-    let (status, _, output) = kv(&cluster.stores[1..2], &["--timeout-ms=1000", "backup", "--local", "-"]);
+    let (status, _, output) = kv(&cluster.http_addresses[1..2], &["--timeout-ms=1000", "backup", "--local", "-"]);
     assert!(status == 1 && output.contains("is fenced") && output.contains("kv backup --data"), "{output}");
     let old = cluster.node(&["config.json", "0"]);
     assert!(old.status.code() == Some(1) && text(&old.stderr).contains(&command), "{}", text(&old.stderr));
@@ -102,7 +102,7 @@ fn five_commands_lead_from_one_disk_to_three_voters_with_tls() {
     };
     (0..3).for_each(|node| cluster.init(node));
     (0..3).for_each(|node| cluster.start(node));
-    (0..2).for_each(|_| drop(until("a write", || kv(&cluster.stores[0], &["put", "k", "kept"]))));
+    (0..2).for_each(|_| drop(until("a write", || kv(&cluster.http_addresses[0], &["put", "k", "kept"]))));
     (0..3).for_each(|node| cluster.kill(node));
     (1..3).for_each(|node| fs::remove_dir_all(cluster.data(node)).unwrap());
 
@@ -112,13 +112,13 @@ fn five_commands_lead_from_one_disk_to_three_voters_with_tls() {
     assert_eq!(starts.len(), 3);
     let mut nodes: Vec<NodeProcess> = starts.iter().map(|command| start(&cluster, command)).collect();
     until("three voters", || {
-        let members = kv(&cluster.stores[1], &["member", "list"])?;
+        let members = kv(&cluster.http_addresses[1], &["member", "list"])?;
         (members.matches(" voter ").count() == 3).then_some(())
     });
-    until("the change to be complete", || kv(&cluster.stores[1], &["member", "promote", "4", "--wait"]));
+    until("the change to be complete", || kv(&cluster.http_addresses[1], &["member", "promote", "4", "--wait"]));
     drop(nodes.remove(0));
-    until("a write without the survivor", || kv(&cluster.stores[1], &["put", "other", "v"]));
-    assert_eq!(until("a read", || kv(&cluster.stores[2], &["get", "--raw", "k"])).trim(), "kept");
+    until("a write without the survivor", || kv(&cluster.http_addresses[1], &["put", "other", "v"]));
+    assert_eq!(until("a read", || kv(&cluster.http_addresses[2], &["get", "--raw", "k"])).trim(), "kept");
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn a_backup_is_taken_without_a_quorum_and_from_a_stopped_node() {
     let local = file("local");
     let stopped = file("stopped");
     let data = cluster.data(0).display().to_string();
-    let at = [cluster.stores[0].clone()];
+    let at = [cluster.http_addresses[0].clone()];
     let (status, _, output) = kv(&at, &["backup", "--data", &data, &stopped]);
     assert!(status == 0 && output.contains("lacks the writes that this node has missed"), "{output}");
     cluster.start(0);
@@ -139,7 +139,7 @@ fn a_backup_is_taken_without_a_quorum_and_from_a_stopped_node() {
     for backup in [local, stopped] {
         let target = Cluster::started(1, &[]);
         until("a leader", || target.ask(0, "GET", "/readyz", None).filter(|answer| answer.status == 200));
-        let (status, printed, output) = kv(&target.stores, &["restore", &backup]);
+        let (status, printed, output) = kv(&target.http_addresses, &["restore", &backup]);
         assert_eq!(
             (status, serde_json::from_str::<Value>(&printed).unwrap()["restored"].clone()),
             (0, json!(1)),
@@ -154,11 +154,11 @@ fn a_local_backup_skips_a_node_that_has_lost_its_disk() {
     let mut cluster = stopped_after_a_write();
     fs::remove_dir_all(cluster.data(0)).unwrap();
     cluster.start(0);
-    let (status, _, output) = kv(&cluster.stores[..1], &["backup", "--local", "-"]);
+    let (status, _, output) = kv(&cluster.http_addresses[..1], &["backup", "--local", "-"]);
     assert!(status == 1 && output.contains("has no data"), "{output}");
     cluster.start(1);
     let file = cluster.directory.path().join("backup").display().to_string();
-    let (status, printed, output) = kv(&cluster.stores, &["backup", "--local", &file]);
+    let (status, printed, output) = kv(&cluster.http_addresses, &["backup", "--local", &file]);
     assert!(status == 0 && printed.contains(r#""entries":1,"#), "{printed} {output}");
 }
 
@@ -173,10 +173,10 @@ fn a_node_that_was_down_asks_its_peers_before_it_gives_a_local_backup() {
         let backup = |cluster: &Cluster| {
             let mut curl = Command::new("curl");
             curl.args(["-s", "--noproxy", "*", "-H", &format!("authorization: Bearer {eve}")]);
-            curl.arg(format!("http://{}/backup?consistency=local&timeout_ms=60000", cluster.stores[2]));
+            curl.arg(format!("http://{}/backup?consistency=local&timeout_ms=60000", cluster.http_addresses[2]));
             text(&curl.output().unwrap().stdout)
         };
-        let at = format!("--endpoint=http://{}", cluster.stores[0]);
+        let at = format!("--endpoint=http://{}", cluster.http_addresses[0]);
         let run = |words: &[&str]| {
             Command::new(program("kv"))
                 .env("PAXOS_TOKEN", &admin)

@@ -10,7 +10,7 @@ pub(crate) mod replaced;
 use crate::access::security::ask;
 use crate::cluster::members::{add_member, member, until_members_settled};
 use crate::levels::until_ready;
-use paxos_harness::background::until_known;
+use paxos_harness::background::until_disk_id_saved;
 use paxos_harness::programs::copy_data;
 use paxos_harness::{Cluster, text, until};
 use serde_json::{Value, json};
@@ -212,7 +212,7 @@ fn assert_survivor_admits_two_empty_disks(fields: &[(&str, Value)]) {
     let mut cluster = Cluster::started(3, fields);
     // Each node saves that the first write is decided only when it votes on a later write.
     [0, 1, 2, 0].into_iter().for_each(|node| write(&cluster, node, "held"));
-    (1..3).for_each(|peer| until_known(&cluster, 0, peer));
+    (1..3).for_each(|peer| until_disk_id_saved(&cluster, 0, peer));
     (1..3).for_each(|node| wipe(&mut cluster, node));
     (1..3).for_each(|node| cluster.start(node));
     (1..3).for_each(|node| drop(until_fenced(&cluster, node)));
@@ -358,7 +358,7 @@ fn a_member_that_is_added_to_a_cloned_cluster_does_not_dial_the_original() {
 fn a_disk_with_the_log_of_a_second_cluster_is_not_admitted_in_place_of_a_lost_one() {
     let mut cluster = Cluster::started(3, &[("initial_feature_level", json!(0))]);
     [0, 1, 2, 0].into_iter().for_each(|node| write(&cluster, node, "held"));
-    (1..3).for_each(|peer| until_known(&cluster, 0, peer));
+    (1..3).for_each(|peer| until_disk_id_saved(&cluster, 0, peer));
     cluster.kill(0);
     (1..3).for_each(|node| wipe(&mut cluster, node));
     (1..3).for_each(|node| cluster.start(node));
@@ -549,7 +549,7 @@ fn a_power_failure_right_after_an_admission_loses_no_write() {
     for level in [0, 2] {
         let mut cluster = Cluster::started(3, &[("initial_feature_level", json!(level))]);
         [0, 1, 2, 0].into_iter().for_each(|node| write(&cluster, node, "old"));
-        [0, 2].into_iter().for_each(|node| until_known(&cluster, node, 1));
+        [0, 2].into_iter().for_each(|node| until_disk_id_saved(&cluster, node, 1));
         cluster.kill(2);
         write(&cluster, 0, "answered");
         wipe(&mut cluster, 1);
@@ -592,7 +592,7 @@ fn a_removed_node_makes_no_token_whether_or_not_it_knows_of_its_removal() {
     cluster.start(2);
     // The token of a real member must be the first to take effect, so its user is the only one.
     let token = crate::access::security::node(&cluster, &["token", "config.json", "0", "--user", "member"]);
-    let url = format!("http://{}/users", cluster.stores[0]);
+    let url = format!("http://{}/users", cluster.http_addresses[0]);
     let users = until("the token to count", || {
         (ask(&url, "GET", "", "").status == 401)
             .then(|| ask(&url, "GET", &token, ""))

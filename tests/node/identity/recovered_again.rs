@@ -27,7 +27,7 @@ fn a_recovery_keeps_the_writes_that_the_survivor_fetched_while_catching_up() {
         let data = cluster.data(0).display().to_string();
         if is_killed {
             until("a tick to save", || {
-                kv(&cluster.stores, &["backup", "--data", &data, "-"]).1.find(r#""missed","ver":5"#)
+                kv(&cluster.http_addresses, &["backup", "--data", &data, "-"]).1.find(r#""missed","ver":5"#)
             });
             cluster.kill(0);
         } else {

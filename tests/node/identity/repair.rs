@@ -109,7 +109,7 @@ fn assert_each_is_repaired(damages: &[fn(&Path)]) {
         until_repaired(&cluster, node, &old);
         assert_healthy(&cluster, &[node], &value);
         assert!(files(&data.join("damaged")) == damaged, "{value}: the files are set aside as they were");
-        let (_, output, _) = kv(&cluster.stores[..1], &["doctor"]);
+        let (_, output, _) = kv(&cluster.http_addresses[..1], &["doctor"]);
         assert!(output.contains(&format!("node {node} was repaired")), "{output}");
         fs::remove_dir_all(data.join("damaged")).expect("it is there");
     }
@@ -273,7 +273,7 @@ fn the_scrub_reports_damage_and_the_next_affected_commit_begins_the_repair() {
     // The root of the list of tables, in both meta pages.
     [132, PAGE as u64 + 132].into_iter().for_each(|at| file.write_all_at(&[1], at).expect("it can be written"));
     until("the gauge", || metric(&cluster, 1, "paxos_store_damaged").filter(|damaged| *damaged == 1.0));
-    let (status, output, _) = kv(&cluster.stores[..1], &["doctor"]);
+    let (status, output, _) = kv(&cluster.http_addresses[..1], &["doctor"]);
     assert!(status == 1 && output.contains("node 1 has damaged files"), "{output}");
     assert_eq!(disk_id(&cluster, 1).as_ref(), Some(&old), "a scrub only reports");
     (0..140).for_each(|_| write(&cluster, 0, "v"));

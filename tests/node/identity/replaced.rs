@@ -3,7 +3,7 @@
 //! the loss.
 
 use crate::levels::until_ready;
-use paxos_harness::background::until_known;
+use paxos_harness::background::until_disk_id_saved;
 use paxos_harness::{Cluster, kv, until};
 use serde_json::json;
 
@@ -19,7 +19,7 @@ fn replace(cluster: &Cluster, arguments: &[&str]) -> (Option<i32>, String) {
 fn with_a_write_that_one_node_has(level: u64) -> Cluster {
     let mut cluster =
         Cluster::started(3, &[("request_timeout_ms", json!(1000)), ("initial_feature_level", json!(level))]);
-    (0..2).for_each(|node| until_known(&cluster, node, 2));
+    (0..2).for_each(|node| until_disk_id_saved(&cluster, node, 2));
     cluster.kill(1);
     until("a write", || cluster.put(0, "k", "yes", Some(1)).filter(|answer| matches!(answer.status, 200 | 409)));
     cluster.kill(2);
@@ -80,7 +80,7 @@ fn a_node_is_not_replaced_while_another_one_is_missing_unless_the_loss_is_accept
 fn the_refusal_of_a_new_disk_shows_in_readiness_status_metrics_and_log() {
     let mut cluster = Cluster::started(3, &[("initial_feature_level", json!(0))]);
     until("a write", || cluster.put(0, "k", "yes", None).filter(|answer| answer.status == 200));
-    (0..2).for_each(|node| until_known(&cluster, node, 2));
+    (0..2).for_each(|node| until_disk_id_saved(&cluster, node, 2));
     cluster.kill(2);
     std::fs::remove_dir_all(cluster.data(2)).expect("the disk can be lost");
     assert!(cluster.terminate(1).success());
@@ -109,7 +109,7 @@ fn the_refusal_of_a_new_disk_shows_in_readiness_status_metrics_and_log() {
         assert!(metrics.as_str().is_some_and(|text| text.contains(&sample)), "no {sample}");
     }
     until("the advice in the log", || std::fs::read_to_string(cluster.log(0)).ok()?.contains(advice).then_some(()));
-    let (_, table, _) = kv(&cluster.stores[..1], &["status", "--table"]);
+    let (_, table, _) = kv(&cluster.http_addresses[..1], &["status", "--table"]);
     let rows: Vec<&str> = table.lines().collect();
     assert!(rows[1].contains(advice) && rows[3].contains("no ") && rows[3].contains("refused by node 0"), "{table}");
 
@@ -125,7 +125,7 @@ fn the_refusal_of_a_new_disk_shows_in_readiness_status_metrics_and_log() {
 fn a_peer_that_still_has_its_disk_is_not_replaced() {
     let mut cluster = Cluster::started(3, &[]);
     until("a write", || cluster.put(0, "k", "yes", None).filter(|answer| answer.status == 200));
-    until_known(&cluster, 0, 2);
+    until_disk_id_saved(&cluster, 0, 2);
     assert!(cluster.terminate(0).success());
     let (status, output) = replace(&cluster, &["0", "2"]);
     assert!(status == Some(1) && output.contains("still has the store"), "{output}");
@@ -158,8 +158,8 @@ fn a_disk_of_another_cluster_leaves_its_peers_ready_and_they_name_it() {
         let cluster = Cluster::started(3, &[("initial_feature_level", json!(0))]);
         until("a write", || cluster.put(2, "k", value, None).filter(|answer| answer.status == 200));
         for node in 0..2 {
-            until_known(&cluster, node, 2);
-            until_known(&cluster, 2, node);
+            until_disk_id_saved(&cluster, node, 2);
+            until_disk_id_saved(&cluster, 2, node);
         }
         cluster
     });

@@ -10,7 +10,7 @@ use std::fs;
 #[test]
 fn an_accepted_finding_is_shown_but_leaves_the_cluster_healthy() {
     let mut cluster = Cluster::started(2, &[]);
-    let stores = cluster.stores.clone();
+    let stores = cluster.http_addresses.clone();
     let (status, out, _) = until("only the even number of voters to be wrong", || {
         let doctor = kv(&stores, &["doctor"]);
         (doctor.1.matches("WARNING").count() == 1 && !doctor.1.contains("CRITICAL")).then_some(doctor)

@@ -46,7 +46,7 @@ fn gateway(
     keys: Vec<Value>,
     intercept: impl Fn(&str) -> Option<ProxyAction> + Send + Sync + 'static,
 ) -> String {
-    start_proxy(&cluster.stores[0], move |request| {
+    start_proxy(&cluster.http_addresses[0], move |request| {
         let request = text(request);
         if let Some(answer) = intercept(&request) {
             return answer;
@@ -84,7 +84,7 @@ fn start_cluster() -> Cluster {
 }
 
 fn import(cluster: &Cluster, etcd: &str, options: &[&str]) -> (i32, String, String) {
-    kv(&cluster.stores, &[&["--timeout-ms=30000", "import", "--from-etcd", etcd], options].concat())
+    kv(&cluster.http_addresses, &[&["--timeout-ms=30000", "import", "--from-etcd", etcd], options].concat())
 }
 
 #[track_caller]
@@ -94,7 +94,7 @@ fn assert_refused((status, out, err): (i32, String, String), expected: i32, why:
 }
 
 fn backup(cluster: &Cluster) -> String {
-    let (status, out, err) = kv(&cluster.stores, &["backup", "-"]);
+    let (status, out, err) = kv(&cluster.http_addresses, &["backup", "-"]);
     assert_eq!(status, 0, "{err}");
     out
 }
@@ -139,7 +139,7 @@ fn an_import_copies_keys_with_their_revisions_and_leases() {
     expected.extend((10..50).map(|number| json!({"key": format!("key {number}"), "val": "v"})));
     expected.extend([json!({"key": "leased", "val": "v", "lease": -5}), json!({"key_base64": "/w==", "val": ""})]);
     assert_eq!(lines[4..lines.len() - 1], expected.into_iter().map(with_revisions).collect::<Vec<_>>());
-    assert_eq!(kv(&cluster.stores, &["list", "--revision=90"]).0, 5, "etcd's revisions are compacted");
+    assert_eq!(kv(&cluster.http_addresses, &["list", "--revision=90"]).0, 5, "etcd's revisions are compacted");
 }
 
 #[test]
@@ -199,7 +199,7 @@ fn an_import_that_cannot_read_all_writes_nothing_and_says_why() {
 fn a_snapshot_is_restored_only_with_its_hash() {
     let from = start_cluster();
     let to = start_cluster();
-    assert_eq!(kv(&from.stores, &["put", "k", "v"]).0, 0);
+    assert_eq!(kv(&from.http_addresses, &["put", "k", "v"]).0, 0);
     let padded = |rest: usize| {
         let mut bytes = backup(&from).into_bytes();
         bytes.resize(bytes.len().next_multiple_of(512) + rest, b'\n');
@@ -208,7 +208,7 @@ fn a_snapshot_is_restored_only_with_its_hash() {
     let file = to.directory.path().join("snapshot");
     let restore = |bytes: &[u8]| {
         fs::write(&file, bytes).expect("the file can be written");
-        kv(&to.stores, &["restore", "--resume", file.to_str().expect("text")])
+        kv(&to.http_addresses, &["restore", "--resume", file.to_str().expect("text")])
     };
     let mut snapshot = padded(0);
     snapshot.extend(Sha256::digest(&snapshot));
@@ -222,6 +222,6 @@ fn a_snapshot_is_restored_only_with_its_hash() {
     assert_refused(restore(&[&[0; 16][..], b"\xed\xda\x0c\xed", &[0; 4108]].concat()), 1, "SHA-256");
     let (status, out, err) = restore(&snapshot);
     assert!(status == 0 && out.contains(r#""restored":1"#), "{status} {out} {err}");
-    assert_eq!(kv(&to.stores, &["get", "--raw", "k"]).1, "v");
+    assert_eq!(kv(&to.http_addresses, &["get", "--raw", "k"]).1, "v");
     assert_eq!(restore(&padded(32)).0, 0, "a plain backup may have the length of a snapshot");
 }

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 pub(super) fn etcd_member(flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::new(1, &[]);
     let peer = format!("http://{}", cluster.address());
-    let client = format!("http://{}", cluster.stores[0]);
+    let client = format!("http://{}", cluster.http_addresses[0]);
     let mut command = Command::new(program("paxos-etcd"));
     command.current_dir(cluster.directory.path()).stdin(Stdio::null());
     command.args(["--name=m0", "--bcrypt-cost=4", &format!("--initial-cluster=m0={peer}")]);
@@ -49,7 +49,7 @@ fn kv_as(user: &str, password: &str, endpoints: &str, arguments: &[&str]) -> (i3
 #[test]
 fn kv_logs_in_with_the_user_and_the_password_of_its_environment() {
     let mut cluster = etcd_member(&[]);
-    let member = &cluster.stores[0].clone();
+    let member = &cluster.http_addresses[0].clone();
     // The same container specification works before authentication is enabled.
     assert_eq!(kv_as("root", PASSWORD, member, &["put", "secret", "v"]).0, 0);
     enable_authentication(&cluster);
@@ -92,7 +92,7 @@ fn kv_logs_in_again_when_its_token_has_expired() {
     let logins = Arc::new(AtomicUsize::new(0));
     let counted = logins.clone();
     // The first token expires between the opening of the session and the write.
-    let proxy = start_proxy(&cluster.stores[0], move |request| {
+    let proxy = start_proxy(&cluster.http_addresses[0], move |request| {
         if text(request).starts_with("POST /v3/auth/authenticate") {
             counted.fetch_add(1, Ordering::Relaxed);
         }

@@ -48,7 +48,7 @@ fn kv_ends_on_a_signal_as_process_1() {
 #[test]
 fn kv_reports_the_outcome_in_its_exit_status() {
     let mut cluster = Cluster::started(3, &[]);
-    let all = cluster.stores.clone();
+    let all = cluster.http_addresses.clone();
     let entry = |val: &str, ver: u64| json!({"key": "a key", "val": val, "ver": ver}).to_string() + "\n";
     assert_eq!(kv(&all, &["put", "a key", "v"]), (0, entry("v", 1), String::new()));
     assert_eq!(kv(&all, &["get", "a key"]), (0, entry("v", 1), String::new()));
@@ -112,7 +112,7 @@ fn kv_reports_the_outcome_in_its_exit_status() {
 fn kv_watches_a_key() {
     let cluster = Cluster::started(3, &[]);
     cluster.put(0, "k", "1", Some(1)).expect("an answer");
-    let endpoint = format!("--endpoint=http://{}", cluster.stores[1]);
+    let endpoint = format!("--endpoint=http://{}", cluster.http_addresses[1]);
     let mut child = Command::new(program("kv"))
         .args([endpoint.as_str(), "--timeout-ms=500", "watch", "k"])
         .stdout(Stdio::piped())
@@ -166,14 +166,14 @@ fn a_write_at_a_hanging_node_is_retried_at_the_next_in_the_same_session_and_appl
     let hanging = session_headers.clone();
     let pid = cluster.pid(hangs).to_string();
     // The first node opens the session. It is made to hang just before it receives the write.
-    let first = start_proxy(&cluster.stores[hangs], move |request| {
+    let first = start_proxy(&cluster.http_addresses[hangs], move |request| {
         if is_write(request) {
             assert!(Command::new("kill").args(["-STOP", &pid]).status().expect("the program runs").success());
         }
         record_session_headers(&hanging, request);
         ProxyAction::Forward
     });
-    let second = start_proxy(&cluster.stores[leader], {
+    let second = start_proxy(&cluster.http_addresses[leader], {
         let session_headers = session_headers.clone();
         move |request| {
             record_session_headers(&session_headers, request);
@@ -187,7 +187,7 @@ fn a_write_at_a_hanging_node_is_retried_at_the_next_in_the_same_session_and_appl
     assert_eq!(written.len(), 2, "{written:?}");
     assert!(written[0] == written[1] && written[0].len() == 2 && written[0][0] == "paxos-sequence: 1", "{written:?}");
     // A node that hangs from the beginning does not delay the client either.
-    let begin = kv(&[cluster.stores[hangs].clone(), second], &["--timeout-ms=2000", "get", "k"]);
+    let begin = kv(&[cluster.http_addresses[hangs].clone(), second], &["--timeout-ms=2000", "get", "k"]);
     assert_eq!(begin, (0, entry, String::new()));
     // The node that hung now receives the write, and finds that it is done.
     cluster.signal(hangs, "CONT");
@@ -200,8 +200,8 @@ fn a_write_at_a_hanging_node_is_retried_at_the_next_in_the_same_session_and_appl
 fn a_write_whose_answer_is_lost_is_sent_again_and_done_once() {
     let cluster = three_ready();
     until("a leader", || cluster.get(0, "k").filter(|answer| answer.status == 200));
-    let lossy = start_lossy_proxy(&cluster.stores[0]);
-    let (status, out, err) = kv(&[lossy.clone(), cluster.stores[1].clone()], &["put", "k", "v"]);
+    let lossy = start_lossy_proxy(&cluster.http_addresses[0]);
+    let (status, out, err) = kv(&[lossy.clone(), cluster.http_addresses[1].clone()], &["put", "k", "v"]);
     assert_eq!((status, out), (0, json!({"key": "k", "val": "v", "ver": 1}).to_string() + "\n"), "{err}");
     assert_eq!(cluster.get(2, "k").expect("an answer").body["ver"], 1, "done once");
     // Without another node to ask, the outcome stays unknown. Here the write was in fact applied.
@@ -224,7 +224,7 @@ fn a_write_whose_answer_is_lost_is_sent_again_and_done_once() {
                 if is_write(request) { ProxyAction::AnswerWith(answer.clone()) } else { ProxyAction::Forward }
             }
         };
-        let (code, out, err) = kv(&[start_proxy(&cluster.stores[0], choose_action)], &["put", "k", "x"]);
+        let (code, out, err) = kv(&[start_proxy(&cluster.http_addresses[0], choose_action)], &["put", "k", "x"]);
         assert_eq!((code, out.as_str()), (4, ""), "{answer}: {err}");
     }
 }
@@ -234,22 +234,22 @@ fn kv_refuses_to_revoke_an_ambiguous_lease_id_that_it_cannot_look_up() {
     let cluster = Cluster::started(1, &[]);
     crate::levels::until_ready(&cluster, 0);
     let digits = "1000000000000010";
-    assert_eq!(kv(&cluster.stores, &["lease", "grant", "10m", "--id", digits]).0, 0);
+    assert_eq!(kv(&cluster.http_addresses, &["lease", "grant", "10m", "--id", digits]).0, 0);
     let body = r#"{"error": "not now", "code": "busy"}"#;
     let busy = format!("HTTP/1.1 503 Service Unavailable\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-    let unreadable = start_proxy(&cluster.stores[0], move |request| {
+    let unreadable = start_proxy(&cluster.http_addresses[0], move |request| {
         if request.starts_with(b"GET /leases/") { ProxyAction::AnswerWith(busy.clone()) } else { ProxyAction::Forward }
     });
     let (status, _, err) = kv(&[unreadable], &["lease", "revoke", digits]);
     assert!(status == 1 && err.contains("may name two leases"), "{status}: {err}");
-    assert_eq!(kv(&cluster.stores, &["lease", "revoke", digits]).0, 0);
+    assert_eq!(kv(&cluster.http_addresses, &["lease", "revoke", digits]).0, 0);
 }
 
 #[test]
 fn kv_leaves_no_session_behind() {
     let cluster = Cluster::started(1, &[]);
-    until_idle(&cluster.stores[0]);
-    assert_eq!(kv(&cluster.stores, &["put", "k", "w"]).0, 0);
+    until_idle(&cluster.http_addresses[0]);
+    assert_eq!(kv(&cluster.http_addresses, &["put", "k", "w"]).0, 0);
     until("the session to end", || (cluster.status(0)?["sizes"]["sessions"] == 1).then_some(()));
 }
 
@@ -261,13 +261,13 @@ fn a_restore_whose_answers_are_lost_is_done_once() {
     }
     let file = from.directory.path().join("backup");
     let file = file.to_str().expect("text");
-    let (status, _, err) = kv(&from.stores, &["backup", file]);
+    let (status, _, err) = kv(&from.http_addresses, &["backup", file]);
     assert_eq!((status, err.as_str()), (0, ""));
 
     let to = Cluster::started(3, &[]);
     until("a leader", || to.get(0, "k").filter(|answer| answer.status == 200));
     let (status, out, err) =
-        kv(&[start_lossy_proxy(&to.stores[0]), to.stores[1].clone()], &["restore", "--resume", file]);
+        kv(&[start_lossy_proxy(&to.http_addresses[0]), to.http_addresses[1].clone()], &["restore", "--resume", file]);
     assert_eq!((status, err.as_str()), (0, ""));
     let response: Value = serde_json::from_str(&out).expect("JSON");
     assert_eq!(
@@ -289,12 +289,12 @@ fn a_restore_writes_live_keys_before_tombstones() {
     }
     let file = from.directory.path().join("backup");
     let file = file.to_str().expect("text");
-    assert_eq!(kv(&from.stores, &["backup", file]).0, 0);
+    assert_eq!(kv(&from.http_addresses, &["backup", file]).0, 0);
     let to = Cluster::started(1, &[]);
     until("a leader", || to.get(0, "k").filter(|answer| answer.status == 200));
     let bodies = Arc::new(Mutex::new(Vec::new()));
     let passing = bodies.clone();
-    let passes = start_proxy(&to.stores[0], move |request| {
+    let passes = start_proxy(&to.http_addresses[0], move |request| {
         if is_write(request) {
             let request = text(request);
             let (_, body) = request.split_once("\r\n\r\n").expect("a body");
@@ -319,7 +319,7 @@ fn a_permanently_refused_restore_does_not_suggest_resume() {
     }
     let file = from.directory.path().join("backup");
     let file = file.to_str().expect("text");
-    let (status, _, err) = kv(&from.stores, &["backup", file]);
+    let (status, _, err) = kv(&from.http_addresses, &["backup", file]);
     assert_eq!((status, err.as_str()), (0, ""));
 
     let to = Cluster::started(1, &[]);
@@ -328,7 +328,7 @@ fn a_permanently_refused_restore_does_not_suggest_resume() {
         let writes = AtomicUsize::new(0);
         let body = r#"{"error": "so it is"}"#;
         let length = body.len();
-        start_proxy(&to.stores[0], move |request| {
+        start_proxy(&to.http_addresses[0], move |request| {
             if is_write(request) && writes.fetch_add(1, Ordering::Relaxed) < times {
                 ProxyAction::AnswerWith(format!("HTTP/1.1 {status}\r\ncontent-length: {length}\r\n\r\n{body}"))
             } else {

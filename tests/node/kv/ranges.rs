@@ -21,7 +21,7 @@ pub(super) fn put_all(cluster: &Cluster, entries: &[(&str, &str)]) -> String {
 
 /// Runs `kv`, which must succeed without a message, and returns its output.
 pub(super) fn run_kv(cluster: &Cluster, arguments: &[&str]) -> String {
-    let (status, out, err) = kv(&cluster.stores, arguments);
+    let (status, out, err) = kv(&cluster.http_addresses, arguments);
     assert_eq!((status, err.as_str()), (0, ""), "{arguments:?}");
     out
 }
@@ -68,7 +68,7 @@ fn keys_are_listed_at_a_cluster_without_ranges() {
         ("403 Forbidden", r#"{"error": "this needs feature level 2", "code": "level_too_low"}"#),
     ] {
         let refusal = format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-        let legacy = start_proxy(&cluster.stores[0], move |request| {
+        let legacy = start_proxy(&cluster.http_addresses[0], move |request| {
             if request.starts_with(b"GET /range") {
                 ProxyAction::AnswerWith(refusal.clone())
             } else {
@@ -94,10 +94,10 @@ fn get_reads_a_prefix_and_earlier_revisions() {
     assert_eq!(run_kv(&cluster, &["get", "p/a", "--raw", "--revision", before]), "old");
     assert_eq!(run_kv(&cluster, &["get", "p/ab", "--revision", before]), entry("p/ab", "", 0));
 
-    assert_eq!(kv(&cluster.stores, &["get", "p/a", "--revision=1000"]).0, 2);
-    assert_eq!(kv(&cluster.stores, &["get", "--prefix=p/", "--raw"]).0, 2);
+    assert_eq!(kv(&cluster.http_addresses, &["get", "p/a", "--revision=1000"]).0, 2);
+    assert_eq!(kv(&cluster.http_addresses, &["get", "--prefix=p/", "--raw"]).0, 2);
     run_kv(&cluster, &["compact", after]);
-    assert_eq!(kv(&cluster.stores, &["get", "p/a", "--revision", before]).0, 5);
+    assert_eq!(kv(&cluster.http_addresses, &["get", "p/a", "--revision", before]).0, 5);
 }
 
 #[test]
@@ -106,12 +106,12 @@ fn an_empty_prefix_deletes_nothing_without_all() {
     put_all(&cluster, &[("p/a", "v"), ("p/empty", ""), ("p0", "v"), ("q/a", "v"), ("r", "v")]);
     for command in ["get", "delete"] {
         for empty in [&["--prefix", ""][..], &["--prefix="], &["--prefix"]] {
-            let (status, _, err) = kv(&cluster.stores, &[&[command], empty].concat());
+            let (status, _, err) = kv(&cluster.http_addresses, &[&[command], empty].concat());
             assert!(status == 2 && err.contains("--all"), "{command} {empty:?}: {status} {err}");
         }
     }
     for wrong in [&["r", "--all"][..], &["r", "--prefix", "p/"], &["--prefix=p/", "--ver=9"], &["", "--prefix"], &[]] {
-        assert_eq!(kv(&cluster.stores, &[&["delete"], wrong].concat()).0, 2, "{wrong:?}");
+        assert_eq!(kv(&cluster.http_addresses, &[&["delete"], wrong].concat()).0, 2, "{wrong:?}");
     }
     let deleted = |arguments: &[&str]| {
         let result: Value = serde_json::from_str(&run_kv(&cluster, arguments)).expect("JSON");

@@ -17,7 +17,7 @@ pub(super) fn kv_with_env(environment: &[(&str, &str)], arguments: &[&str]) -> (
 }
 
 fn urls(cluster: &Cluster) -> String {
-    cluster.stores.iter().map(|store| format!("http://{store}")).collect::<Vec<_>>().join(", ")
+    cluster.http_addresses.iter().map(|store| format!("http://{store}")).collect::<Vec<_>>().join(", ")
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn an_endpoint_without_a_scheme_has_tls_only_with_a_ca_or_a_certificate() {
     let mut cluster = Cluster::new(1, &[("tls", tls("required", "optional"))]);
     create_certificates(&cluster);
     cluster.start(0);
-    let address = cluster.stores[0].as_str();
+    let address = cluster.http_addresses[0].as_str();
     let file = |name: &str| cluster.directory.path().join("tls").join(name).display().to_string();
     let ca = file("ca.pem");
     // Each line of `kv status` begins with the URL that was asked.
@@ -83,7 +83,7 @@ fn an_endpoint_that_hangs_costs_little_time() {
     until("a leader", || cluster.get(1, "k").filter(|answer| answer.status == 200));
     let hangs = (cluster.leader(1) + 1) % 3;
     cluster.hang(hangs);
-    let endpoints = [hangs, (hangs + 1) % 3].map(|node| format!("--endpoint=http://{}", cluster.stores[node]));
+    let endpoints = [hangs, (hangs + 1) % 3].map(|node| format!("--endpoint=http://{}", cluster.http_addresses[node]));
     for command in [&["put", "k", "v"][..], &["get", "k"], &["keys"], &["delete", "k"], &["status", "--table"]] {
         let mut kv = Command::new(program("kv"));
         kv.args(&endpoints).arg("--timeout-ms=600000").args(command).stdout(Stdio::piped()).stderr(Stdio::null());
@@ -107,18 +107,22 @@ fn the_status_table_shows_all_nodes_whichever_node_is_asked() {
     };
     let (_, rows_of_all, err) = until("all nodes to follow one leader", || {
         let follows = |row: &Vec<String>, leader: &str| row[6] == "yes" && row[3] == leader && leader != "-";
-        Some(rows(&cluster.stores[1..2])).filter(|(_, rows, _)| rows[1..].iter().all(|row| follows(row, &rows[1][3])))
+        Some(rows(&cluster.http_addresses[1..2]))
+            .filter(|(_, rows, _)| rows[1..].iter().all(|row| follows(row, &rows[1][3])))
     });
     assert_eq!(rows_of_all[0], ["node", "address", "role", "leader", "decided", "applied", "ready", "error"], "{err}");
     for (node, row) in rows_of_all[1..].iter().enumerate() {
-        assert_eq!((&row[0], &row[1]), (&node.to_string(), &cluster.stores[node]));
+        assert_eq!((&row[0], &row[1]), (&node.to_string(), &cluster.http_addresses[node]));
         assert_eq!(row.len(), 7, "{row:?} has no error");
     }
     assert_eq!(rows_of_all.len(), 4);
     cluster.kill(2);
-    let (status, rows, err) = rows(&cluster.stores[..1]);
+    let (status, rows, err) = rows(&cluster.http_addresses[..1]);
     assert!(status == 1 && err.contains("1 of 3"), "{status} {err}");
-    assert!(rows[3][..3] == ["2", &cluster.stores[2], "-"] && rows[3][6] == "no" && rows[3].len() > 7, "{rows:?}");
+    assert!(
+        rows[3][..3] == ["2", &cluster.http_addresses[2], "-"] && rows[3][6] == "no" && rows[3].len() > 7,
+        "{rows:?}"
+    );
 }
 
 #[test]
@@ -126,12 +130,12 @@ fn a_listing_continues_after_the_last_key_of_the_previous_page() {
     let cluster = Cluster::started(1, &[]);
     let keys = ["a", "a\u{1}", "a b", "b", "z/.."];
     for key in keys {
-        assert_eq!(kv(&cluster.stores, &["put", key, "v"]).0, 0);
+        assert_eq!(kv(&cluster.http_addresses, &["put", key, "v"]).0, 0);
     }
     let mut listed = Vec::new();
     let mut after = String::new();
     loop {
-        let (status, out, err) = kv(&cluster.stores, &["keys", "--limit=2", "--after", &after]);
+        let (status, out, err) = kv(&cluster.http_addresses, &["keys", "--limit=2", "--after", &after]);
         assert_eq!((status, err.as_str()), (0, ""));
         let Some(last) = out.lines().last() else { break };
         after = last.to_owned();
@@ -147,10 +151,10 @@ fn a_key_with_dot_segments_is_not_changed_on_the_way() {
     until("a leader", || cluster.get(0, "k").filter(|answer| answer.status == 200));
     for key in ["a/../b", "..", "./c"] {
         let entry = |val: &str, ver: u64| json!({"key": key, "val": val, "ver": ver}).to_string() + "\n";
-        assert_eq!(kv(&cluster.stores, &["put", key, "v"]), (0, entry("v", 1), String::new()));
-        assert_eq!(kv(&cluster.stores, &["get", "--local", key]), (0, entry("v", 1), String::new()));
-        assert_eq!(kv(&cluster.stores, &["delete", "--ver=1", key]).0, 3);
-        assert_eq!(kv(&cluster.stores, &["delete", "--ver=2", key]), (0, entry("", 2), String::new()));
+        assert_eq!(kv(&cluster.http_addresses, &["put", key, "v"]), (0, entry("v", 1), String::new()));
+        assert_eq!(kv(&cluster.http_addresses, &["get", "--local", key]), (0, entry("v", 1), String::new()));
+        assert_eq!(kv(&cluster.http_addresses, &["delete", "--ver=1", key]).0, 3);
+        assert_eq!(kv(&cluster.http_addresses, &["delete", "--ver=2", key]), (0, entry("", 2), String::new()));
     }
     // A node of the first release knows no such parameter, and takes any path.
     let legacy_node = |request: &[u8]| {
@@ -169,7 +173,7 @@ fn a_key_with_dot_segments_is_not_changed_on_the_way() {
             ProxyAction::Forward
         }
     };
-    let legacy_node = [start_proxy(&cluster.stores[0], legacy_node)];
+    let legacy_node = [start_proxy(&cluster.http_addresses[0], legacy_node)];
     for command in [&["put", "a/../b", ""][..], &["get", "a/../b"], &["delete", "a/../b"]] {
         assert_eq!(kv(&legacy_node, command).0, 0, "{command:?}");
     }
@@ -179,7 +183,7 @@ fn a_key_with_dot_segments_is_not_changed_on_the_way() {
 fn a_watch_survives_the_restart_of_its_node_and_shows_the_newest_value() {
     let mut cluster = Cluster::started(3, &[]);
     until("a write", || cluster.put(0, "k", "1", Some(1)).filter(|answer| matches!(answer.status, 200 | 409)));
-    let endpoint = format!("--endpoint=http://{}", cluster.stores[1]);
+    let endpoint = format!("--endpoint=http://{}", cluster.http_addresses[1]);
     let mut child = Command::new(program("kv"))
         .args([endpoint.as_str(), "watch", "k"])
         .stdout(Stdio::piped())

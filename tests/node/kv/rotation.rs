@@ -18,7 +18,7 @@ fn names_in(directory: &Path) -> Vec<String> {
 fn scheduled_backups_delete_only_their_own_older_files() {
     let mut cluster = Cluster::started(1, &[]);
     until_ready(&cluster, 0);
-    let stores = cluster.stores.clone();
+    let stores = cluster.http_addresses.clone();
     let directory = cluster.directory.path().join("backups");
     let into = directory.to_str().expect("text");
     let (status, _, err) = kv(&stores, &["backup", "--into", into]);
@@ -78,20 +78,20 @@ fn a_directory_restores_its_newest_backup_unless_that_is_empty() {
     let directory = old.directory.path().join("backups");
     let into = directory.to_str().expect("text");
     fs::create_dir(&directory).unwrap();
-    let (status, _, err) = kv(&new.stores, &["restore", into]);
+    let (status, _, err) = kv(&new.http_addresses, &["restore", into]);
     assert!(status == 1 && err.contains("without files of `kv backup --into`"), "{status}: {err}");
 
     for value in ["older", "newer"] {
-        assert_eq!(kv(&old.stores, &["put", "k", value]).0, 0);
-        assert_eq!(kv(&old.stores, &["backup", "--into", into]).0, 0);
+        assert_eq!(kv(&old.http_addresses, &["put", "k", value]).0, 0);
+        assert_eq!(kv(&old.http_addresses, &["backup", "--into", into]).0, 0);
     }
-    assert_eq!(kv(&new.stores, &["backup", "--into", into]).0, 0);
+    assert_eq!(kv(&new.http_addresses, &["backup", "--into", into]).0, 0);
     let [_, newer, empty] = names_in(&directory).try_into().expect("three backups");
-    let (status, _, err) = kv(&new.stores, &["restore", into]);
+    let (status, _, err) = kv(&new.http_addresses, &["restore", into]);
     assert!(status == 1 && err.contains(&format!("The newest one with keys is {newer}")), "{status}: {err}");
 
     fs::remove_file(directory.join(empty)).unwrap();
-    let (status, _, err) = kv(&new.stores, &["restore", "--resume", into]);
+    let (status, _, err) = kv(&new.http_addresses, &["restore", "--resume", into]);
     assert!(status == 0 && err.contains(&newer), "{status}: {err}");
-    assert_eq!(kv(&new.stores, &["get", "--raw", "k"]).1, "newer");
+    assert_eq!(kv(&new.http_addresses, &["get", "--raw", "k"]).1, "newer");
 }

@@ -19,7 +19,7 @@ fn load(address: &str, options: &[&str], input: impl AsRef<[u8]>) -> (i32, Value
 }
 
 fn save_to_string(cluster: &Cluster) -> String {
-    let (status, out, err) = kv(&cluster.stores, &["save", "-"]);
+    let (status, out, err) = kv(&cluster.http_addresses, &["save", "-"]);
     assert!(status == 0 && err.contains("\"saved\":"), "{status}: {err}");
     out
 }
@@ -42,18 +42,18 @@ fn any_bytes_come_back_through_a_file() {
     ];
     let lines: String = lines.iter().map(|line| format!("{line}\n")).collect();
     let summary = json!({"created": 7, "overwritten": 0, "kept": 0, "skipped": 0});
-    assert_eq!(load(&from.stores[0], &[], &lines), (0, summary, String::new()));
+    assert_eq!(load(&from.http_addresses[0], &[], &lines), (0, summary, String::new()));
     let file = from.directory.path().join("keys.jsonl");
     let file = file.to_str().expect("text");
     run_kv(&from, &["save", file]);
     assert!(fs::read_to_string(file).unwrap() == lines);
-    assert_eq!(kv(&from.stores, &["save", file]).0, 1, "the file exists");
+    assert_eq!(kv(&from.http_addresses, &["save", file]).0, 1, "the file exists");
     run_kv(&from, &["save", file, "--force"]);
 
     let to = etcd_member(&[]);
     run_kv(&to, &["load", file]);
     assert!(save_to_string(&to) == lines);
-    let full = kv(&from.stores, &["save", "/dev/full"]);
+    let full = kv(&from.http_addresses, &["save", "/dev/full"]);
     assert!(full.0 == 1 && full.2.contains("incomplete"), "{full:?}");
 }
 
@@ -61,10 +61,10 @@ fn any_bytes_come_back_through_a_file() {
 fn a_save_is_one_revision_although_clients_write_between_its_pages() {
     let cluster = one_node();
     let lines = numbered_lines("k", 400, "old");
-    assert_eq!(load(&cluster.stores[0], &[], &lines).0, 0);
-    let stores = cluster.stores.clone();
+    assert_eq!(load(&cluster.http_addresses[0], &[], &lines).0, 0);
+    let stores = cluster.http_addresses.clone();
     let pages = AtomicUsize::new(0);
-    let busy = start_proxy(&cluster.stores[0], move |_| match pages.fetch_add(1, Ordering::Relaxed) {
+    let busy = start_proxy(&cluster.http_addresses[0], move |_| match pages.fetch_add(1, Ordering::Relaxed) {
         1 => {
             assert_eq!(kv(&stores, &["put", "k000399", "new"]).0, 0);
             assert_eq!(kv(&stores, &["delete", "k000398"]).0, 0);
@@ -80,7 +80,7 @@ fn a_save_is_one_revision_although_clients_write_between_its_pages() {
 #[test]
 fn a_load_says_what_it_did_with_existing_keys_and_leases() {
     let cluster = one_node();
-    let node = &cluster.stores[0];
+    let node = &cluster.http_addresses[0];
     put_all(&cluster, &[("a", "saved"), ("b", "saved"), ("c", "")]);
     run_kv(&cluster, &["put", "lock", "held", "--ttl=1h"]);
     let lines = save_to_string(&cluster);
@@ -103,7 +103,7 @@ fn a_load_says_what_it_did_with_existing_keys_and_leases() {
 #[test]
 fn a_load_takes_files_as_people_save_them_and_names_the_line_of_an_error() {
     let cluster = one_node();
-    let node = &cluster.stores[0];
+    let node = &cluster.http_addresses[0];
     let first = r#"{"key": "a", "val": "1"}"#;
     for (line, cause) in [
         (&br#"{"key": "b", "val": "2""#[..], "ends too early"),
@@ -120,7 +120,7 @@ fn a_load_takes_files_as_people_save_them_and_names_the_line_of_an_error() {
         let (status, _, err) = load(node, &[], [first.as_bytes(), b"\n\n", line].concat());
         assert!(status == 2 && err.contains("line 3: ") && err.contains(cause), "{cause}: {status} {err}");
     }
-    let (status, _, err) = load(node, &[], kv(&cluster.stores, &["backup", "-"]).1);
+    let (status, _, err) = load(node, &[], kv(&cluster.http_addresses, &["backup", "-"]).1);
     assert!(status == 2 && err.contains("kv restore"), "{status}: {err}");
     assert_eq!(save_to_string(&cluster), "", "a file with an error writes nothing");
     assert_eq!(load(node, &[], "").1["created"], 0);
@@ -144,12 +144,12 @@ fn a_load_stays_within_the_limits_of_its_member() {
     let lines = numbered_lines("k", 40, &"v".repeat(1000));
     for limit in ["--max-txn-ops=1", "--max-txn-ops=8", "--max-request-bytes=4096"] {
         let cluster = etcd_member(&[limit]);
-        let (status, summary, err) = load(&cluster.stores[0], &[], &lines);
+        let (status, summary, err) = load(&cluster.http_addresses[0], &[], &lines);
         assert_eq!((status, &summary["created"]), (0, &json!(40)), "{limit}: {err}");
-        let (status, summary, err) = load(&cluster.stores[0], &["--overwrite"], &lines);
+        let (status, summary, err) = load(&cluster.http_addresses[0], &["--overwrite"], &lines);
         assert_eq!((status, &summary["overwritten"]), (0, &json!(40)), "{limit}: {err}");
         let (status, _, err) =
-            load(&cluster.stores[0], &[], lines.clone() + &numbered_lines("l", 1, &"v".repeat(2 << 20)));
+            load(&cluster.http_addresses[0], &[], lines.clone() + &numbered_lines("l", 1, &"v".repeat(2 << 20)));
         assert!(status == 2 && err.contains("line 41: ") && err.contains("40 kept"), "{limit}: {status} {err}");
     }
 }
@@ -158,7 +158,7 @@ fn a_load_stays_within_the_limits_of_its_member() {
 fn a_batch_whose_answer_is_lost_is_written_and_counted_once() {
     let cluster = one_node();
     let batches = AtomicUsize::new(0);
-    let lossy = start_proxy(&cluster.stores[0], move |request| {
+    let lossy = start_proxy(&cluster.http_addresses[0], move |request| {
         let is_second = request.starts_with(b"POST /txn") && batches.fetch_add(1, Ordering::Relaxed) == 1;
         if is_second { ProxyAction::DropAnswer } else { ProxyAction::Forward }
     });
@@ -169,7 +169,7 @@ fn a_batch_whose_answer_is_lost_is_written_and_counted_once() {
 
 /// Loads, saves, lists and deletes `count` keys as a user who may use only the prefix `shop/`.
 fn work_in_a_prefix(cluster: &Cluster, credentials: &[(&str, &str)], count: usize) {
-    let environment = [credentials, &[("PAXOS_ENDPOINTS", cluster.stores[0].as_str())]].concat();
+    let environment = [credentials, &[("PAXOS_ENDPOINTS", cluster.http_addresses[0].as_str())]].concat();
     let kv = |arguments: &[&str]| kv_with_env(&environment, &[&["--timeout-ms=60000"], arguments].concat());
     let file = cluster.directory.path().join("keys.jsonl");
     let file = file.to_str().expect("text");

@@ -45,7 +45,7 @@ fn settings_are_changed_for_all_nodes_once_the_level_is_raised() {
         (Some(0), Some(8))
     );
 
-    let (status, output, why) = kv(&cluster.stores, &["upgrade", "finish"]);
+    let (status, output, why) = kv(&cluster.http_addresses, &["upgrade", "finish"]);
     assert_eq!((status, output.trim()), (0, r#"{"level":4}"#), "{why}");
     until_registered(&cluster);
     assert_eq!(change().expect("an answer").status, 200);
@@ -76,7 +76,7 @@ fn settings_are_changed_for_all_nodes_once_the_level_is_raised() {
         status["snapshot"].as_u64() > Some(0) && status["level"] == json!({"present": 4, "supported": 4}),
         "{status}"
     );
-    let (status, output, _) = kv(&cluster.stores, &["config", "set", "replies-max=2048"]);
+    let (status, output, _) = kv(&cluster.http_addresses, &["config", "set", "replies-max=2048"]);
     assert!(status == 0 && output.contains(r#""replies_max":2048"#), "{output}");
     let log = || std::fs::read_to_string(cluster.log(0)).expect("a log");
     until("the warning", || log().find("the configuration file has other settings than the cluster"));
@@ -211,20 +211,20 @@ fn a_node_whose_state_has_diverged_stops_permanently_and_is_replaced() {
 fn an_operator_moves_the_leader() {
     let cluster = start_registered_cluster(&[]);
     for node in [2, 0, 1] {
-        let (status, output, why) = kv(&cluster.stores, &["leader", "move", &node.to_string()]);
+        let (status, output, why) = kv(&cluster.http_addresses, &["leader", "move", &node.to_string()]);
         assert_eq!((status, output.trim()), (0, format!(r#"{{"leader":{node}}}"#).as_str()), "{why}");
         assert_eq!(cluster.put(0, "k", "v", None).expect("an answer").status, 200);
     }
     let Answer { status, body } = cluster.ask(0, "POST", "/leader?node=3", None).expect("an answer");
     assert_eq!((status, body["code"].as_str()), (400, Some("bad_parameter")));
-    let (status, output, _) = kv(&cluster.stores, &["upgrade", "status"]);
+    let (status, output, _) = kv(&cluster.http_addresses, &["upgrade", "status"]);
     assert!(status == 0 && output.lines().count() == 4, "{output}");
 }
 
 #[test]
 fn upgrade_status_lists_nodes_that_do_not_answer() {
     let nobody = Cluster::new(3, &[]);
-    let (status, output, why) = kv(&nobody.stores, &["upgrade", "status"]);
+    let (status, output, why) = kv(&nobody.http_addresses, &["upgrade", "status"]);
     assert!(
         status == 1 && output.lines().count() == 4 && why.contains("3 of 3 nodes do not report their status"),
         "{output}{why}"

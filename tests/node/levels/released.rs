@@ -68,7 +68,7 @@ pub(crate) fn send(cluster: &Cluster, node: usize, exchange: &Value) -> Answer {
         "{method} {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{headers}content-length: {}\r\n\r\n{body}",
         body.len()
     );
-    raw(&cluster.stores[node], request.as_bytes()).unwrap_or_else(|| panic!("there is no answer to {request}"))
+    raw(&cluster.http_addresses[node], request.as_bytes()).unwrap_or_else(|| panic!("there is no answer to {request}"))
 }
 
 /// Sends a request that a node of a release has answered. The answer must be the same.
@@ -100,7 +100,7 @@ fn assert_has_fields(before: &Value, now: &Value, at: &str) {
 fn the_data_of_killed_nodes_is_read_whole() {
     let samples = samples();
     let expected = parse(&read(&samples, "expected.json"));
-    let mut cluster = Cluster::of_file(&read(&samples, "config.json"));
+    let mut cluster = Cluster::from_config_text(&read(&samples, "config.json"));
     let data = cluster.directory.path().join("data");
     fs::rename(samples.path().join("data"), &data).expect("a directory can be moved");
     for node in 0..3 {
@@ -252,7 +252,7 @@ fn assert_backup_restores(samples: TempDir) {
     let cluster = Cluster::started(1, &[]);
     until_ready(&cluster, 0);
     let path = |name: &str| samples.path().join(name).to_str().expect("the path is text").to_owned();
-    let (status, _, output) = kv(&cluster.stores, &["restore", &path("backup.ndjson")]);
+    let (status, _, output) = kv(&cluster.http_addresses, &["restore", &path("backup.ndjson")]);
     assert_eq!(status, 0, "{output}");
     let again = cluster.ask(0, "GET", "/backup", None).expect("an answer").body;
     fs::write(path("again.ndjson"), again.as_str().expect("lines")).expect("the file can be written");
@@ -277,11 +277,12 @@ fn restored_with_users(release: &str, format: u32) -> BackupPair {
     let cluster = Cluster::started(1, &[]);
     until_ready(&cluster, 0);
     let path = |name: &str| samples.path().join(name).to_str().expect("the path is text").to_owned();
-    let (status, _, output) = kv(&cluster.stores, &["restore", &path("backup.ndjson")]);
+    let (status, _, output) = kv(&cluster.http_addresses, &["restore", &path("backup.ndjson")]);
     assert_eq!(status, 0, "{output}");
     let expected = parse(&read(&samples, "expected.json"));
     fs::write(path("token"), expected["tokens"]["admin"].as_str().expect("a token")).expect("the file can be written");
-    let (status, _, output) = kv(&cluster.stores, &["--token-file", &path("token"), "backup", &path("again.ndjson")]);
+    let (status, _, output) =
+        kv(&cluster.http_addresses, &["--token-file", &path("token"), "backup", &path("again.ndjson")]);
     assert_eq!(status, 0, "{output}");
     assert_passwords_work(&cluster, 0, &expected);
     let lines = |name| read(&samples, name).lines().map(parse).collect::<Vec<Value>>();
@@ -339,7 +340,7 @@ fn every_form_of_configuration_file_of_the_first_release_is_accepted() {
     let samples = samples();
     for form in contents(&samples, "configurations") {
         let form = text(&form);
-        let mut cluster = Cluster::of_file(&form);
+        let mut cluster = Cluster::from_config_text(&form);
         cluster.start(0);
         let members = cluster.status(0).expect("an answer")["members"].clone();
         assert_eq!(elements(&members).len(), form.matches("rpc").count(), "{form}");

@@ -19,7 +19,7 @@ fn problem_titles(diagnosis: &Value) -> Vec<&str> {
 /// Waits until `kv doctor` and the node itself report exactly the `wanted` findings.
 fn until_found(cluster: &Cluster, node: usize, wanted: &[&str]) -> Value {
     until(&format!("{wanted:?}"), || {
-        let (status, printed, _) = kv(&cluster.stores[node..=node], &["doctor", "--json"]);
+        let (status, printed, _) = kv(&cluster.http_addresses[node..=node], &["doctor", "--json"]);
         let of_kv = serde_json::from_str(&printed).expect("JSON");
         assert_eq!(status, i32::from(!problem_titles(&of_kv).is_empty()));
         let of_node = cluster.ask(node, "GET", "/diagnosis", None)?.body;
@@ -55,9 +55,9 @@ fn the_doctor_finds_an_unfinished_upgrade_an_even_number_of_voters_and_a_second_
     }
     let events = until_found(&cluster, 2, &["the number of voters is even"])["events"].to_string();
     assert_eq!(events.matches("node 2 is a learner").count(), 1, "{events}");
-    until("a learner", || kv(&cluster.stores, &["status", "--table"]).1.lines().nth(3)?.find("learner"));
+    until("a learner", || kv(&cluster.http_addresses, &["status", "--table"]).1.lines().nth(3)?.find("learner"));
     until_ready(&other, 0);
-    let (status, printed, _) = kv(&[cluster.stores[0].clone(), other.stores[0].clone()], &["doctor"]);
+    let (status, printed, _) = kv(&[cluster.http_addresses[0].clone(), other.http_addresses[0].clone()], &["doctor"]);
     assert!(status == 1 && printed.starts_with("Not healthy: 2 different clusters answer"), "{printed}");
 }
 

@@ -142,7 +142,7 @@ fn sighup_is_harmless_and_a_second_sigterm_exits_at_once() {
         send_signal(&node.child, signal);
         node.until_logged(&[signal, "does nothing"]);
     }
-    let url = format!("http://{}/kvstore/k?timeout_ms=20000", cluster.stores[0]);
+    let url = format!("http://{}/kvstore/k?timeout_ms=20000", cluster.http_addresses[0]);
     let client = thread::spawn(move || request(&url, "PUT", Some(json!({"val": "v"}))));
     until("the write", || (cluster.status(0)?["sizes"]["requests"] == 1).then_some(()));
     let begin = Instant::now();

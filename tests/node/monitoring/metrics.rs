@@ -49,13 +49,13 @@ fn a_node_exports_exactly_the_metrics_of_the_table() {
     assert_eq!(raw(rpc, b"GET / HTTP/1.1\r\n\r\n"), None);
     let held: Vec<_> = (0..16)
         .map(|_| {
-            let mut stream = TcpStream::connect(&cluster.stores[node]).expect("the node listens");
+            let mut stream = TcpStream::connect(&cluster.http_addresses[node]).expect("the node listens");
             stream.write_all(b"GET /kvstore/k?wait_ver_gt=9 HTTP/1.1\r\nhost: x\r\n\r\n").expect("all bytes are taken");
             stream
         })
         .collect();
     let request = b"GET /kvstore/k HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
-    until("a refusal", || raw(&cluster.stores[node], request).filter(|answer| answer.status == 503));
+    until("a refusal", || raw(&cluster.http_addresses[node], request).filter(|answer| answer.status == 503));
     drop(held);
 
     let text = until("all metrics", || {

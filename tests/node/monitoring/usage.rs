@@ -11,7 +11,7 @@ fn ask(cluster: &Cluster, token: &str, request: &str, body: Value) -> Answer {
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let head = format!("{request} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\nauthorization: Bearer {token}");
     let bytes = format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-    raw(&cluster.stores[0], bytes.as_bytes()).expect("an answer")
+    raw(&cluster.http_addresses[0], bytes.as_bytes()).expect("an answer")
 }
 
 fn expect_ok(cluster: &Cluster, token: &str, request: &str, body: Value) -> Value {

@@ -69,7 +69,7 @@ impl<'a> Client<'a> {
             0 => Vec::new(),
             1 if self.guest.is_none() => {
                 if self.session.is_none() {
-                    let to = self.workload.load.stores[self.workload.load.any(&mut self.random)];
+                    let to = self.workload.load.http_addresses[self.workload.load.any(&mut self.random)];
                     if let Attempt::Answer(200, body) =
                         self.sender.send(to, HttpRequest::new("POST", "/session", ""), &[], 500)
                     {
@@ -106,7 +106,7 @@ impl<'a> Client<'a> {
             let wait =
                 if std::mem::take(&mut gives_up_early) { short_timeout } else { self.timeout.unwrap_or(longer(ms)) };
             let sent = self.user_sender().exchange(
-                load.stores[node],
+                load.http_addresses[node],
                 HttpRequest::new(method, &path, &body),
                 &headers,
                 Timeouts { server_ms: ms, client: wait },

@@ -24,13 +24,18 @@ pub(super) struct Guest {
 
 /// Makes an administrator at node 0, whose configuration is `config`, and waits until every node
 /// demands a token. Returns the token.
-pub(crate) fn enforce(node: &Path, config: &Path, stores: &[SocketAddr], end: Instant) -> Result<String, String> {
+pub(crate) fn enforce(
+    node: &Path,
+    config: &Path,
+    http_addresses: &[SocketAddr],
+    end: Instant,
+) -> Result<String, String> {
     let made = Command::new(node).arg("token").arg(config).arg("0").output().map_err(|error| error.to_string())?;
     if !made.status.success() {
         return Err(format!("`node token` says: {}", text(&made.stderr)));
     }
     let anonymous = Sender::default();
-    for store in stores {
+    for store in http_addresses {
         while !matches!(
             anonymous.send(*store, HttpRequest::new("GET", "/kvstore/k", ""), &[], 1000),
             Attempt::Answer(401, _)
@@ -47,7 +52,7 @@ pub(crate) fn enforce(node: &Path, config: &Path, stores: &[SocketAddr], end: In
 /// The answer to a change of a user, if that is done.
 fn change(client: &mut Client<'_>, method: &str, user: User, body: &str) -> Option<Value> {
     let load = client.workload.load;
-    let to = load.stores[load.any(&mut client.random)];
+    let to = load.http_addresses[load.any(&mut client.random)];
     let path = format!("/users/guest-{user}");
     match client.sender.send(to, HttpRequest::new(method, &path, body), &[], 1000) {
         Attempt::Answer(200, answer) if answer["pending"] != true => Some(answer),

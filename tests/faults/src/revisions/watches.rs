@@ -74,7 +74,7 @@ fn stream(
     let begin = load.now();
     let mut watch =
         Watch { node, user, begin, keys: keys.clone(), start, previous, batches: Vec::new(), compacted: None };
-    client.user_sender().stream(load.stores[node], &path, wait, |status, text| {
+    client.user_sender().stream(load.http_addresses[node], &path, wait, |status, text| {
         let line = serde_json::from_str::<Value>(text).unwrap_or_default();
         let at = load.now();
         let events = line["events"].as_array().into_iter().flatten().map(wire::event).collect();

@@ -45,16 +45,16 @@ fn main() -> ExitCode {
     if cli.steps {
         for (number, step) in (1..).zip(&example.replay.steps) {
             let scripted = if number <= example.replay.beginning { " (scripted)" } else { "" };
-            println!("{number:4}.{scripted} {}", replay::told(step));
+            println!("{number:4}.{scripted} {}", replay::describe_step(step));
         }
     }
-    match replay::repeat(&example) {
-        Ok(repeated) => {
-            println!("{repeated}");
-            match repeated.verdict() {
-                Verdict::Broken => ExitCode::SUCCESS,
+    match replay::run_replay(&example) {
+        Ok(replayed) => {
+            println!("{replayed}");
+            match replayed.verdict() {
+                Verdict::Violated => ExitCode::SUCCESS,
                 Verdict::Differs => ExitCode::FAILURE,
-                Verdict::NotShown => ExitCode::from(2),
+                Verdict::Inconclusive => ExitCode::from(2),
             }
         }
         Err(why) => unusable(why),

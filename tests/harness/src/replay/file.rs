@@ -39,22 +39,22 @@ pub struct Replay {
     pub mode: paxos_model::replica::Mode,
     /// How many of the first steps were given by a script, and not found by the search.
     pub beginning: usize,
-    pub steps: Vec<Step>,
+    pub steps: Vec<ReplayStep>,
 }
 
 /// A step of one participant: its input and all its outputs.
 #[derive(Debug, Deserialize)]
-pub struct Step {
+pub struct ReplayStep {
     pub node: usize,
     pub input: Input,
     pub sends: Vec<(Id, Msg)>,
-    pub saves: Option<Saved>,
-    pub after: Option<Seen>,
+    pub saves: Option<SavedState>,
+    pub after: Option<ReportedState>,
 }
 
 /// The state that a node reports after a step.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub struct Seen {
+pub struct ReportedState {
     role: String,
     leader: Option<Id>,
     promised: Ballot,
@@ -69,13 +69,13 @@ pub struct Seen {
     store: Vec<(StoreKey, Versioned)>,
 }
 
-impl Seen {
-    pub fn of(driver: &ReplicaDriver) -> Seen {
+impl ReportedState {
+    pub fn new(driver: &ReplicaDriver) -> ReportedState {
         let Status { role, leader, ballot, decided, applied, requests, sessions, .. } = driver.status();
         let role = role.to_owned();
         let timers = Some(driver.timers().cloned().collect());
         let store = driver.applied().machine.items(None).collect();
-        Seen { role, leader, promised: ballot, decided, applied, requests, sessions, timers, store }
+        ReportedState { role, leader, promised: ballot, decided, applied, requests, sessions, timers, store }
     }
 }
 
@@ -89,7 +89,7 @@ pub enum Input {
 
 /// The value that a node saves. Of its snapshot, only the slot is compared.
 #[derive(Debug, PartialEq, Eq, Deserialize)]
-pub struct Saved {
+pub struct SavedState {
     pub promised: Ballot,
     promised_at: Slot,
     decided: Slot,
@@ -99,9 +99,9 @@ pub struct Saved {
     log: Vec<(Slot, Entry<Command>)>,
 }
 
-impl Saved {
-    pub fn of(stored: &Durable<paxos::Machine>) -> Saved {
-        Saved {
+impl SavedState {
+    pub fn new(stored: &Durable<paxos::Machine>) -> SavedState {
+        SavedState {
             promised: stored.promised,
             promised_at: stored.promised_at,
             decided: stored.decided,
@@ -119,16 +119,16 @@ pub fn read(text: &str) -> Result<Counterexample, String> {
     if value.get("replay").is_none() {
         return Err("it has nothing to repeat: it is no counterexample of replicas, or of an earlier version".into());
     }
-    strip(&mut value);
+    strip_tags(&mut value);
     serde_json::from_value(value).map_err(|error| format!("it is no counterexample that can be repeated: {error}"))
 }
 
 /// Removes the tags of commands, and their counts.
-fn strip(value: &mut Value) {
+fn strip_tags(value: &mut Value) {
     match value {
         Value::Array(all) => {
             all.retain(|one| !is_count(&one[0]));
-            all.iter_mut().for_each(strip);
+            all.iter_mut().for_each(strip_tags);
         }
         Value::Object(fields) => {
             if fields.len() == 2
@@ -144,7 +144,7 @@ fn strip(value: &mut Value) {
                 *value = inner;
                 return;
             }
-            fields.values_mut().for_each(strip);
+            fields.values_mut().for_each(strip_tags);
         }
         _ => {}
     }

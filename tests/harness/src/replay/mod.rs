@@ -15,8 +15,8 @@
 pub mod file;
 pub mod nodes;
 
-use file::{Counterexample, Input, Replay, Seen, Step};
-use nodes::{Nodes, Out};
+use file::{Counterexample, Input, Replay, ReplayStep, ReportedState};
+use nodes::{Nodes, StepOutputs};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -36,7 +36,7 @@ const TIMERS_SET: &str = "timers-set";
 /// - the duration of a timer (`timers-as-long`);
 /// - the content of a snapshot, a session or a queue (`snapshots`, `sessions`, `bounded`);
 /// - how many times a message is sent (`sent-once`).
-const OF_THE_STEPS: [&str; 17] = [
+const CONFIRMABLE_PROPERTIES: [&str; 17] = [
     "agreement",
     "decided-is-chosen",
     "validity",
@@ -58,17 +58,17 @@ const OF_THE_STEPS: [&str; 17] = [
 
 /// The outcome of replaying a counterexample.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Repeated {
+pub struct ReplayOutcome {
     /// How many steps the nodes took as in the counterexample.
     pub taken: usize,
     /// How many steps were skipped because they belong to clients.
-    pub passed_over: usize,
+    pub client_steps_skipped: usize,
     /// How many messages a node received from itself in a way that no real loop delivers them.
-    pub out_of_turn: usize,
+    pub irregular_deliveries: usize,
     /// The first step in which the nodes differed from the counterexample.
-    pub differs: Option<Difference>,
+    pub first_difference: Option<Difference>,
     /// Why the replay proves nothing, even if the nodes took the same steps.
-    pub shows_nothing: Option<String>,
+    pub inconclusive_reason: Option<String>,
 }
 
 /// How real nodes differed from a counterexample.
@@ -83,37 +83,43 @@ pub struct Difference {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// Real nodes break the property too.
-    Broken,
+    Violated,
     /// Real nodes act differently.
     Differs,
     /// Real nodes act the same way, but it stays open whether they break the property.
-    NotShown,
+    Inconclusive,
 }
 
-impl Repeated {
+impl ReplayOutcome {
     pub fn verdict(&self) -> Verdict {
-        match (&self.differs, &self.shows_nothing) {
+        match (&self.first_difference, &self.inconclusive_reason) {
             (Some(_), _) => Verdict::Differs,
-            (None, Some(_)) => Verdict::NotShown,
-            (None, None) => Verdict::Broken,
+            (None, Some(_)) => Verdict::Inconclusive,
+            (None, None) => Verdict::Violated,
         }
     }
 }
 
 /// Replays a counterexample on real nodes, up to the first step in which they differ from the
 /// model. Returns an error if the counterexample cannot be replayed.
-pub fn repeat(example: &Counterexample) -> Result<Repeated, String> {
-    repeat_from(example, Nodes::new)
+pub fn run_replay(example: &Counterexample) -> Result<ReplayOutcome, String> {
+    run_replay_with(example, Nodes::new)
 }
 
-/// As [`repeat`], with nodes that `start` makes.
-pub fn repeat_from(
+/// As [`run_replay`], with nodes that `start` makes.
+pub fn run_replay_with(
     example: &Counterexample,
     start: impl FnOnce(&Replay) -> Result<Nodes, String>,
-) -> Result<Repeated, String> {
+) -> Result<ReplayOutcome, String> {
     let replay = &example.replay;
     let no_panic = example.property == NO_PANIC;
-    let mut repeated = Repeated { taken: 0, passed_over: 0, out_of_turn: 0, differs: None, shows_nothing: None };
+    let mut replayed = ReplayOutcome {
+        taken: 0,
+        client_steps_skipped: 0,
+        irregular_deliveries: 0,
+        first_difference: None,
+        inconclusive_reason: None,
+    };
     let has_no_node_step = replay.steps.iter().all(|step| step.node >= replay.replicas);
     if has_no_node_step && !no_panic {
         return Err("it has no step of a node".into());
@@ -123,24 +129,24 @@ pub fn repeat_from(
         // `has_no_node_step` means that no node takes a step in the counterexample, because the
         // model's replica panicked while starting. A real node has now panicked while starting too,
         // so the replay agrees with the model.
-        Err(_) if has_no_node_step => return Ok(repeated),
+        Err(_) if has_no_node_step => return Ok(replayed),
         Err(_) => {
-            return Ok(Repeated {
-                differs: Some(Difference { step: 0, description: "a node panics at its first start".into() }),
-                ..repeated
+            return Ok(ReplayOutcome {
+                first_difference: Some(Difference { step: 0, description: "a node panics at its first start".into() }),
+                ..replayed
             });
         }
         Ok(_) if has_no_node_step => {
-            return Ok(Repeated {
-                differs: Some(Difference { step: 0, description: "no node panics at its first start".into() }),
-                ..repeated
+            return Ok(ReplayOutcome {
+                first_difference: Some(Difference { step: 0, description: "no node panics at its first start".into() }),
+                ..replayed
             });
         }
         Ok(nodes) => nodes?,
     };
     for (number, step) in (1..).zip(&replay.steps) {
         if step.node >= replay.replicas {
-            repeated.passed_over += 1;
+            replayed.client_steps_skipped += 1;
             continue;
         }
         let last = number == replay.steps.len();
@@ -153,25 +159,26 @@ pub fn repeat_from(
             Ok(Ok(out)) => difference(step, &out),
         };
         if let Some(why) = mismatch {
-            repeated.differs = Some(Difference { step: number, description: format!("{}: {why}", told(step)) });
+            replayed.first_difference =
+                Some(Difference { step: number, description: format!("{}: {why}", describe_step(step)) });
             break;
         }
-        repeated.taken += 1;
+        replayed.taken += 1;
     }
-    repeated.out_of_turn = nodes.out_of_turn;
-    repeated.shows_nothing = shows_nothing(example, nodes.out_of_turn);
-    Ok(repeated)
+    replayed.irregular_deliveries = nodes.irregular_deliveries;
+    replayed.inconclusive_reason = inconclusive_reason(example, nodes.irregular_deliveries);
+    Ok(replayed)
 }
 
 /// Returns the reason why matching steps would not confirm the violation, if there is one.
-fn shows_nothing(example: &Counterexample, out_of_turn: usize) -> Option<String> {
+fn inconclusive_reason(example: &Counterexample, irregular_deliveries: usize) -> Option<String> {
     let property = &example.property;
-    let without_timers = |step: &Step| step.after.as_ref().is_some_and(|after| after.timers.is_none());
-    if out_of_turn > 0 {
+    let without_timers = |step: &ReplayStep| step.after.as_ref().is_some_and(|after| after.timers.is_none());
+    if irregular_deliveries > 0 {
         Some(format!(
-            "{out_of_turn} messages from a node to itself were reordered, repeated or delivered after a restart, which a real node never does"
+            "{irregular_deliveries} messages from a node to itself were reordered, repeated or delivered after a restart, which a real node never does"
         ))
-    } else if !OF_THE_STEPS.contains(&property.as_str()) {
+    } else if !CONFIRMABLE_PROPERTIES.contains(&property.as_str()) {
         Some(format!("`{property}` depends on something that the replay does not compare"))
     } else if property == TIMERS_SET && example.replay.steps.iter().any(without_timers) {
         Some("the file, of an earlier version, does not say which timers are set".into())
@@ -182,7 +189,7 @@ fn shows_nothing(example: &Counterexample, out_of_turn: usize) -> Option<String>
 
 /// Describes how the real node's outcome, `out`, differs from the model's outcome in `step`.
 /// Returns `None` if they agree.
-fn difference(step: &Step, out: &Out) -> Option<String> {
+fn difference(step: &ReplayStep, out: &StepOutputs) -> Option<String> {
     let expected: BTreeSet<_> = step.sends.iter().cloned().collect();
     let missing: Vec<_> = expected.difference(&out.sends).collect();
     let unexpected: Vec<_> = out.sends.difference(&expected).collect();
@@ -197,7 +204,7 @@ fn difference(step: &Step, out: &Out) -> Option<String> {
         differences.push(format!("it saves {:?}, and not {:?}", out.saves, step.saves));
     }
     let mut after = out.after.clone();
-    if let (Some(seen), Some(Seen { timers: None, .. })) = (&mut after, &step.after) {
+    if let (Some(seen), Some(ReportedState { timers: None, .. })) = (&mut after, &step.after) {
         seen.timers = None;
     }
     if step.after != after {
@@ -207,7 +214,7 @@ fn difference(step: &Step, out: &Out) -> Option<String> {
 }
 
 /// Describes a step.
-pub fn told(step: &Step) -> String {
+pub fn describe_step(step: &ReplayStep) -> String {
     match &step.input {
         Input::Start => format!("node {} starts again", step.node),
         Input::Timeout(timer) => format!("node {}: its timer {timer:?} runs out", step.node),
@@ -215,9 +222,9 @@ pub fn told(step: &Step) -> String {
     }
 }
 
-impl fmt::Display for Repeated {
+impl fmt::Display for ReplayOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (&self.differs, &self.shows_nothing) {
+        match (&self.first_difference, &self.inconclusive_reason) {
             (Some(Difference { step: 0, description: why }), _) => {
                 write!(f, "the nodes differ from the model before the first step: {why}")
             }

@@ -2,7 +2,7 @@
 //! without its threads, on a store in memory. A node takes one input at a time, and its commits
 //! finish immediately.
 
-use super::file::{Input, Replay, Saved, Seen, Step};
+use super::file::{Input, Replay, ReplayStep, ReportedState, SavedState};
 use crate::outbox::Outbox;
 use paxos::Msg;
 use paxos::node::{ClientAnswer, OutputRouter, ReplicaDriver, Settings};
@@ -18,57 +18,57 @@ use tokio::sync::oneshot;
 
 /// The outputs of a step.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Out {
+pub struct StepOutputs {
     pub sends: BTreeSet<(Id, Msg)>,
-    pub saves: Option<Saved>,
+    pub saves: Option<SavedState>,
     /// The state that the node reports afterwards.
-    pub after: Option<Seen>,
+    pub after: Option<ReportedState>,
 }
 
 /// A request that a node has taken: the client that sent it, the client's number for it, and where
 /// the answer arrives.
-struct Asked {
+struct PendingRequest {
     client: Id,
     number: u64,
     answer: oneshot::Receiver<ClientAnswer>,
 }
 
-struct Node {
+struct ReplayNode {
     driver: ReplicaDriver,
     router: Arc<OutputRouter>,
     outbox: Arc<Outbox>,
     store: MemoryStore,
-    asked: Vec<Asked>,
+    pending: Vec<PendingRequest>,
 }
 
 /// All nodes, and all messages that they have sent.
 pub struct Nodes {
-    nodes: Vec<Node>,
+    nodes: Vec<ReplayNode>,
     settings: Settings,
     mode: paxos_model::replica::Mode,
     began: Instant,
     in_flight: BTreeSet<(Id, Id, Msg)>,
     /// The number of messages from a node to itself that were reordered, repeated, or delivered
     /// after a restart. A real node's loop does none of these.
-    pub out_of_turn: usize,
+    pub irregular_deliveries: usize,
 }
 
-impl Node {
-    fn start(settings: &Settings, id: usize, mut store: MemoryStore, now: Instant) -> Result<Node, String> {
+impl ReplayNode {
+    fn start(settings: &Settings, id: usize, mut store: MemoryStore, now: Instant) -> Result<ReplayNode, String> {
         let stored = store.load().map_err(|error| error.to_string())?;
         let outbox = Arc::new(Outbox::default());
         let router = Arc::new(OutputRouter::new(Id::from(id), outbox.clone(), None));
         let settings = Settings { id: Id::from(id), ..settings.clone() };
         let driver = ReplicaDriver::new(&settings, stored, store.usage(), router.clone(), 0, now);
-        Ok(Node { driver, router, outbox, store, asked: Vec::new() })
+        Ok(ReplayNode { driver, router, outbox, store, pending: Vec::new() })
     }
 
     /// Carries out all commits that the node asks for, and releases the outputs that waited for
     /// them. Returns the durable state that was saved last, or `None` if this call saved none.
-    fn settle(&mut self, now: Instant) -> Result<Option<Saved>, String> {
+    fn run_commits(&mut self, now: Instant) -> Result<Option<SavedState>, String> {
         let mut saves = None;
         while let Some(order) = self.driver.next_order(now) {
-            saves = order.saves().map(|value| Saved::of(value)).or(saves);
+            saves = order.saves().map(|value| SavedState::new(value)).or(saves);
             let report = order.carry_out(&mut self.store, &self.router);
             self.driver.take_report(report, now)?;
         }
@@ -78,9 +78,9 @@ impl Node {
     /// The answers that clients were given since the last call, as messages of the replica.
     fn answers(&mut self) -> Vec<(Id, Msg)> {
         let mut answers = Vec::new();
-        self.asked.retain_mut(|asked| match asked.answer.try_recv() {
+        self.pending.retain_mut(|pending| match pending.answer.try_recv() {
             Ok(ClientAnswer::Outcome(outcome)) => {
-                answers.push((asked.client, Message::Reply { number: asked.number, outcome }));
+                answers.push((pending.client, Message::Reply { number: pending.number, outcome }));
                 false
             }
             Ok(_) | Err(oneshot::error::TryRecvError::Closed) => false,
@@ -106,17 +106,17 @@ impl Nodes {
         };
         let began = Instant::now();
         let start = |id| {
-            let mut node = Node::start(&settings, id, MemoryStore::new("replay", id as u64), began)?;
-            node.settle(began)?;
+            let mut node = ReplayNode::start(&settings, id, MemoryStore::new("replay", id as u64), began)?;
+            node.run_commits(began)?;
             Ok(node)
         };
         let nodes = (0..replay.replicas).map(start).collect::<Result<_, String>>()?;
-        Ok(Nodes { nodes, settings, mode: replay.mode, began, in_flight: BTreeSet::new(), out_of_turn: 0 })
+        Ok(Nodes { nodes, settings, mode: replay.mode, began, in_flight: BTreeSet::new(), irregular_deliveries: 0 })
     }
 
     /// Gives a node the input of a step. Returns its outputs, or an error if the node cannot take
     /// this input.
-    pub fn take(&mut self, step: &Step) -> Result<Out, String> {
+    pub fn take(&mut self, step: &ReplayStep) -> Result<StepOutputs, String> {
         let now = self.began;
         let id = Id::from(step.node);
         let node = &mut self.nodes[step.node];
@@ -124,7 +124,7 @@ impl Nodes {
         let mut own: Vec<Msg> = node.driver.own().cloned().collect();
         match &step.input {
             Input::Start => {
-                *node = Node::start(&self.settings, step.node, node.store.clone(), now)?;
+                *node = ReplayNode::start(&self.settings, step.node, node.store.clone(), now)?;
                 own.clear();
             }
             Input::Timeout(timer) => {
@@ -135,7 +135,7 @@ impl Nodes {
             Input::Deliver { src, msg: Message::Request { number, timeout_ms, request } } => {
                 let begun = node.router.clients().begin(request, *timeout_ms, now);
                 let (own_number, answer) = begun.map_err(|_| format!("node {} takes no more requests", step.node))?;
-                node.asked.push(Asked { client: *src, number: *number, answer });
+                node.pending.push(PendingRequest { client: *src, number: *number, answer });
                 node.driver.take_request((own_number, request.clone()), now);
             }
             Input::Deliver { src, msg } if *src == id => {
@@ -144,7 +144,7 @@ impl Nodes {
                     node.driver.take_own(now);
                 } else {
                     self.in_flight.get(&(id, id, msg.clone())).ok_or_else(|| never_sent(id, id, msg))?;
-                    self.out_of_turn += 1;
+                    self.irregular_deliveries += 1;
                     node.driver.take_message(id, msg.clone(), now);
                 }
             }
@@ -157,11 +157,11 @@ impl Nodes {
                 node.driver.take_message(*src, msg, now);
             }
         }
-        let saves = node.settle(now)?;
+        let saves = node.run_commits(now)?;
         let mut sends: BTreeSet<(Id, Msg)> = node.outbox.take().into_iter().collect();
         sends.extend(node.driver.own().skip(own.len()).map(|message| (id, message.clone())));
         sends.extend(node.answers());
         self.in_flight.extend(sends.iter().map(|(dst, message)| (id, *dst, message.clone())));
-        Ok(Out { sends, saves, after: Some(Seen::of(&node.driver)) })
+        Ok(StepOutputs { sends, saves, after: Some(ReportedState::new(&node.driver)) })
     }
 }

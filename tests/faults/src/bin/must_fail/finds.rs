@@ -113,14 +113,14 @@ pub(crate) fn by_round_trip(copy: &Path, programs: &Path, mutant: &Mutant) -> Re
         .and_then(|()| fs::write(&kept, &text))
         .map_err(|error| format!("{}: {error}", kept.display()))?;
     let mut roundtrip = Command::new(programs.join("roundtrip"));
-    let repeated = roundtrip.arg(&file).output().map_err(|error| format!("it cannot be repeated: {error}"))?;
-    let printed = String::from_utf8_lossy(&repeated.stdout);
+    let replayed = roundtrip.arg(&file).output().map_err(|error| format!("it cannot be repeated: {error}"))?;
+    let printed = String::from_utf8_lossy(&replayed.stdout);
     let printed = printed.lines().last().unwrap_or("it does not say why");
-    if !repeated.status.success() {
+    if !replayed.status.success() {
         return Err(format!("the mutant's loop does not show it: {printed:.600}"));
     }
-    let without_bug = replay::repeat(&replay::file::read(&text)?)?;
-    match &without_bug.differs {
+    let without_bug = replay::run_replay(&replay::file::read(&text)?)?;
+    match &without_bug.first_difference {
         Some(replay::Difference { step: number, description: why }) => {
             Ok(format!("{scope}, {}: {printed}; without the bug step {number} differs: {why:.300}", mutant.verdict))
         }
