@@ -16,18 +16,18 @@ use std::time::{Duration, Instant};
 
 /// The number of keys that clients write without naming a version. These keys are never deleted.
 /// Each applied write raises such a key's version by exactly one.
-const COUNTED: u64 = 6;
+const COUNTED_KEYS: u64 = 6;
 /// The number of keys that are written and deleted with versions.
-const VERSIONED: u64 = 6;
+const VERSIONED_KEYS: u64 = 6;
 /// The number of pairs of keys that are written together.
 const PAIRS: u64 = 2;
 /// The prefixes that clients list.
-const LISTED: [&str; 3] = ["counted-", "versioned-", "pair-"];
+const LISTED_PREFIXES: [&str; 3] = ["counted-", "versioned-", "pair-"];
 /// The prefix of keys that only make the state larger. Nobody reads them, so they are left out of
 /// the history.
 pub(crate) const FILLING: &str = "filling-";
 /// How long a client repeats a write in its session before it gives up.
-const AGAIN: Duration = Duration::from_secs(4);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(4);
 /// The maximum number of local reads that a client directs at a node after finding it down. These
 /// reads put the node's first answers after its restart into the history that is checked.
 const EAGER: u32 = 60;
@@ -202,8 +202,8 @@ struct Client<'a> {
 impl Client<'_> {
     fn run(mut self) -> History {
         while !self.load.stop.load(Ordering::Relaxed) {
-            let counted = self.random.below(COUNTED);
-            let versioned = self.random.below(VERSIONED);
+            let counted = self.random.below(COUNTED_KEYS);
+            let versioned = self.random.below(VERSIONED_KEYS);
             let choice = if self.eager.is_some() && self.random.percent(80) { 750 } else { self.random.below(1000) };
             let recorded = self.history.operations();
             match choice {
@@ -231,8 +231,8 @@ impl Client<'_> {
 
     fn key(&mut self) -> String {
         match self.random.below(3) {
-            0 => format!("counted-{}", self.random.below(COUNTED)),
-            1 => format!("versioned-{}", self.random.below(VERSIONED)),
+            0 => format!("counted-{}", self.random.below(COUNTED_KEYS)),
+            1 => format!("versioned-{}", self.random.below(VERSIONED_KEYS)),
             _ => format!("pair-{}-{}", self.random.below(PAIRS), if self.random.percent(50) { "a" } else { "b" }),
         }
     }
@@ -317,7 +317,7 @@ impl Client<'_> {
     /// unknown, `Err` if every attempt was refused or could not be sent.
     ///
     /// About half of all writes use a session. Only those are retried, at any node, until the
-    /// outcome is known. Retries also end when the time `AGAIN` has passed, the load is stopped,
+    /// outcome is known. Retries also end when the time `RETRY_TIMEOUT` has passed, the load is stopped,
     /// the session is no longer open, or a node answers with an unexpected status.
     fn send_write(&mut self, method: &str, path: &str, body: &str) -> (usize, Result<Option<(u16, Value)>, ()>) {
         let mut headers = Vec::new();
@@ -326,7 +326,7 @@ impl Client<'_> {
         {
             headers = vec![("paxos-session", session), ("paxos-sequence", sequence.to_string())];
         }
-        let until = Instant::now() + AGAIN;
+        let until = Instant::now() + RETRY_TIMEOUT;
         let mut refused = Err(());
         let mut gives_up_early = !headers.is_empty() && self.random.percent(15);
         loop {
@@ -416,7 +416,7 @@ impl Client<'_> {
     fn list(&mut self) {
         let node = self.node();
         let ms = self.ms();
-        let prefix = *self.random.pick(&LISTED);
+        let prefix = *self.random.pick(&LISTED_PREFIXES);
         let begin = self.load.now();
         if let Some(body) = self.sender.get(self.load.http_addresses[node], &format!("/kvstore/?prefix={prefix}"), ms) {
             let keys: Option<Vec<String>> = serde_json::from_value(body).ok();

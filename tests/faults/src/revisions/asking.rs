@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How long a client repeats a write before it gives up.
-const AGAIN: Time = 4_000_000;
+const RETRY_TIMEOUT: Time = 4_000_000;
 
 pub(super) struct Client<'a> {
     pub(super) workload: &'a Workload<'a>,
@@ -130,7 +130,7 @@ impl<'a> Client<'a> {
             };
             is_in_doubt |= outcome == Outcome::Unknown;
             let is_final = !matches!(outcome, Outcome::Refused | Outcome::Unknown);
-            if is_final || headers.is_empty() || load.now() > begin + AGAIN || self.workload.is_stopped() {
+            if is_final || headers.is_empty() || load.now() > begin + RETRY_TIMEOUT || self.workload.is_stopped() {
                 break (node, outcome);
             }
             self.workload.pause(5);

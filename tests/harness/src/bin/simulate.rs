@@ -14,7 +14,7 @@
 #![allow(clippy::disallowed_methods, reason = "how long it takes is printed")]
 
 use clap::Parser;
-use paxos_harness::simulation::{EFFECTS, costs, live};
+use paxos_harness::simulation::{REQUIRED_COUNTERS, costs, simulate};
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::sync::Mutex;
@@ -73,7 +73,7 @@ fn main() -> ExitCode {
                     if is_over(number) || total.lock().expect("no thread panicked").failures.len() >= cli.failures {
                         return;
                     }
-                    let result = if cli.costs { costs::run } else { live }(first.wrapping_add(number));
+                    let result = if cli.costs { costs::run } else { simulate }(first.wrapping_add(number));
                     let mut total = total.lock().expect("no thread panicked");
                     total.runs += 1;
                     total.events += result.events;
@@ -106,7 +106,7 @@ fn main() -> ExitCode {
     );
     // Counters that never rose are printed too.
     let mut counts = total.counts;
-    EFFECTS.iter().filter(|_| !cli.costs).for_each(|what| *counts.entry(what).or_default() += 0);
+    REQUIRED_COUNTERS.iter().filter(|_| !cli.costs).for_each(|what| *counts.entry(what).or_default() += 0);
     for (what, count) in &counts {
         println!("{count:10} {what}");
     }

@@ -1,10 +1,10 @@
 //! Interprets a simulated node's answer to a client's request, and records the outcome in the
 //! history.
 
-use super::clients::{Client, Doing, Task};
+use super::clients::{Client, Task, TaskKind};
 use super::scripts::PREFIX;
-use super::{Outcome, Time, raised};
-use crate::judge::history::{Act as Asked, Cut, Entry, Listing, NEVER, Outcome as Came, val_of};
+use super::{Outcome, Time, legacy_requests};
+use crate::judge::history::{Act as KeyAct, Cut, Entry, Listing, NEVER, Outcome as KeyOutcome, val_of};
 use paxos::node::ClientAnswer;
 use paxos_model::kv::{self, Written};
 use paxos_model::mvcc::{Answer, Error, KeyRange, Mvcc, Reply};
@@ -17,7 +17,7 @@ use std::ops::Range;
 
 /// The outcome of one attempt to get a request answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Attempted {
+pub(crate) enum AttemptResult {
     /// The node answered the request.
     Answered(Outcome),
     /// The request had the legacy form, and arrived after the cluster was raised to feature level
@@ -26,31 +26,35 @@ pub(crate) enum Attempted {
     /// The request was not carried out and never will be.
     Refused,
     /// The request was carried out once or not at all.
-    Maybe,
-    /// As `Maybe`, and the cluster no longer knows the session of the client.
+    Unknown,
+    /// As `Unknown`, and the cluster no longer knows the session of the client.
     SessionLost,
 }
 
-impl Attempted {
-    pub(crate) fn of(answered: ClientAnswer<Mvcc>, doing: &Doing) -> Attempted {
+impl AttemptResult {
+    pub(crate) fn from_answer(answered: ClientAnswer<Mvcc>, kind: &TaskKind) -> AttemptResult {
         match answered {
             ClientAnswer::Outcome(
                 Outcome::Done(Done::Applied(Reply::Outdated)) | Outcome::Answer { answer: Answer::Outdated, .. },
-            ) if matches!(doing, Doing::Write { .. } | Doing::Read(_) | Doing::Local(..) | Doing::List(_)) => {
-                Attempted::Outdated
+            ) if matches!(
+                kind,
+                TaskKind::Write { .. } | TaskKind::Read(_) | TaskKind::Local(..) | TaskKind::List(_)
+            ) =>
+            {
+                AttemptResult::Outdated
             }
             // The node has not applied the raise to level 2 yet, or has lost it in a restart.
             ClientAnswer::Outcome(Outcome::Answer { answer: Answer::Returned(returned), .. })
-                if matches!(doing, Doing::Local(..)) && returned.result == Err(Error::LevelTooLow) =>
+                if matches!(kind, TaskKind::Local(..)) && returned.result == Err(Error::LevelTooLow) =>
             {
-                Attempted::Refused
+                AttemptResult::Refused
             }
             ClientAnswer::Outcome(outcome @ (Outcome::Done(_) | Outcome::Answer { .. })) => {
-                Attempted::Answered(outcome)
+                AttemptResult::Answered(outcome)
             }
-            ClientAnswer::Outcome(Outcome::Refused(_)) | ClientAnswer::Full => Attempted::Refused,
-            ClientAnswer::Outcome(Outcome::Unknown(Uncertainty::SessionExpired)) => Attempted::SessionLost,
-            ClientAnswer::Outcome(Outcome::Unknown(_)) | ClientAnswer::Interrupted => Attempted::Maybe,
+            ClientAnswer::Outcome(Outcome::Refused(_)) | ClientAnswer::Full => AttemptResult::Refused,
+            ClientAnswer::Outcome(Outcome::Unknown(Uncertainty::SessionExpired)) => AttemptResult::SessionLost,
+            ClientAnswer::Outcome(Outcome::Unknown(_)) | ClientAnswer::Interrupted => AttemptResult::Unknown,
         }
     }
 }
@@ -62,14 +66,15 @@ fn entry(entry: &kv::Entry) -> Result<Entry, String> {
 
 impl Client {
     /// Records that `task` ended without an answer.
-    pub(crate) fn ends_unanswered(&mut self, task: &Task, now: Time) -> Result<(), String> {
-        if let (Doing::Script, Some(script)) = (&task.doing, &mut self.script) {
-            return script.ends(task, now, None);
+    pub(crate) fn record_no_answer(&mut self, task: &Task, now: Time) -> Result<(), String> {
+        if let (TaskKind::Script, Some(script)) = (&task.kind, &mut self.script) {
+            return script.record_result(task, now, None);
         }
-        if let Doing::Write { keys, val, ver } = &task.doing {
-            let (end, key_outcome) = if task.maybe { (NEVER, Came::Unknown) } else { (now, Came::Refused) };
+        if let TaskKind::Write { keys, val, ver } = &task.kind {
+            let (end, key_outcome) =
+                if task.may_be_applied { (NEVER, KeyOutcome::Unknown) } else { (now, KeyOutcome::Refused) };
             for key in keys {
-                self.record(key, task, end, Asked::Write { val: *val, ver: *ver }, key_outcome);
+                self.record(key, task, end, KeyAct::Write { val: *val, ver: *ver }, key_outcome);
             }
         }
         Ok(())
@@ -78,20 +83,20 @@ impl Client {
     /// Records the answer to `task`. `applied` is the applied state of the answering node, if it
     /// still runs. For a local read, returns the slot that it observed. Returns an error if the
     /// answer is invalid for the request.
-    pub(crate) fn ends_answered(
+    pub(crate) fn record_answer(
         &mut self,
         task: &Task,
         now: Time,
         outcome: &Outcome,
         applied: Option<&Executor<Mvcc>>,
     ) -> Result<Option<Slot>, String> {
-        let mismatch = || format!("every answer matches its request: {:?} and {outcome:?}", task.doing);
-        if let (Doing::Script, Some(script)) = (&task.doing, &mut self.script) {
-            return script.ends(task, now, Some(outcome)).map(|()| None);
+        let mismatch = || format!("every answer matches its request: {:?} and {outcome:?}", task.kind);
+        if let (TaskKind::Script, Some(script)) = (&task.kind, &mut self.script) {
+            return script.record_result(task, now, Some(outcome)).map(|()| None);
         }
-        let legacy = raised::outcome(&task.request, outcome);
-        match (&task.doing, legacy.as_ref().unwrap_or(outcome)) {
-            (Doing::Write { keys, val, ver }, Outcome::Done(Done::Applied(Reply::Written(written)))) => {
+        let legacy = legacy_requests::outcome(&task.request, outcome);
+        match (&task.kind, legacy.as_ref().unwrap_or(outcome)) {
+            (TaskKind::Write { keys, val, ver }, Outcome::Done(Done::Applied(Reply::Written(written)))) => {
                 if written.len() != keys.len() {
                     return Err(mismatch());
                 }
@@ -102,17 +107,17 @@ impl Client {
                     }
                     let seen = entry(shown)?;
                     let key_outcome = match written {
-                        Written::Applied(_) if seen.val == *val => Came::Applied(seen.ver),
+                        Written::Applied(_) if seen.val == *val => KeyOutcome::Applied(seen.ver),
                         Written::Applied(_) => return Err(mismatch()),
-                        Written::Conflict(_) => Came::Seen(seen),
+                        Written::Conflict(_) => KeyOutcome::Seen(seen),
                     };
-                    self.record(key, task, now, Asked::Write { val: *val, ver: *ver }, key_outcome);
+                    self.record(key, task, now, KeyAct::Write { val: *val, ver: *ver }, key_outcome);
                 }
             }
-            (Doing::Read(key), Outcome::Answer { answer: Answer::Entry(shown), .. }) if *shown.key == **key => {
-                self.record(key, task, now, Asked::Read, Came::Seen(entry(shown)?));
+            (TaskKind::Read(key), Outcome::Answer { answer: Answer::Entry(shown), .. }) if *shown.key == **key => {
+                self.record(key, task, now, KeyAct::Read, KeyOutcome::Seen(entry(shown)?));
             }
-            (Doing::Local(key, before), Outcome::Answer { applied, answer: Answer::Entry(shown) })
+            (TaskKind::Local(key, before), Outcome::Answer { applied, answer: Answer::Entry(shown) })
                 if *shown.key == **key =>
             {
                 if applied < before {
@@ -121,21 +126,24 @@ impl Client {
                         task.node
                     ));
                 }
-                self.record(key, task, now, Asked::Local, Came::Seen(entry(shown)?));
+                self.record(key, task, now, KeyAct::Local, KeyOutcome::Seen(entry(shown)?));
                 return Ok(Some(*applied));
             }
-            (Doing::List(prefix), Outcome::Answer { answer: Answer::Keys(keys), .. }) => {
+            (TaskKind::List(prefix), Outcome::Answer { answer: Answer::Keys(keys), .. }) => {
                 let keys = keys.iter().map(|key| key.to_string()).collect();
                 let listing = Listing { node: task.node, begin: task.begin, end: now, prefix, keys };
                 self.history.listings.push(listing);
             }
-            (Doing::Backup, Outcome::Answer { .. }) => {
+            (TaskKind::Backup, Outcome::Answer { .. }) => {
                 if let Some(applied) = applied {
                     self.history.cuts.push(cut(task.node, task.begin..now, applied)?);
                 }
             }
-            (Doing::OpenSession, Outcome::Done(Done::Opened(session))) => self.has_session(*session),
-            (Doing::Upkeep, Outcome::Done(Done::Applied(Reply::Collected(_)) | Done::Expired | Done::Set { .. })) => {}
+            (TaskKind::OpenSession, Outcome::Done(Done::Opened(session))) => self.set_session(*session),
+            (
+                TaskKind::Maintenance,
+                Outcome::Done(Done::Applied(Reply::Collected(_)) | Done::Expired | Done::Set { .. }),
+            ) => {}
             _ => return Err(mismatch()),
         }
         Ok(None)
@@ -149,7 +157,7 @@ pub(super) fn cut(node: usize, time: Range<Time>, applied: &Executor<Mvcc>) -> R
     let all = KeyRange::all();
     for record in applied.machine.records_with_deleted(&all).filter(|record| !record.key.starts_with(PREFIX.as_bytes()))
     {
-        let shown = raised::entry(&record).ok_or_else(|| format!("nobody wrote {record:?}"))?;
+        let shown = legacy_requests::entry(&record).ok_or_else(|| format!("nobody wrote {record:?}"))?;
         entries.insert(shown.key.to_string(), entry(&shown)?);
     }
     let mut hasher = DefaultHasher::new();

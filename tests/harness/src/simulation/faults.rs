@@ -7,7 +7,7 @@ use crate::random::Random;
 
 /// Whether a commit that is under way reaches the disk when its node crashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Written {
+pub(crate) enum PendingCommit {
     Nothing,
     All,
 }
@@ -16,20 +16,20 @@ pub(crate) enum Written {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Fault {
     /// A node crashes.
-    Crash(Whom, Written),
+    Crash(FaultTarget, PendingCommit),
     /// All nodes crash.
-    CrashAll(Written),
+    CrashAll(PendingCommit),
     /// The next commit of a node fails, and the node stops. The commit is written or not.
-    FailCommit(Whom, bool),
+    FailCommit(FaultTarget, bool),
     /// A node does nothing for this time.
-    Pause(Whom, Time),
+    Pause(FaultTarget, Time),
     /// The commits of a node take this many times as long.
-    Slow(Whom, Time),
-    Full(Whom, Full),
-    NearlyFull(Whom),
+    Slow(FaultTarget, Time),
+    Full(FaultTarget, Full),
+    NearlyFull(FaultTarget),
     /// The links of a node are cut: those by which it sends, those by which it receives, or both.
     Isolate {
-        target: Whom,
+        target: FaultTarget,
         outbound: bool,
         inbound: bool,
     },
@@ -43,14 +43,14 @@ pub(crate) enum Fault {
     /// All links lose messages with this probability, in percent.
     Loss(u64),
     /// All links and disks work again as they did at first.
-    Mend,
+    Repair,
     /// All faults end, and none follows.
     End,
 }
 
 /// The node that a fault hits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Whom {
+pub(crate) enum FaultTarget {
     Node(usize),
     /// The node that leads when the fault begins.
     Leader,
@@ -63,7 +63,7 @@ pub(crate) fn schedule(plan: &Plan, random: &mut Random) -> Vec<(Time, Fault)> {
         let at = random.below(plan.faults_until);
         steps.push((at, draw(plan, random)));
         if random.percent(60) {
-            steps.push((at + random.within(5..400) * MS, Fault::Mend));
+            steps.push((at + random.within(5..400) * MS, Fault::Repair));
         }
     }
     if let Some(every) = plan.rotation {
@@ -79,8 +79,9 @@ pub(crate) fn schedule(plan: &Plan, random: &mut Random) -> Vec<(Time, Fault)> {
 
 fn draw(plan: &Plan, random: &mut Random) -> Fault {
     let nodes = plan.nodes;
-    let target = if random.percent(40) { Whom::Leader } else { Whom::Node(random.below(nodes as u64) as usize) };
-    let written = *random.pick(&[Written::Nothing, Written::All]);
+    let target =
+        if random.percent(40) { FaultTarget::Leader } else { FaultTarget::Node(random.below(nodes as u64) as usize) };
+    let written = *random.pick(&[PendingCommit::Nothing, PendingCommit::All]);
     match random.below(16) {
         0..4 => Fault::Crash(target, written),
         4 => Fault::CrashAll(written),
@@ -91,7 +92,9 @@ fn draw(plan: &Plan, random: &mut Random) -> Fault {
         // After this fault ends, a node notices the free space only at its next disk commit. A
         // learner seldom commits, so it could keep refusing writes. The fault is therefore used
         // only in clusters without learners.
-        9 if plan.hosts.is_none() && plan.nodes == plan.configuration.voters().count() => Fault::NearlyFull(target),
+        9 if plan.identities.is_none() && plan.nodes == plan.configuration.voters().count() => {
+            Fault::NearlyFull(target)
+        }
         10..12 => {
             let (outbound, inbound) = *random.pick(&[(true, true), (true, false), (false, true)]);
             Fault::Isolate { target, outbound, inbound }

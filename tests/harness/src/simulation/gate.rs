@@ -5,9 +5,9 @@
 //! A handshake takes no time, and a changed record is durable at once. A connection outlives its
 //! sender: frames of a process that has ended still arrive, until the next handshake.
 
-use super::life::{Event, Life};
-use super::node::{Health, Up};
+use super::node::{Health, RunningProcess};
 use super::plan::MS;
+use super::run::{Event, SimulationRun};
 use super::{Command, Outcome, Request, Time};
 use paxos::node::ClientAnswer;
 use paxos_model::identity::{Contact, Greeting, History, Holder, Identity, Refusal, Standing, Step, StoreNumber, View};
@@ -21,12 +21,12 @@ use std::collections::BTreeMap;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 /// How long a node waits before it dials a peer again.
-const REDIAL: std::ops::Range<Time> = 5 * MS..60 * MS;
+const REDIAL_DELAY: std::ops::Range<Time> = 5 * MS..60 * MS;
 /// How long a node listens for an existing cluster at its first start.
-const LISTENING: Time = 60 * MS;
+const LISTEN_TIME: Time = 60 * MS;
 
 /// One end of a connection.
-struct End {
+struct ConnectionEnd {
     /// The number of the connection.
     number: u64,
     /// The handshake message of the other end.
@@ -40,39 +40,39 @@ enum Barrier {
 }
 
 /// The identity of a process, and its connections.
-pub(super) struct Gate {
+pub(super) struct IdentityGate {
     pub(super) identity: Identity,
     view: View,
     started: Time,
     /// The connections by which it sends, and those by which it receives.
-    dialed: BTreeMap<usize, End>,
-    accepted: BTreeMap<usize, End>,
+    dialed: BTreeMap<usize, ConnectionEnd>,
+    accepted: BTreeMap<usize, ConnectionEnd>,
     /// The new disks that wait to be admitted in place of lost ones, by node and disk ID.
     successors: BTreeMap<(usize, StoreNumber), Option<Barrier>>,
 }
 
-impl Gate {
-    pub(super) fn new(identity: Identity, started: Time) -> Gate {
+impl IdentityGate {
+    pub(super) fn new(identity: Identity, started: Time) -> IdentityGate {
         let (view, dialed, accepted, successors) = Default::default();
-        Gate { identity, view, started, dialed, accepted, successors }
+        IdentityGate { identity, view, started, dialed, accepted, successors }
     }
 
     /// The connection by which a message to `dst` leaves.
-    pub(super) fn sends_by(&self, dst: usize) -> Option<u64> {
+    pub(super) fn outbound_connection(&self, dst: usize) -> Option<u64> {
         self.dialed.get(&dst).map(|end| end.number)
     }
 
     /// The connection by which messages of `src` arrive.
-    pub(super) fn receives_by(&self, src: usize) -> Option<u64> {
+    pub(super) fn inbound_connection(&self, src: usize) -> Option<u64> {
         self.accepted.get(&src).map(|end| end.number)
     }
 
-    fn calls(&self, peer: usize) -> bool {
+    fn should_dial(&self, peer: usize) -> bool {
         let is_joining = self.view.file == 0 && self.view.settings.is_none();
         is_joining || self.accepted.contains_key(&peer) || self.view.standing(peer.into(), false) == Standing::Member
     }
 
-    fn note(&mut self, peer: &Greeting, verdict: Result<(), Refusal>) {
+    fn note_successor(&mut self, peer: &Greeting, verdict: Result<(), Refusal>) {
         if verdict == Err(Refusal::NotAdmittedYet) {
             self.successors.entry((peer.node.into(), peer.store)).or_default();
         }
@@ -84,20 +84,24 @@ fn contact() -> Contact {
     Contact::new(true, false)
 }
 
-impl Life {
-    pub(super) fn gate(&self, id: usize) -> Option<&Gate> {
-        self.nodes[id].up.as_ref()?.gate.as_ref()
+impl SimulationRun {
+    pub(super) fn gate(&self, id: usize) -> Option<&IdentityGate> {
+        self.nodes[id].running.as_ref()?.gate.as_ref()
     }
 
-    fn gate_mut(&mut self, id: usize) -> &mut Gate {
-        self.nodes[id].up.as_mut().and_then(|up| up.gate.as_mut()).expect("the node runs, and has an identity")
+    fn gate_mut(&mut self, id: usize) -> &mut IdentityGate {
+        self.nodes[id]
+            .running
+            .as_mut()
+            .and_then(|running| running.gate.as_mut())
+            .expect("the node runs, and has an identity")
     }
 
     /// Brings the identity of a node up to date with its replica, and carries out what follows.
-    pub(super) fn follow(&mut self, id: usize) -> Result<(), String> {
+    pub(super) fn sync_identity(&mut self, id: usize) -> Result<(), String> {
         let node = &mut self.nodes[id];
-        let Some(Up { driver, gate: Some(gate), .. }) = &mut node.up else { return Ok(()) };
-        let Gate { identity, view, dialed, accepted, .. } = gate;
+        let Some(RunningProcess { driver, gate: Some(gate), .. }) = &mut node.running else { return Ok(()) };
+        let IdentityGate { identity, view, dialed, accepted, .. } = gate;
         let seen = driver.view();
         if seen != *view || node.identity_record.as_ref() != Some(identity.record()) {
             *view = seen;
@@ -116,30 +120,30 @@ impl Life {
 
     /// Makes node `id` dial each peer to which it has no connection.
     pub(super) fn dial(&mut self, id: usize) -> Result<(), String> {
-        let at = self.now + self.random.within(REDIAL);
+        let at = self.now + self.random.within(REDIAL_DELAY);
         self.push(at, Event::Dial(id));
-        let is_awake = |life: &Life, id: usize| life.gate(id).is_some() && life.nodes[id].paused <= life.now;
+        let is_awake = |run: &SimulationRun, id: usize| run.gate(id).is_some() && run.nodes[id].paused_until <= run.now;
         if !is_awake(self, id) {
             return Ok(());
         }
         // Listening is best effort. The simulation assumes that a wiped node hears from a peer that
         // knew its old disk before the wait ends.
-        if self.nodes[id].health == Health::Healthy && self.now >= self.gate_mut(id).started + LISTENING {
+        if self.nodes[id].health == Health::Healthy && self.now >= self.gate_mut(id).started + LISTEN_TIME {
             self.gate_mut(id).identity.listened();
         }
         for peer in (0..self.nodes.len()).filter(|peer| *peer != id) {
             if is_awake(self, peer) && !self.network.is_cut(id, peer) && !self.network.is_cut(peer, id) {
-                let open = self.gate_mut(id).sends_by(peer);
-                if open.is_none() || open != self.gate_mut(peer).receives_by(id) {
+                let open = self.gate_mut(id).outbound_connection(peer);
+                if open.is_none() || open != self.gate_mut(peer).inbound_connection(id) {
                     self.gate_mut(id).dialed.remove(&peer);
-                    if self.gate_mut(id).calls(peer) {
+                    if self.gate_mut(id).should_dial(peer) {
                         self.shake_hands(id, peer)?;
                     }
                 }
             }
         }
         self.ask_for_barriers(id);
-        self.follow(id)
+        self.sync_identity(id)
     }
 
     fn shake_hands(&mut self, dialer: usize, listener: usize) -> Result<(), String> {
@@ -148,11 +152,11 @@ impl Life {
         let gate = self.gate_mut(listener);
         let verdict = gate.identity.meet(&request, contact(), &gate.view);
         let answer = gate.identity.greet(dialer.into(), contact(), &gate.view);
-        gate.note(&request, verdict);
+        gate.note_successor(&request, verdict);
         let gate = self.gate_mut(dialer);
         let own_verdict = gate.identity.answered((&answer, verdict), contact(), &gate.view);
-        gate.note(&answer, own_verdict);
-        self.record.event(self.now, ("call", dialer, listener, verdict, own_verdict), || {
+        gate.note_successor(&answer, own_verdict);
+        self.event_log.event(self.now, ("call", dialer, listener, verdict, own_verdict), || {
             format!("node {dialer} dials node {listener}, which says {verdict:?}; the dialer says {own_verdict:?}")
         });
         for (id, peer) in [(dialer, &answer), (listener, &request)] {
@@ -165,19 +169,21 @@ impl Life {
             }
         }
         if verdict.is_ok() && own_verdict.is_ok() {
-            let number = self.record.events;
-            self.gate_mut(dialer).dialed.insert(listener, End { number, peer: answer });
-            self.gate_mut(listener).accepted.insert(dialer, End { number, peer: request });
+            let number = self.event_log.events;
+            self.gate_mut(dialer).dialed.insert(listener, ConnectionEnd { number, peer: answer });
+            self.gate_mut(listener).accepted.insert(dialer, ConnectionEnd { number, peer: request });
         } else {
-            self.record.count("refused handshakes");
+            self.event_log.count("refused handshakes");
         }
-        self.follow(dialer)?;
-        self.follow(listener)
+        self.sync_identity(dialer)?;
+        self.sync_identity(listener)
     }
 
     fn ask_for_barriers(&mut self, id: usize) {
         let now = self.instant();
-        let Some(Up { gate: Some(gate), router, requests, .. }) = &mut self.nodes[id].up else { return };
+        let Some(RunningProcess { gate: Some(gate), router, requests, .. }) = &mut self.nodes[id].running else {
+            return;
+        };
         let pins = &gate.identity.record().pins;
         gate.successors.retain(|(peer, _), _| pins[&Id::from(*peer)].holder == Holder::Expected);
         for barrier in gate.successors.values_mut() {
@@ -205,10 +211,10 @@ impl Life {
     /// Returns the acts that a node's background tasks would submit: registering its disk ID,
     /// admitting a replacement disk, and promoting a learner. No act is needed to save decided
     /// slots, because the clients' writes do that.
-    pub(super) fn acts_of_node(&mut self, id: usize) -> Result<Vec<Act<Command>>, String> {
+    pub(super) fn background_acts(&mut self, id: usize) -> Result<Vec<Act<Command>>, String> {
         let joined = self.plan.file(id).members.is_empty();
-        let Some(Up { gate: Some(gate), .. }) = &mut self.nodes[id].up else { return Ok(Vec::new()) };
-        let Gate { identity, view, successors, .. } = gate;
+        let Some(RunningProcess { gate: Some(gate), .. }) = &mut self.nodes[id].running else { return Ok(Vec::new()) };
+        let IdentityGate { identity, view, successors, .. } = gate;
         let mut acts = Vec::new();
         for ((peer, store), barrier) in successors {
             if let Some(Barrier::At(barrier)) = barrier
@@ -236,7 +242,7 @@ impl Life {
                 acts.push(Act::ChangeMembers { based_on, members });
             }
         }
-        self.follow(id)?;
+        self.sync_identity(id)?;
         Ok(acts)
     }
 }

@@ -1,7 +1,7 @@
 //! Simulates the background work of feature level 2: raising the level, and expiring leases.
 
-use super::life::{Event, Life};
-use super::node::{Node, Up};
+use super::node::{RunningProcess, SimulatedNode};
+use super::run::{Event, SimulationRun};
 use super::{Command, Request, Time};
 use paxos::node::ClientAnswer;
 use paxos_model::mvcc::{Mvcc, NEWEST_LEVEL};
@@ -13,7 +13,7 @@ use paxos_runtime::machine::Hosted;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot::{Receiver, error::TryRecvError};
 
-pub(super) const FOUNDED: &str = "clusters bootstrapped at the newest level";
+pub(super) const BOOTSTRAPPED: &str = "clusters bootstrapped at the newest level";
 pub(super) const RAISED: &str = "clusters raised to level 2";
 pub(super) const WENT_BACK: &str = "restarts that go back below level 2";
 pub(super) const OUTDATED_WRITE: &str = "outdated writes submitted again";
@@ -48,39 +48,42 @@ impl Expirer {
     }
 }
 
-impl Life {
+impl SimulationRun {
     /// Runs the task of a process that expires leases, until it waits again.
     pub(super) fn tick(&mut self, id: usize, process: u64) {
         let now = self.instant();
         let inputs_max = self.plan.inputs_max;
-        let Some(Node { up: Some(up), .. }) = self.awake(id, process, Event::Tick) else { return };
-        let status = up.driver.status();
-        let submit = |up: &mut Up, request: &Request, timeout_ms| {
-            let has_capacity = up.requests.len() < inputs_max;
-            let (number, answer) = has_capacity.then(|| up.router.clients().begin(request, timeout_ms, now).ok())??;
-            up.requests.push_back((number, request.clone()));
+        let Some(SimulatedNode { running: Some(running), .. }) = self.node_if_awake(id, process, Event::Tick) else {
+            return;
+        };
+        let status = running.driver.status();
+        let submit = |running: &mut RunningProcess, request: &Request, timeout_ms| {
+            let has_capacity = running.requests.len() < inputs_max;
+            let (number, answer) =
+                has_capacity.then(|| running.router.clients().begin(request, timeout_ms, now).ok())??;
+            running.requests.push_back((number, request.clone()));
             Some(answer)
         };
-        if let Some(act) = up.expirer.due.take() {
+        if let Some(act) = running.expirer.due.take() {
             let request = Request::Write { session: None, act };
-            up.expirer.proposed = submit(up, &request, TIMEOUT_MS);
-            if up.expirer.proposed.is_some() {
-                self.record.count(if status.role == "leader" { BY_LEADER } else { BY_OTHER });
-                self.record.event(self.now, ("expire", id), || format!("node {id} proposes {request:?}"));
+            running.expirer.proposed = submit(running, &request, TIMEOUT_MS);
+            if running.expirer.proposed.is_some() {
+                self.event_log.count(if status.role == "leader" { BY_LEADER } else { BY_OTHER });
+                self.event_log.event(self.now, ("expire", id), || format!("node {id} proposes {request:?}"));
                 self.wake(id);
             }
             return self.push(self.now + TICK.as_micros() as Time, Event::Tick(id, process));
         }
-        if let Some(act) = up.expirer.report.take() {
-            up.expirer.reported = submit(up, &Request::Write { session: None, act }, TIMEOUT_MS);
-            if up.expirer.reported.is_none() {
-                up.expirer.ticker.reported(false);
+        if let Some(act) = running.expirer.report.take() {
+            running.expirer.reported = submit(running, &Request::Write { session: None, act }, TIMEOUT_MS);
+            if running.expirer.reported.is_none() {
+                running.expirer.ticker.reported(false);
             }
-            self.record.count(REPORTS);
+            self.event_log.count(REPORTS);
             self.wake(id);
             return self.push(self.now + TICK.as_micros() as Time, Event::Tick(id, process));
         }
-        let Expirer { ticker, due, proposed, barrier, report, reported } = &mut up.expirer;
+        let Expirer { ticker, due, proposed, barrier, report, reported } = &mut running.expirer;
         if let Some(answer) = reported.as_mut().map(Receiver::try_recv)
             && !matches!(answer, Err(TryRecvError::Empty))
         {
@@ -90,9 +93,9 @@ impl Life {
         let answer = barrier.as_mut().map(Receiver::try_recv);
         barrier.take_if(|_| !matches!(answer, Some(Err(TryRecvError::Empty))));
         let has_passed = matches!(answer, Some(Ok(ClientAnswer::Outcome(Outcome::Answer { .. }))));
-        ticker.observe(now, &status, has_passed, up.driver.applied());
+        ticker.observe(now, &status, has_passed, running.driver.applied());
         if has_passed {
-            ticker.set_timeouts(up.driver.timeouts());
+            ticker.set_timeouts(running.driver.timeouts());
         }
         proposed.take_if(|answer| !matches!(answer.try_recv(), Err(TryRecvError::Empty)));
         if proposed.is_none() {
@@ -103,8 +106,8 @@ impl Life {
         }
         let mut wait = if due.is_some() || report.is_some() { ROUNDING } else { TICK };
         if barrier.is_none() && ticker.needs_barrier() {
-            up.expirer.barrier =
-                submit(up, &Request::Read(Mvcc::probe()), up.driver.timeouts().extend_ms(BARRIER_TIMEOUT_MS));
+            running.expirer.barrier =
+                submit(running, &Request::Read(Mvcc::probe()), running.driver.timeouts().extend_ms(BARRIER_TIMEOUT_MS));
             wait = wait.min(BARRIER_WAIT);
             self.wake(id);
         }
@@ -115,10 +118,10 @@ impl Life {
     /// Returns the act that raises the feature level by one, if the planned time has come.
     pub(super) fn raise(&self) -> Option<Act<Command>> {
         self.plan.revisions.as_ref().filter(|plan| plan.raised_at <= self.now)?;
-        let state = self.foremost()?;
+        let state = self.most_advanced_state()?;
         let settings = match state.settings.as_deref() {
             // In a run with identities, the operator raises the level to 1.
-            None if self.plan.hosts.is_none() => self.plan.raised_to(),
+            None if self.plan.identities.is_none() => self.plan.raised_to(),
             Some(present) if present.level < NEWEST_LEVEL => {
                 let mut raised = Settings { level: present.level + 1, ..present.clone() };
                 // The leader waits for every node that the settings name, also a removed one.

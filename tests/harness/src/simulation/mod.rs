@@ -7,7 +7,7 @@
 //! sockets of the transport, and HTTP.
 //!
 //! In some runs the nodes have identities (`gate.rs`), and an operator wipes, copies and replaces
-//! their disks, and adds and removes nodes (`chores.rs`).
+//! their disks, and adds and removes nodes (`operator_steps.rs`).
 //!
 //! The nodes run [`Mvcc`]. Some runs reach feature level 2 (`level_2.rs`). There further clients
 //! use transactions, watches, leases and a lock (`scripts/`).
@@ -18,35 +18,35 @@
 //! and the same digest every time.
 
 pub(crate) mod answers;
-pub(crate) mod chores;
 pub(crate) mod clients;
 pub mod costs;
 pub(crate) mod disk;
+pub(crate) mod event_log;
 pub(crate) mod faults;
 pub(crate) mod gate;
-pub(crate) mod inflict;
+pub(crate) mod inject;
+pub(crate) mod invariants;
+pub(crate) mod legacy_requests;
 pub(crate) mod level_2;
-pub(crate) mod life;
 mod memory_files;
 pub(crate) mod network;
 pub(crate) mod node;
 pub(crate) mod operator;
+pub(crate) mod operator_steps;
 pub(crate) mod plan;
-pub(crate) mod raised;
-pub(crate) mod record;
 pub(crate) mod requests;
+pub(crate) mod run;
 pub(crate) mod scripts;
-pub(crate) mod watch;
 
 pub use crate::judge::history::Time;
 use crate::judge::revisions::counts;
 use crate::random::Random;
-pub use disk::OF_RING;
-use life::Life;
+pub use disk::JOURNAL_COUNTERS;
+use event_log::EventLog;
 use paxos_model::mvcc::{Command, Mvcc};
+pub use plan::LEVEL_2_SEED_DIVISOR;
 use plan::Plan;
-pub use plan::REVISIONS;
-use record::Record;
+use run::SimulationRun;
 use scripts::{administrator, keeper, lock, watchers};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -62,11 +62,11 @@ type Stored = paxos::StoredOf<Mvcc>;
 pub const ON_DISK: &str = "runs with stores of LMDB";
 /// Counters that must rise within the simulation runs of a test. If one does not, then either a
 /// fault has no effect, or the runs have become less varied than intended.
-pub const EFFECTS: &[&str] = &[
+pub const REQUIRED_COUNTERS: &[&str] = &[
     ON_DISK,
     disk::TORN,
     disk::CRASH_IN_CHECKPOINT,
-    level_2::FOUNDED,
+    level_2::BOOTSTRAPPED,
     level_2::RAISED,
     level_2::WENT_BACK,
     level_2::OUTDATED_WRITE,
@@ -102,13 +102,13 @@ pub const EFFECTS: &[&str] = &[
     lock::COUNTED,
     lock::FENCED,
     lock::PAUSED_TOGETHER,
-    chores::GROWN,
-    chores::REPLACED_AT_0,
-    chores::REPLACED_AT_1,
-    chores::RENUMBERED,
-    chores::MAJORITY_WIPED,
-    chores::RETURNED,
-    chores::COPY_STARTED,
+    operator_steps::GROWN,
+    operator_steps::REPLACED_AT_0,
+    operator_steps::REPLACED_AT_1,
+    operator_steps::RENUMBERED,
+    operator_steps::MAJORITY_WIPED,
+    operator_steps::RETURNED,
+    operator_steps::COPY_STARTED,
     "refused handshakes",
     "restarts that go back to level 0",
     "altered messages",
@@ -135,11 +135,11 @@ pub const EFFECTS: &[&str] = &[
 ];
 
 /// The number of events that are printed for a failed run.
-const TOLD: usize = 60;
+const EVENTS_PRINTED: usize = 60;
 
 /// The result of a simulation run.
 #[derive(Debug)]
-pub struct Lived {
+pub struct RunResult {
     pub seed: u64,
     /// A digest of all events.
     pub digest: u64,
@@ -153,13 +153,13 @@ pub struct Lived {
 }
 
 /// Runs the simulation for `seed`.
-pub fn live(seed: u64) -> Lived {
-    attempt(seed, 0).0
+pub fn simulate(seed: u64) -> RunResult {
+    simulate_keeping_events(seed, 0).0
 }
 
 /// Returns a hash of the settings and the fault schedule that `seed` generates. If a change to the
 /// simulator alters this hash, the seed no longer reproduces the same run.
-pub fn drawn(seed: u64) -> u64 {
+pub fn plan_digest(seed: u64) -> u64 {
     let mut random = Random::new(seed, 0);
     let plan = Plan::draw(seed, &mut random);
     let mut hasher = DefaultHasher::new();
@@ -168,26 +168,26 @@ pub fn drawn(seed: u64) -> u64 {
 }
 
 /// Runs the simulation for `seed`. Also returns descriptions of its last `keep` events.
-fn attempt(seed: u64, keep: usize) -> (Lived, Vec<String>) {
+fn simulate_keeping_events(seed: u64, keep: usize) -> (RunResult, Vec<String>) {
     let mut random = Random::new(seed, 0);
     let plan = Plan::draw(seed, &mut random);
-    let mut life = Life::new(seed, plan, random, Record::new(keep));
+    let mut run = SimulationRun::new(seed, plan, random, EventLog::new(keep));
     // A failed assertion of a node fails the run.
-    let verdict = catch_unwind(AssertUnwindSafe(|| life.live())).unwrap_or_else(|panic| {
+    let verdict = catch_unwind(AssertUnwindSafe(|| run.simulate())).unwrap_or_else(|panic| {
         let message = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
         Err(format!("no panic: {}", message.unwrap_or("it does not say why")))
     });
-    let (time, operations, record) = life.end();
-    let digest = record.digest();
-    let events = record.events;
-    let counts = record.counts.clone();
-    (Lived { seed, digest, events, time, operations, counts, verdict }, record.last())
+    let (time, operations, event_log) = run.end();
+    let digest = event_log.digest();
+    let events = event_log.events;
+    let counts = event_log.counts.clone();
+    (RunResult { seed, digest, events, time, operations, counts, verdict }, event_log.last())
 }
 
 /// A failed run. It prints its seed, its verdict, its settings, and its last events.
-pub struct Failure(Lived);
+pub struct Failure(RunResult);
 
-impl Lived {
+impl RunResult {
     /// Converts the result to a [`Failure`], if the run failed.
     pub fn failure(self) -> Option<Failure> {
         self.verdict.is_err().then_some(Failure(self))
@@ -198,9 +198,9 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seed = self.0.seed;
         // Repeat the run, this time keeping descriptions of its last events.
-        let (again, events) = attempt(seed, TOLD);
+        let (again, events) = simulate_keeping_events(seed, EVENTS_PRINTED);
         writeln!(f, "seed {seed}: {}", self.0.verdict.as_ref().err().map_or("", String::as_str))?;
-        writeln!(f, "drawn: {:#018x}; {:#?}", drawn(seed), Plan::draw(seed, &mut Random::new(seed, 0)))?;
+        writeln!(f, "drawn: {:#018x}; {:#?}", plan_digest(seed), Plan::draw(seed, &mut Random::new(seed, 0)))?;
         writeln!(f, "the last of {} events:", again.events)?;
         events.iter().try_for_each(|event| writeln!(f, "{event:.400}"))?;
         write!(f, "again: cargo simulate --seed {seed} --lives 1")

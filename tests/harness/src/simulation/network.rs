@@ -5,9 +5,9 @@
 //! In some simulation runs the links are encrypted. A lost frame then breaks the connection, and
 //! all later frames on that connection are lost, too. The next message opens a new connection.
 
-use super::chores::NODES_MAX;
-use super::plan::{MS, Weather};
-use super::record::Record;
+use super::event_log::EventLog;
+use super::operator_steps::NODES_MAX;
+use super::plan::{LinkFaults, MS};
 use super::{Msg, Time};
 use crate::random::Random;
 use paxos::tls::simulated::{Link, Nodes};
@@ -53,7 +53,7 @@ impl Encrypted {
 /// All links, one for each pair of nodes and direction.
 pub(crate) struct Network {
     nodes: usize,
-    pub(crate) weather: Weather,
+    pub(crate) link_faults: LinkFaults,
     /// Whether each link is cut. Such a link carries nothing.
     cut: Vec<bool>,
     /// When the last frame on each link arrives.
@@ -64,17 +64,17 @@ pub(crate) struct Network {
 
 impl Network {
     /// Creates the links. Encrypted links require that frames arrive in order.
-    pub(crate) fn new(nodes: usize, weather: Weather, is_encrypted: bool) -> Network {
+    pub(crate) fn new(nodes: usize, link_faults: LinkFaults, is_encrypted: bool) -> Network {
         let links = nodes * nodes;
         let encrypted = (0..links).filter(|_| is_encrypted).map(|_| Encrypted::default()).collect();
-        Network { nodes, weather, cut: vec![false; links], last: vec![0; links], encrypted }
+        Network { nodes, link_faults, cut: vec![false; links], last: vec![0; links], encrypted }
     }
 
     pub(crate) fn set_cut(&mut self, src: usize, dst: usize, cut: bool) {
         self.cut[src * self.nodes + dst] = cut;
     }
 
-    pub(crate) fn mend(&mut self) {
+    pub(crate) fn repair(&mut self) {
         self.cut.fill(false);
     }
 
@@ -90,36 +90,36 @@ impl Network {
         body: &[u8],
         now: Time,
         random: &mut Random,
-        record: &mut Record,
+        event_log: &mut EventLog,
     ) -> Vec<(Time, Vec<u8>)> {
         if self.is_cut(src, dst) {
-            record.count("messages cut off");
+            event_log.count("messages cut off");
             return Vec::new();
         }
-        if random.percent(self.weather.lost) {
-            record.count("messages lost");
+        if random.percent(self.link_faults.lost) {
+            event_log.count("messages lost");
             return Vec::new();
         }
         let mut frame = Vec::with_capacity(HEADER + body.len());
         codec::frame(&mut frame, Seal::NONE, body);
-        let repeats = random.percent(self.weather.repeated) && self.encrypted.is_empty();
+        let repeats = random.percent(self.link_faults.repeated) && self.encrypted.is_empty();
         let copies = if repeats { 2 } else { 1 };
         if let Some(link) = self.encrypted.get_mut(src * self.nodes + dst) {
             frame = link.send((src, dst), &frame);
         }
         if copies > 1 {
-            record.count("messages repeated");
+            event_log.count("messages repeated");
         }
         let mut arrivals = Vec::with_capacity(copies);
         for _ in 0..copies {
             let mut bytes = frame.clone();
-            if random.percent(self.weather.altered) {
+            if random.percent(self.link_faults.altered) {
                 let place = random.below(bytes.len() as u64) as usize;
                 bytes[place] ^= 1 << random.below(8);
             }
-            let late = if random.percent(self.weather.late) { random.below(300 * MS) } else { 0 };
-            let mut at = now + random.within(self.weather.delay.clone()) + late;
-            if self.weather.ordered {
+            let late = if random.percent(self.link_faults.late) { random.below(300 * MS) } else { 0 };
+            let mut at = now + random.within(self.link_faults.delay.clone()) + late;
+            if self.link_faults.ordered {
                 let last = &mut self.last[src * self.nodes + dst];
                 at = at.max(*last);
                 *last = at;

@@ -1,7 +1,7 @@
 //! A simulated node: its running process, and the state that survives restarts.
 
 use super::disk::Disk;
-use super::gate::Gate;
+use super::gate::IdentityGate;
 use super::level_2::Expirer;
 use super::{Msg, Time};
 use crate::outbox::Outbox;
@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 /// A running process of a node.
-pub(super) struct Up {
+pub(super) struct RunningProcess {
     pub(super) driver: ReplicaDriver<Mvcc>,
     pub(super) router: Arc<OutputRouter<Mvcc>>,
     pub(super) outbox: Arc<Outbox<Mvcc>>,
@@ -26,17 +26,17 @@ pub(super) struct Up {
     pub(super) requests: VecDeque<NumberedRequest<Mvcc>>,
     pub(super) local_reads: VecDeque<NumberedRequest<Mvcc>>,
     /// The work that the disk is doing.
-    pub(super) order: Option<Job<Mvcc>>,
+    pub(super) job: Option<Job<Mvcc>>,
     pub(super) report: Option<Completion<Mvcc>>,
     /// When the loop runs next.
-    pub(super) turn: Option<Time>,
+    pub(super) next_iteration: Option<Time>,
     /// `None` in a run without identities.
-    pub(super) gate: Option<Gate>,
+    pub(super) gate: Option<IdentityGate>,
     pub(super) expirer: Expirer,
     pub(super) dispatcher: Dispatcher,
 }
 
-impl Up {
+impl RunningProcess {
     /// Takes in all waiting inputs, as the actor thread of a real node does. Returns whether the
     /// replica installed a snapshot.
     pub(super) fn drain(&mut self, now: Instant) -> bool {
@@ -71,20 +71,20 @@ pub(super) enum Health {
     /// The node is being removed, or its disk is being admitted in place of a lost one.
     Changing,
     /// The disk is wiped, is an old copy, or belongs to no member. The node must answer no request.
-    Outcast,
+    Excluded,
 }
 
 /// A node, with the state that survives restarts.
-pub(super) struct Node {
+pub(super) struct SimulatedNode {
     pub(super) disk: Disk,
     /// How many times the node has been started. This distinguishes events of the current process
     /// from those of earlier ones.
-    pub(super) processes: u64,
-    pub(super) up: Option<Up>,
+    pub(super) incarnation: u64,
+    pub(super) running: Option<RunningProcess>,
     /// The node does nothing until this time.
-    pub(super) paused: Time,
+    pub(super) paused_until: Time,
     /// Commits take this many times as long as usual.
-    pub(super) slow: Time,
+    pub(super) commit_slowdown: Time,
     /// The highest slot whose state the node has shown by a local read.
     pub(super) shown: Slot,
     /// The highest feature level that the node has applied on its present store.
@@ -96,16 +96,16 @@ pub(super) struct Node {
     pub(super) is_stopped: bool,
 }
 
-impl Node {
-    pub(super) fn new(disk: Disk) -> Node {
+impl SimulatedNode {
+    pub(super) fn new(disk: Disk) -> SimulatedNode {
         let health = Health::Healthy;
         let is_stopped = false;
-        Node {
+        SimulatedNode {
             disk,
-            processes: 0,
-            up: None,
-            paused: 0,
-            slow: 1,
+            incarnation: 0,
+            running: None,
+            paused_until: 0,
+            commit_slowdown: 1,
             shown: 0,
             level: 0,
             identity_record: None,

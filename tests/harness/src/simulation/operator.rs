@@ -1,14 +1,14 @@
-//! Executes the [operator's steps](super::chores) in a run whose nodes have identities.
+//! Executes the [operator's steps](super::operator_steps) in a run whose nodes have identities.
 //!
 //! The operator is careless, but makes only mistakes that the identity rules can detect. It
 //! exchanges a disk only after every other node could know that disk.
 
-use super::chores::Chore;
 use super::disk::Disk;
-use super::faults::Written;
-use super::life::{Event, Life};
-use super::node::{Health, Node};
+use super::faults::PendingCommit;
+use super::node::{Health, SimulatedNode};
+use super::operator_steps::OperatorStep;
 use super::plan::MS;
+use super::run::{Event, SimulationRun};
 use super::{Command, Stored};
 use paxos_model::identity::{Origin, Record, is_pair};
 use paxos_model::mvcc::Mvcc;
@@ -31,14 +31,14 @@ struct Directory {
 
 #[derive(Default)]
 pub(super) struct Operator {
-    pub(super) chores: VecDeque<Chore>,
+    pub(super) operator_steps: VecDeque<OperatorStep>,
     /// The act that the current step needs a client to submit.
     act: Option<Act<Command>>,
     copy: Option<Directory>,
     taken_out: BTreeMap<usize, Directory>,
 }
 
-impl Node {
+impl SimulatedNode {
     fn directory(&self) -> Directory {
         let contents = self.disk.committed.clone().zip(self.identity_record.clone());
         let (stored, record) = contents.expect("the node has a store");
@@ -46,50 +46,50 @@ impl Node {
     }
 }
 
-impl Life {
+impl SimulationRun {
     /// Gives the initial members their first data directories.
     pub(super) fn install(&mut self) {
-        let Some(hosts) = self.plan.hosts.clone() else { return };
-        self.operator.chores = hosts.chores.into();
+        let Some(identities) = self.plan.identities.clone() else { return };
+        self.operator.operator_steps = identities.operator_steps.into();
         for id in 0..self.nodes.len() {
             if id < self.plan.configuration.members.len() {
                 let Directory { stored, mut record } = self.empty_directory(id);
-                assert!(!hosts.is_explicit || record.init(false), "nobody has fenced a new store");
+                assert!(!identities.is_explicit || record.init(false), "nobody has fenced a new store");
                 self.mount(id, Directory { stored, record });
             } else {
-                (self.nodes[id].health, self.nodes[id].is_stopped) = (Health::Outcast, true);
+                (self.nodes[id].health, self.nodes[id].is_stopped) = (Health::Excluded, true);
             }
             self.push(0, Event::Dial(id));
         }
-        self.push(0, Event::Chore);
+        self.push(0, Event::OperatorStep);
     }
 
     fn empty_directory(&mut self, id: usize) -> Directory {
-        let hosts = self.plan.hosts.as_ref().expect("the run has identities");
+        let identities = self.plan.identities.as_ref().expect("the run has identities");
         let number = self.random.next_u64();
         let joins = self.plan.file(id).members.is_empty();
         let origin = match () {
             () if joins => Origin::Existing,
-            () if hosts.is_explicit => Origin::Awaiting,
+            () if identities.is_explicit => Origin::Awaiting,
             () => Origin::Implicit,
         };
-        let is_marked = hosts.founds && !joins;
+        let is_marked = identities.starts_at_level_1 && !joins;
         let mut record = Record::new(number.into(), origin, is_marked, self.now + 1);
         record.cluster = self.settings().filter(|_| joins).map(|settings| settings.cluster_id);
-        let level = self.plan.founders_level();
+        let level = self.plan.initial_level();
         let durable = if is_marked { Durable::of_founder_at(number, level) } else { Durable::of_new_store(number) };
         Directory { stored: Arc::new(durable), record }
     }
 
     fn mount(&mut self, id: usize, Directory { stored, record }: Directory) {
-        self.watch.exchanged(id, &stored);
-        self.nodes[id].disk = Disk::holding(id as u64, &stored);
+        self.invariants.disk_replaced(id, &stored);
+        self.nodes[id].disk = Disk::with_value(id as u64, &stored);
         (self.nodes[id].identity_record, self.nodes[id].level) = (Some(record), 0);
     }
 
     /// Ends the process of a node, which then starts with another disk. Returns its old disk.
     fn exchange(&mut self, id: usize, directory: Directory, health: Health) -> Result<Directory, String> {
-        self.crash(id, Written::Nothing)?;
+        self.crash(id, PendingCommit::Nothing)?;
         let before = self.nodes[id].directory();
         self.mount(id, directory);
         self.nodes[id].health = health;
@@ -103,24 +103,25 @@ impl Life {
         }
     }
 
-    fn healthy(&self) -> impl Iterator<Item = (usize, &Node)> {
+    fn healthy(&self) -> impl Iterator<Item = (usize, &SimulatedNode)> {
         self.nodes.iter().enumerate().filter(|(_, node)| node.health == Health::Healthy)
     }
 
     /// The most advanced state of a healthy node.
-    pub(super) fn foremost(&self) -> Option<&Executor<Mvcc>> {
+    pub(super) fn most_advanced_state(&self) -> Option<&Executor<Mvcc>> {
         self.healthy()
-            .filter_map(|(_, node)| Some(node.up.as_ref()?.driver.applied()))
+            .filter_map(|(_, node)| Some(node.running.as_ref()?.driver.applied()))
             .max_by_key(|state| state.applied)
     }
 
     fn settings(&self) -> Option<Arc<Settings>> {
-        self.foremost()?.settings.clone()
+        self.most_advanced_state()?.settings.clone()
     }
 
     /// The settings, if the latest change of the members is complete.
     fn complete_settings(&self) -> Option<Arc<Settings>> {
-        self.settings().filter(|settings| self.foremost().is_some_and(|state| settings.complete_at() <= state.applied))
+        self.settings()
+            .filter(|settings| self.most_advanced_state().is_some_and(|state| settings.complete_at() <= state.applied))
     }
 
     /// Whether each healthy node but `id` has stored every slot below `slot`.
@@ -139,38 +140,38 @@ impl Life {
     }
 
     /// Tries the operator's next step. After the last step, the run may end.
-    pub(super) fn do_chores(&mut self) -> Result<(), String> {
+    pub(super) fn run_operator(&mut self) -> Result<(), String> {
         let mut pause = 10 * MS;
         self.operator.act = None;
-        let Some(step) = self.operator.chores.front().cloned() else {
+        let Some(step) = self.operator.operator_steps.front().cloned() else {
             if self.now > self.plan.faults_until {
                 self.plan.faults_until = self.now;
-                self.probe();
+                self.start_final_writes();
             } else {
-                self.push(self.plan.faults_until + 1, Event::Chore);
+                self.push(self.plan.faults_until + 1, Event::OperatorStep);
             }
             return Ok(());
         };
-        if self.try_chore(&step)? {
-            self.record.event(self.now, &step, || format!("OPERATOR {step:?}"));
-            self.operator.chores.pop_front();
-            pause = if let Chore::Wait(time) = step { time } else { 0 };
+        if self.try_step(&step)? {
+            self.event_log.event(self.now, &step, || format!("OPERATOR {step:?}"));
+            self.operator.operator_steps.pop_front();
+            pause = if let OperatorStep::Wait(time) = step { time } else { 0 };
         }
-        self.push(self.now + pause, Event::Chore);
+        self.push(self.now + pause, Event::OperatorStep);
         Ok(())
     }
 
     /// Makes progress on one step, and returns whether it is complete.
-    fn try_chore(&mut self, step: &Chore) -> Result<bool, String> {
+    fn try_step(&mut self, step: &OperatorStep) -> Result<bool, String> {
         match *step {
-            Chore::Wait(_) => {}
-            Chore::Count(what) => self.record.count(what),
-            Chore::RaiseLevel => {
+            OperatorStep::Wait(_) => {}
+            OperatorStep::Count(what) => self.event_log.count(what),
+            OperatorStep::RaiseLevel => {
                 let settings = Settings { cluster_id: 1, ..self.plan.raised_to() };
                 self.operator.act = Some(Act::RaiseLevel(settings.into()));
                 return Ok(self.settings().is_some());
             }
-            Chore::Add(id) => {
+            OperatorStep::Add(id) => {
                 if !self.change_members(id, Some(Role::Learner)) {
                     return Ok(false);
                 }
@@ -178,7 +179,7 @@ impl Life {
                 self.mount(id, directory);
                 self.switch_on(id, Health::Healthy);
             }
-            Chore::Settle => {
+            OperatorStep::AwaitAllVoting => {
                 let Some(settings) = self.complete_settings() else { return Ok(false) };
                 return Ok(self.healthy().all(|(id, node)| {
                     let store = format!("{:032x}", node.directory().record.store);
@@ -186,53 +187,53 @@ impl Life {
                         && settings.registration(id.into()).is_some_and(|known| *known.store == store)
                 }));
             }
-            Chore::Remove(id) => {
+            OperatorStep::Remove(id) => {
                 if self.nodes[id].health == Health::Healthy {
                     self.nodes[id].health = Health::Changing;
                 }
                 let is_out = self.change_members(id, None);
                 return Ok(is_out && self.settings().is_some_and(|all| self.have_stored(all.complete_at(), id)));
             }
-            Chore::Stop(id) => {
+            OperatorStep::Stop(id) => {
                 self.nodes[id].is_stopped = true;
-                self.crash(id, Written::Nothing)?;
+                self.crash(id, PendingCommit::Nothing)?;
             }
-            Chore::Return(id) => {
-                self.crash(id, Written::Nothing)?;
-                self.switch_on(id, Health::Outcast);
+            OperatorStep::Return(id) => {
+                self.crash(id, PendingCommit::Nothing)?;
+                self.switch_on(id, Health::Excluded);
             }
-            Chore::Wipe(ref nodes) => {
+            OperatorStep::Wipe(ref nodes) => {
                 // A store that awaits the operator needs no witness.
-                let is_explicit = self.plan.hosts.as_ref().is_some_and(|hosts| hosts.is_explicit);
+                let is_explicit = self.plan.identities.as_ref().is_some_and(|identities| identities.is_explicit);
                 let awaits = |id: usize| is_explicit && !self.plan.file(id).members.is_empty();
                 if !nodes.iter().all(|id| self.have_stored(1, *id) && (awaits(*id) || self.is_witnessed(*id, false))) {
                     return Ok(false);
                 }
                 let empty: Vec<Directory> = nodes.iter().map(|id| self.empty_directory(*id)).collect();
                 for (id, empty) in nodes.iter().zip(empty) {
-                    let before = self.exchange(*id, empty, Health::Outcast)?;
+                    let before = self.exchange(*id, empty, Health::Excluded)?;
                     self.operator.taken_out.insert(*id, before);
                 }
             }
-            Chore::Copy(id) => {
+            OperatorStep::Copy(id) => {
                 self.operator.copy = Some(self.nodes[id].directory());
-                self.crash(id, Written::Nothing)?;
+                self.crash(id, PendingCommit::Nothing)?;
             }
-            Chore::StartCopy(id) => {
+            OperatorStep::StartCopy(id) => {
                 let copy = self.operator.copy.clone().expect("the copy was taken");
                 if copy.record.runs == self.nodes[id].directory().record.runs || !self.is_witnessed(id, true) {
                     return Ok(false);
                 }
-                let before = self.exchange(id, copy, Health::Outcast)?;
+                let before = self.exchange(id, copy, Health::Excluded)?;
                 self.operator.taken_out.insert(id, before);
             }
-            Chore::PutBack(id) => {
+            OperatorStep::PutBack(id) => {
                 let original = self.operator.taken_out.remove(&id).expect("the disk was taken out");
                 self.exchange(id, original, Health::Healthy)?;
             }
-            Chore::AwaitFence(id) => return Ok(self.gate(id).is_some_and(|gate| gate.identity.is_excluded())),
-            Chore::DeclareLost(id, lost) => {
-                self.crash(id, Written::Nothing)?;
+            OperatorStep::AwaitFence(id) => return Ok(self.gate(id).is_some_and(|gate| gate.identity.is_excluded())),
+            OperatorStep::DeclareLost(id, lost) => {
+                self.crash(id, PendingCommit::Nothing)?;
                 let Directory { stored, mut record } = self.nodes[id].directory();
                 let replica = Replica::<Mvcc>::new(self.plan.file(id), self.plan.options.clone());
                 let state = replica.on_start(id.into(), &Some(stored), &mut Out::new());
@@ -240,7 +241,7 @@ impl Life {
                 self.nodes[id].identity_record = Some(record);
                 self.nodes[lost].health = Health::Changing;
             }
-            Chore::AwaitSuccessor(id) => {
+            OperatorStep::AwaitSuccessor(id) => {
                 self.switch_on(id, Health::Changing);
                 let record = self.nodes[id].directory().record;
                 if !record.is_replacement || record.floor > 0 || !self.is_witnessed(id, false) {
@@ -266,10 +267,10 @@ impl Life {
     }
 
     /// Picks one of the acts that the operator and the nodes' background tasks would submit now.
-    pub(super) fn duty(&mut self) -> Result<Option<Act<Command>>, String> {
+    pub(super) fn next_admin_act(&mut self) -> Result<Option<Act<Command>>, String> {
         let mut acts = Vec::from_iter(self.operator.act.clone().into_iter().chain(self.raise()));
         for id in 0..self.nodes.len() {
-            acts.extend(self.acts_of_node(id)?);
+            acts.extend(self.background_acts(id)?);
         }
         Ok((!acts.is_empty()).then(|| self.random.pick(&acts).clone()))
     }

@@ -1,7 +1,7 @@
 //! The parameters of a simulation run. All are chosen at random before the run begins.
 
 use super::Time;
-use super::chores::{Chore, Hosts};
+use super::operator_steps::{IdentityPlan, OperatorStep};
 use crate::random::Random;
 use paxos_model::mvcc::NEWEST_LEVEL;
 use paxos_model::replica::Options;
@@ -13,12 +13,12 @@ use std::time::Duration;
 
 pub(crate) const MS: Time = 1000;
 /// One run in this many has its stores on a real disk.
-const ON_DISK: u64 = 8;
+const ON_DISK_ONE_IN: u64 = 8;
 /// The nodes have identities if the seed is a multiple of this number.
-const IDENTITIES: u64 = 5;
+const IDENTITY_SEED_DIVISOR: u64 = 5;
 /// A run reaches feature level 2 if the seed is a multiple of this number, unless its operator
 /// needs level 0.
-pub const REVISIONS: u64 = 3;
+pub const LEVEL_2_SEED_DIVISOR: u64 = 3;
 
 /// The parameters of a simulation run.
 #[derive(Clone, Debug)]
@@ -35,7 +35,7 @@ pub(crate) struct Plan {
     pub(crate) faults: u64,
     /// If set, one leader after the other is cut off, at about this interval.
     pub(crate) rotation: Option<Time>,
-    pub(crate) weather: Weather,
+    pub(crate) link_faults: LinkFaults,
     /// How long a commit takes.
     pub(crate) commit: Range<Time>,
     /// The longest pause of a client between two requests.
@@ -46,16 +46,16 @@ pub(crate) struct Plan {
     /// dropped or refused.
     pub(crate) inputs_max: usize,
     /// `None` if the nodes have no identities: each talks with all others, and keeps its disk.
-    pub(crate) hosts: Option<Hosts>,
+    pub(crate) identities: Option<IdentityPlan>,
     /// `None` if the cluster stays below feature level 2.
-    pub(crate) revisions: Option<Revisions>,
+    pub(crate) revisions: Option<Level2Plan>,
 }
 
 /// The parameters of a run that reaches feature level 2.
 #[derive(Clone, Debug)]
-pub(crate) struct Revisions {
+pub(crate) struct Level2Plan {
     /// Whether all stores are created for a new cluster at that level.
-    pub(crate) is_founded: bool,
+    pub(crate) is_bootstrapped: bool,
     /// From when on a client raises the level, if it is lower.
     pub(crate) raised_at: Time,
     /// How many clients contend for the lock.
@@ -68,7 +68,7 @@ pub(crate) struct Revisions {
 
 /// How links treat messages. The probabilities are in percent.
 #[derive(Clone, Debug)]
-pub(crate) struct Weather {
+pub(crate) struct LinkFaults {
     /// How long a message is on its way.
     pub(crate) delay: Range<Time>,
     /// The probability that a message takes up to 300 ms longer.
@@ -81,32 +81,36 @@ pub(crate) struct Weather {
     pub(crate) ordered: bool,
 }
 
-impl Weather {
+impl LinkFaults {
     /// The same links without faults, as they are at the end of a run.
-    pub(crate) fn fair(&self) -> Weather {
-        Weather { late: 0, lost: 0, repeated: 0, altered: 0, ..self.clone() }
+    pub(crate) fn without_faults(&self) -> LinkFaults {
+        LinkFaults { late: 0, lost: 0, repeated: 0, altered: 0, ..self.clone() }
     }
 }
 
 impl Plan {
     pub(crate) fn draw(seed: u64, random: &mut Random) -> Plan {
         let plan = Plan::without_identities(random);
-        let plan = if seed.is_multiple_of(IDENTITIES) { plan.with_identities(random) } else { plan };
-        let may_raise =
-            plan.hosts.as_ref().is_none_or(|hosts| hosts.founds || hosts.chores.contains(&Chore::RaiseLevel));
-        if seed.is_multiple_of(REVISIONS) && may_raise { plan.with_revisions(random) } else { plan }
+        let plan = if seed.is_multiple_of(IDENTITY_SEED_DIVISOR) { plan.with_identities(random) } else { plan };
+        let may_raise = plan.identities.as_ref().is_none_or(|identities| {
+            identities.starts_at_level_1 || identities.operator_steps.contains(&OperatorStep::RaiseLevel)
+        });
+        if seed.is_multiple_of(LEVEL_2_SEED_DIVISOR) && may_raise { plan.with_revisions(random) } else { plan }
     }
 
     /// Returns the feature level at which a newly bootstrapped cluster begins.
-    pub(crate) fn founders_level(&self) -> u32 {
-        if self.revisions.as_ref().is_some_and(|plan| plan.is_founded) { NEWEST_LEVEL } else { 1 }
+    pub(crate) fn initial_level(&self) -> u32 {
+        if self.revisions.as_ref().is_some_and(|plan| plan.is_bootstrapped) { NEWEST_LEVEL } else { 1 }
     }
 
     /// Adapts the plan to feature level 2. Such a run must outlast its leases, so it gets slow
     /// clients, and limits that let nodes catch up.
     fn with_revisions(mut self, random: &mut Random) -> Plan {
-        let revisions = Revisions {
-            is_founded: self.hosts.as_ref().map_or(random.percent(35), |hosts| hosts.founds),
+        let revisions = Level2Plan {
+            is_bootstrapped: self
+                .identities
+                .as_ref()
+                .map_or(random.percent(35), |identities| identities.starts_at_level_1),
             raised_at: random.below(1000 * MS),
             holders: random.within(2..4),
             history_bytes: *random.pick(&[None, None, Some(300), Some(3000)]),
@@ -124,7 +128,7 @@ impl Plan {
             fetch_max: 256,
             ..self.options
         };
-        self.weather.lost = self.weather.lost.min(5);
+        self.link_faults.lost = self.link_faults.lost.min(5);
         Plan {
             clients: 2,
             rotation: self.rotation.map(|_| random.within(300..900) * MS),
@@ -155,14 +159,14 @@ impl Plan {
     /// requests, and limits that let nodes catch up.
     fn with_identities(self, random: &mut Random) -> Plan {
         let voters = *random.pick(&[1, 1, 2, 3, 3, 3, 5]);
-        let hosts = Hosts::draw(voters, random);
+        let identities = IdentityPlan::draw(voters, random);
         let mut options = Options { fetch_max: 256, bytes_max: self.options.bytes_max.max(300), ..self.options };
-        if hosts.founds {
+        if identities.starts_at_level_1 {
             // A cluster that is bootstrapped at level 1 has the default horizon.
             (options.window, options.horizon) = (32, 64);
         }
         Plan {
-            nodes: hosts.nodes(voters),
+            nodes: identities.nodes(voters),
             configuration: Configuration::of_voters(voters),
             options,
             on_disk: false,
@@ -171,7 +175,7 @@ impl Plan {
             pause: 40 * MS,
             changes_members: false,
             inputs_max: 1024,
-            hosts: Some(hosts),
+            identities: Some(identities),
             ..self
         }
     }
@@ -197,17 +201,17 @@ impl Plan {
             nodes,
             configuration,
             options,
-            on_disk: random.below(ON_DISK) == 0,
+            on_disk: random.below(ON_DISK_ONE_IN) == 0,
             clients: random.within(2..7),
             faults_until: random.within(300..1500) * MS + rotation.unwrap_or(0) * 8,
             rotation,
             faults: random.within(faults),
-            weather: weather(random),
+            link_faults: link_faults(random),
             commit: random.pick(&[(20, 60), (100, 1000), (500, 8000)]).range(),
             pause: *random.pick(&[500, 3000, 20_000]),
             inputs_max: *random.pick(&[2, 8, 64, 1024]),
             changes_members: random.percent(40),
-            hosts: None,
+            identities: None,
             revisions: None,
         }
     }
@@ -238,10 +242,10 @@ fn options(random: &mut Random) -> Options {
     }
 }
 
-fn weather(random: &mut Random) -> Weather {
+fn link_faults(random: &mut Random) -> LinkFaults {
     let delay = random.pick(&[(20, 80), (100, 500), (200, 4000), (1000, 15_000)]).range();
     let chance = |random: &mut Random| *random.pick(&[0, 0, 1, 5, 15]);
-    Weather {
+    LinkFaults {
         delay,
         late: *random.pick(&[0, 1, 5]),
         lost: chance(random),

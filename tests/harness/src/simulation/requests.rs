@@ -1,18 +1,18 @@
 //! Carries requests from simulated clients to nodes, and answers back.
 
-use super::answers::Attempted;
-use super::clients::{Attempt, ClusterView, Doing};
-use super::life::Life;
+use super::answers::AttemptResult;
+use super::clients::{Attempt, ClusterView, TaskKind};
 use super::node::Health;
 use super::plan::MS;
-use super::{Request, level_2, raised};
+use super::run::SimulationRun;
+use super::{Request, legacy_requests, level_2};
 use paxos_model::mvcc::LEVEL;
 use tokio::sync::oneshot::error::TryRecvError;
 
 /// How much longer than its limit a request may take before the node counts as broken.
 const GRACE: u64 = 250 * MS;
 
-impl Life {
+impl SimulationRun {
     /// Lets a client start, retry or abandon a request. Returns an error if a node has left a
     /// request unanswered for too long.
     pub(super) fn client(&mut self, index: usize) -> Result<(), String> {
@@ -22,14 +22,15 @@ impl Life {
         let node = &self.nodes[attempt.node];
         // A missing answer is acceptable if the node restarted or paused meanwhile, or if the
         // client gave up early.
-        let excused = attempt.hasty || node.processes != attempt.process || node.paused + GRACE > self.now;
-        if !excused && node.up.is_some() {
+        let excused =
+            attempt.gives_up_early || node.incarnation != attempt.process || node.paused_until + GRACE > self.now;
+        if !excused && node.running.is_some() {
             return Err(format!(
                 "every request is answered in time: client {index} waits for {:?} at node {} since {} µs",
-                task.doing, attempt.node, task.begin
+                task.kind, attempt.node, task.begin
             ));
         }
-        self.came(index, Attempted::Maybe)
+        self.handle_attempt_result(index, AttemptResult::Unknown)
     }
 
     fn begin(&mut self, index: usize) -> Result<(), String> {
@@ -37,31 +38,31 @@ impl Life {
             return if self.follow_script(index) { self.attempt(index) } else { Ok(()) };
         }
         let client = &mut self.clients[index];
-        if let Some(probed) = &mut client.probes {
+        if let Some(probed) = &mut client.next_probed_node {
             *probed += self.nodes[*probed..].iter().take_while(|node| node.health != Health::Healthy).count();
         }
-        let is_finished = match client.probes {
+        let is_finished = match client.next_probed_node {
             Some(probed) => probed >= self.nodes.len(),
-            None => self.now > self.plan.faults_until && self.is_calm(),
+            None => self.now > self.plan.faults_until && self.is_winding_down(),
         };
         if is_finished {
-            if self.clients[index].probes.is_some() {
+            if self.clients[index].next_probed_node.is_some() {
                 self.recovered = Some(self.now);
             }
             return Ok(());
         }
         let shown: Vec<u64> = self.nodes.iter().map(|node| node.shown).collect();
-        let states = self.nodes.iter().filter_map(|node| Some(node.up.as_ref()?.driver.applied()));
+        let states = self.nodes.iter().filter_map(|node| Some(node.running.as_ref()?.driver.applied()));
         let latest = states.max_by_key(|state| state.applied);
         let raised_to = || self.plan.raised_to().into();
         let view = ClusterView {
             applied: latest.map_or(0, |state| state.applied),
             settings: latest.and_then(|state| state.settings.clone()),
-            raised_to: (self.plan.changes_members && !self.ended).then(raised_to),
+            raised_to: (self.plan.changes_members && !self.faults_ended).then(raised_to),
         };
-        self.clients[index].think(self.now, &view, &shown);
+        self.clients[index].choose_request(self.now, &view, &shown);
         if index == 0
-            && let Some(act) = self.duty()?
+            && let Some(act) = self.next_admin_act()?
         {
             self.clients[index].submit_instead(act);
         }
@@ -74,101 +75,105 @@ impl Life {
         let instant = self.instant();
         let client = &mut self.clients[index];
         let timeout_ms = client.timeout_ms();
-        let hasty = client.may_repeat(now) && client.random.percent(15);
+        let gives_up_early = client.may_repeat(now) && client.random.percent(15);
         let task = client.task.as_mut().expect("the client has a request");
         let node = &mut self.nodes[task.node];
-        let Some(up) = &mut node.up else { return self.came(index, Attempted::Refused) };
-        let queue = if matches!(task.request, Request::LocalRead(_)) { &mut up.local_reads } else { &mut up.requests };
+        let Some(running) = &mut node.running else { return self.handle_attempt_result(index, AttemptResult::Refused) };
+        let queue = if matches!(task.request, Request::LocalRead(_)) {
+            &mut running.local_reads
+        } else {
+            &mut running.requests
+        };
         if queue.len() >= self.plan.inputs_max {
-            self.record.count("requests too many");
-            return self.came(index, Attempted::Refused);
+            self.event_log.count("requests too many");
+            return self.handle_attempt_result(index, AttemptResult::Refused);
         }
-        task.is_raised |= up.driver.applied().level() >= LEVEL;
-        let request = task.is_raised.then(|| raised::request(&task.doing, &task.request)).flatten();
+        task.uses_level_2 |= running.driver.applied().level() >= LEVEL;
+        let request = task.uses_level_2.then(|| legacy_requests::request(&task.kind, &task.request)).flatten();
         let request = request.unwrap_or_else(|| task.request.clone());
-        let Ok((number, answer)) = up.router.clients().begin(&request, timeout_ms, instant) else {
-            return self.came(index, Attempted::Refused);
+        let Ok((number, answer)) = running.router.clients().begin(&request, timeout_ms, instant) else {
+            return self.handle_attempt_result(index, AttemptResult::Refused);
         };
         queue.push_back((number, request.clone()));
-        let until = now + if hasty { client.random.within(100..8000) } else { u64::from(timeout_ms) * MS + GRACE };
-        task.attempt = Some(Attempt { node: task.node, process: node.processes, answer, hasty });
+        let until =
+            now + if gives_up_early { client.random.within(100..8000) } else { u64::from(timeout_ms) * MS + GRACE };
+        task.attempt = Some(Attempt { node: task.node, process: node.incarnation, answer, gives_up_early });
         let asked = task.node;
-        let doing = task.doing.clone();
-        self.record
-            .event(now, ("ask", index, asked, &doing), || format!("client {index} asks node {asked}: {request:?}"));
-        self.call(index, until);
+        let kind = task.kind.clone();
+        self.event_log
+            .event(now, ("ask", index, asked, &kind), || format!("client {index} asks node {asked}: {request:?}"));
+        self.schedule_client(index, until);
         self.wake(asked);
         Ok(())
     }
 
     /// Delivers the answers that node `id` has given.
-    pub(super) fn hear(&mut self, id: usize) -> Result<(), String> {
+    pub(super) fn deliver_answers(&mut self, id: usize) -> Result<(), String> {
         for index in 0..self.clients.len() {
             let Some(task) = &mut self.clients[index].task else { continue };
             let Some(attempt) = task.attempt.as_mut().filter(|attempt| attempt.node == id) else { continue };
-            let attempted = match attempt.answer.try_recv() {
-                Ok(answered) => Attempted::of(answered, &task.doing),
+            let result = match attempt.answer.try_recv() {
+                Ok(answered) => AttemptResult::from_answer(answered, &task.kind),
                 Err(TryRecvError::Empty) => continue,
                 // The process of the node ended, and the connection broke with it.
-                Err(TryRecvError::Closed) => Attempted::Maybe,
+                Err(TryRecvError::Closed) => AttemptResult::Unknown,
             };
             task.attempt = None;
-            self.came(index, attempted)?;
+            self.handle_attempt_result(index, result)?;
         }
         Ok(())
     }
 
     /// Handles the result of a client's attempt, and decides what the client does next.
-    fn came(&mut self, index: usize, attempted: Attempted) -> Result<(), String> {
-        self.record.event(self.now, ("came", index, format!("{attempted:?}")), || {
-            format!("client {index} hears {attempted:?}")
-        });
+    fn handle_attempt_result(&mut self, index: usize, result: AttemptResult) -> Result<(), String> {
+        self.event_log
+            .event(self.now, ("came", index, format!("{result:?}")), || format!("client {index} hears {result:?}"));
         let now = self.now;
         let nodes = self.nodes.len() as u64;
         let client = &mut self.clients[index];
         let mut pause = client.random.below(self.plan.pause);
         let task = client.task.as_mut().expect("the client has a request");
-        task.maybe |= matches!(attempted, Attempted::Maybe | Attempted::SessionLost);
-        match attempted {
-            Attempted::Answered(outcome) => {
+        task.may_be_applied |= matches!(result, AttemptResult::Unknown | AttemptResult::SessionLost);
+        match result {
+            AttemptResult::Answered(outcome) => {
                 let task = client.task.take().expect("the client has a request");
-                if self.nodes[task.node].health == Health::Outcast {
-                    return Err(format!("only members serve: node {} answers {:?}", task.node, task.doing));
+                if self.nodes[task.node].health == Health::Excluded {
+                    return Err(format!("only members serve: node {} answers {:?}", task.node, task.kind));
                 }
-                let applied = self.nodes[task.node].up.as_ref().map(|up| up.driver.applied());
-                if let Some(shown) = client.ends_answered(&task, now, &outcome, applied)? {
+                let applied = self.nodes[task.node].running.as_ref().map(|running| running.driver.applied());
+                if let Some(shown) = client.record_answer(&task, now, &outcome, applied)? {
                     let node = &mut self.nodes[task.node];
                     node.shown = node.shown.max(shown);
                 }
-                if let Some(probed) = &mut client.probes
-                    && task.doing != Doing::Upkeep
+                if let Some(probed) = &mut client.next_probed_node
+                    && task.kind != TaskKind::Maintenance
                 {
                     *probed += 1;
                 }
             }
-            Attempted::Outdated => {
-                let writes = matches!(task.doing, Doing::Write { .. });
-                self.record.count(if writes { level_2::OUTDATED_WRITE } else { level_2::OUTDATED_READ });
+            AttemptResult::Outdated => {
+                let writes = matches!(task.kind, TaskKind::Write { .. });
+                self.event_log.count(if writes { level_2::OUTDATED_WRITE } else { level_2::OUTDATED_READ });
                 // This may answer an earlier attempt in the session, which the present one follows.
-                task.maybe |= std::mem::replace(&mut task.is_raised, true);
+                task.may_be_applied |= std::mem::replace(&mut task.uses_level_2, true);
                 pause = 0;
             }
-            Attempted::Refused | Attempted::Maybe if client.may_repeat(now) => {
+            AttemptResult::Refused | AttemptResult::Unknown if client.may_repeat(now) => {
                 let task = client.task.as_mut().expect("the client has a request");
                 task.node = client.random.below(nodes) as usize;
-                self.record.count("requests sent again");
+                self.event_log.count("requests sent again");
                 pause += MS;
             }
             _ => {
-                if attempted == Attempted::SessionLost {
+                if result == AttemptResult::SessionLost {
                     client.lose_session();
                 }
                 let task = client.task.take().expect("the client has a request");
-                client.ends_unanswered(&task, now)?;
+                client.record_no_answer(&task, now)?;
                 pause += MS;
             }
         }
-        self.call(index, now + 1 + pause);
+        self.schedule_client(index, now + 1 + pause);
         Ok(())
     }
 }

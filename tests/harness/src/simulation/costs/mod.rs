@@ -12,7 +12,7 @@ mod verdict;
 mod world;
 
 use super::plan::MS;
-use super::{Lived, Msg, Time};
+use super::{Msg, RunResult, Time};
 use crate::random::Random;
 use plan::Plan;
 use std::sync::LazyLock;
@@ -30,7 +30,7 @@ fn instant(time: Time) -> Instant {
 }
 
 /// Runs `seed`. The verdict of a run that fails includes its plan and its timeline.
-pub fn run(seed: u64) -> Lived {
+pub fn run(seed: u64) -> RunResult {
     let mut random = Random::new(seed, 0);
     let plan = Plan::draw(&mut random);
     let observed = World::new(&plan, random).run();
@@ -38,7 +38,7 @@ pub fn run(seed: u64) -> Lived {
         let timeline = observed.timeline(&plan, ROWS).join("\n");
         format!("seed {seed}: {why}\n{plan:?}\n{timeline}\nagain: cargo simulate --costs --seed {seed} --lives 1")
     };
-    Lived {
+    RunResult {
         seed,
         digest: observed.calls.iter().fold(observed.events, |digest, call| digest.rotate_left(7) ^ call.time.end),
         events: observed.events,

@@ -52,7 +52,7 @@ pub(super) struct Plan {
 
 /// Returns a random number from `low` to `high`. Both bounds are frequent, and each order of
 /// magnitude between them is equally likely.
-fn spread(random: &mut Random, low: u64, high: u64) -> u64 {
+fn log_uniform(random: &mut Random, low: u64, high: u64) -> u64 {
     match random.below(6) {
         0 => low,
         1 => high,
@@ -63,20 +63,20 @@ fn spread(random: &mut Random, low: u64, high: u64) -> u64 {
 impl Plan {
     pub(super) fn draw(random: &mut Random) -> Plan {
         let worst = Path {
-            round_trip: spread(random, MS, 300 * MS),
-            bytes_per_second: if random.percent(40) { 1_250_000 } else { spread(random, 1_250_000, 125_000_000) },
+            round_trip: log_uniform(random, MS, 300 * MS),
+            bytes_per_second: if random.percent(40) { 1_250_000 } else { log_uniform(random, 1_250_000, 125_000_000) },
             lost_per_mille: *random.pick(&[0, 0, 1, 10]),
         };
         let nodes = *random.pick(&[3, 3, 5]);
-        let sync = spread(random, MS, SECOND);
+        let sync = log_uniform(random, MS, SECOND);
         let is_equal = random.percent(60);
-        let mut up_to = |most| if is_equal || random.percent(50) { most } else { spread(random, MS, most) };
+        let mut up_to = |most| if is_equal || random.percent(50) { most } else { log_uniform(random, MS, most) };
         let mut access: Vec<_> = (0..nodes).map(|_| Path { round_trip: up_to(worst.round_trip), ..worst }).collect();
         let syncs = (0..nodes).map(|_| up_to(sync)).collect();
         // A node reserves 16 MiB of disk space for proposals in flight. A slot uses its share until
         // its decision is synced too.
         let capacity = worst.capacity().min((16 << 20) * SECOND / (2 * worst.round_trip + 4 * sync)).min(12_500_000);
-        let value_bytes = spread(random, capacity / 2 / RATE_MAX, capacity.min(LARGE_BYTES));
+        let value_bytes = log_uniform(random, capacity / 2 / RATE_MAX, capacity.min(LARGE_BYTES));
         let (to_leader, from_leader) = *random.pick(&[(true, true), (true, false), (false, true)]);
         let fault = *random.pick(&[
             Fault::Outage,
@@ -97,7 +97,7 @@ impl Plan {
         // Half of the capacity is left for a large value. An election may move it three times more.
         let large = 2 * LARGE_BYTES * SECOND / capacity;
         let duration = match fault {
-            Fault::Outage => spread(random, 1500 * MS, 30 * SECOND),
+            Fault::Outage => log_uniform(random, 1500 * MS, 30 * SECOND),
             Fault::LargeValue => large,
             Fault::LargeValueAndRestart => 2 * large,
             Fault::Overload => 4 * recovery,

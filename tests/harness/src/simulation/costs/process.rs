@@ -65,7 +65,7 @@ pub(super) struct Process {
     pub(super) wake: Time,
     store: MemoryStore<Mvcc>,
     /// The commit that is under way, and when it ends.
-    order: Option<(Time, Job<Mvcc>)>,
+    job: Option<(Time, Job<Mvcc>)>,
     /// The pause between heartbeats.
     keepalive_interval: Duration,
     /// When the keepalive thread runs next.
@@ -91,7 +91,7 @@ impl Process {
             writes: VecDeque::new(),
             wake: now,
             store,
-            order: None,
+            job: None,
             keepalive_interval,
             next_keepalive: now,
         }
@@ -100,8 +100,8 @@ impl Process {
     /// One iteration of the loop. A commit that begins in it ends at `synced`.
     pub(super) fn iterate(&mut self, time: Time, synced: Time) {
         let now = instant(time);
-        if let Some((_, order)) = self.order.take_if(|(end, _)| *end <= time) {
-            let report = order.run(&mut self.store, &self.router, &|| now);
+        if let Some((_, job)) = self.job.take_if(|(end, _)| *end <= time) {
+            let report = job.run(&mut self.store, &self.router, &|| now);
             self.driver.complete(report, now).expect("memory does not fail");
         }
         while self.driver.take_own(now) {}
@@ -111,8 +111,8 @@ impl Process {
             self.driver.take_request(write, now);
         }
         self.driver.run_timers(now);
-        if let Some(order) = self.driver.next_job(now) {
-            self.order = Some((synced, order));
+        if let Some(job) = self.driver.next_job(now) {
+            self.job = Some((synced, job));
         }
         if self.next_keepalive <= time {
             self.router.keep_alive(self.keepalive_interval, now);
@@ -124,7 +124,7 @@ impl Process {
             .driver
             .next_wake()
             .map(|at| at.saturating_duration_since(instant(0)).as_nanos().div_ceil(1000) as Time);
-        let events = [has_more.then_some(time), timer, self.order.as_ref().map(|(end, _)| *end)];
+        let events = [has_more.then_some(time), timer, self.job.as_ref().map(|(end, _)| *end)];
         self.wake = events.into_iter().flatten().fold(self.next_keepalive, Time::min).max(time + 10);
     }
 }

@@ -40,7 +40,7 @@ impl Path {
 }
 
 /// Bytes of a frame that have arrived.
-pub(super) struct Piece<T> {
+pub(super) struct FrameFragment<T> {
     pub(super) bytes: usize,
     pub(super) length: usize,
     /// The time since the piece before it in the same frame.
@@ -161,7 +161,7 @@ impl<T> Tcp<T> {
     }
 
     /// Returns what has arrived by `now`.
-    pub(super) fn advance(&mut self, now: Time) -> Vec<Piece<T>> {
+    pub(super) fn advance(&mut self, now: Time) -> Vec<FrameFragment<T>> {
         let Path { round_trip, bytes_per_second, lost_per_mille } = self.path;
         while let Some((at, bytes, is_lost)) = self.acks.front().copied().filter(|(at, ..)| *at <= now) {
             self.acks.pop_front();
@@ -185,7 +185,7 @@ impl<T> Tcp<T> {
             let bytes = left.min(length - before);
             self.partial = (before + bytes < length).then_some((before + bytes, now));
             let frame = self.partial.is_none().then(|| self.frames.remove(0)).flatten().map(|(_, frame)| frame);
-            pieces.push(Piece { bytes, length, waited: now - at, frame });
+            pieces.push(FrameFragment { bytes, length, waited: now - at, frame });
             left -= bytes;
         }
         pieces

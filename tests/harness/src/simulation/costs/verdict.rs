@@ -18,7 +18,7 @@ pub(super) struct Call {
 }
 
 #[derive(Default)]
-pub(super) struct Observed {
+pub(super) struct Observations {
     pub(super) calls: Vec<Call>,
     pub(super) leaders: Vec<(Time, Ballot)>,
     /// The node that is down, or whose disk hangs.
@@ -32,7 +32,7 @@ fn require(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), String
     holds.then_some(()).ok_or_else(otherwise)
 }
 
-impl Observed {
+impl Observations {
     pub(super) fn sent(&mut self, message: Option<&Msg>, bytes: u64, now: Time) {
         let kind = match message {
             Some(Message::Forward { .. }) => 0,

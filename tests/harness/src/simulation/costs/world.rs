@@ -2,8 +2,8 @@
 
 use super::plan::{Fault, LARGE_BYTES, Plan, WRITE_BYTES};
 use super::process::{Frame, Process};
-use super::tcp::{Piece, Tcp};
-use super::verdict::{Call, Observed};
+use super::tcp::{FrameFragment, Tcp};
+use super::verdict::{Call, Observations};
 use super::{MS, SECOND, Time, instant};
 use crate::random::Random;
 use paxos_model::kv::Put;
@@ -23,18 +23,18 @@ use std::time::Duration;
 use tokio::sync::oneshot::{Receiver, error::TryRecvError};
 
 /// The interval at which the simulation collects answers and looks for a new leader.
-const LOOK: Time = 50 * MS;
+const POLL_INTERVAL: Time = 50 * MS;
 
 enum Event {
     Start(usize),
     Stop(usize),
     /// The first node has finished an attempt to connect to the second.
     Dial(usize, usize),
-    Datagram(usize, usize, Piece<Frame>),
+    Datagram(usize, usize, FrameFragment<Frame>),
     Write,
     /// A read, or an act that is as urgent as a renewal.
     Urgent,
-    Look,
+    Poll,
     Fault,
 }
 
@@ -56,7 +56,7 @@ pub(super) struct World<'a> {
     put: Put,
     timeout: DefaultTimeout,
     waiting: Vec<(Call, Receiver<ClientAnswer<Mvcc>>)>,
-    observed: Observed,
+    observed: Observations,
 }
 
 fn put_of(bytes: u64) -> Put {
@@ -90,7 +90,7 @@ impl<'a> World<'a> {
             put: put_of(plan.value_bytes),
             timeout: DefaultTimeout::from_options(&Default::default()),
             waiting: Vec::new(),
-            observed: Observed::default(),
+            observed: Observations::default(),
         }
     }
 
@@ -99,16 +99,16 @@ impl<'a> World<'a> {
         self.events.insert((self.now + delay, self.scheduled), event);
     }
 
-    pub(super) fn run(mut self) -> Observed {
+    pub(super) fn run(mut self) -> Observations {
         let pairs: Vec<_> = self.links.keys().copied().collect();
         (0..self.stores.len()).for_each(|node| self.after(0, Event::Start(node)));
         pairs.iter().for_each(|(src, dst)| self.after(0, Event::Dial(*src, *dst)));
-        [Event::Write, Event::Urgent, Event::Look].into_iter().for_each(|event| self.after(0, event));
+        [Event::Write, Event::Urgent, Event::Poll].into_iter().for_each(|event| self.after(0, event));
         self.after(self.plan.faulty.start, Event::Fault);
         while self.now < self.plan.end() || !self.waiting.is_empty() {
             while let Some(event) = self.events.first_entry().filter(|event| event.key().0 <= self.now) {
                 let event = event.remove();
-                self.happen(event);
+                self.handle_event(event);
             }
             let is_due = |(_, link): &(_, &Link)| link.tcp.next_event().is_some_and(|at| at <= self.now);
             for pair in self.links.iter().filter(is_due).map(|(pair, _)| *pair).collect::<Vec<_>>() {
@@ -128,7 +128,7 @@ impl<'a> World<'a> {
         self.links.get_mut(&pair).expect("all nodes are linked")
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         let plan = self.plan;
         let now = self.now;
         let nodes = self.stores.len();
@@ -168,15 +168,15 @@ impl<'a> World<'a> {
                 self.call(node, 0, if is_read { Request::Read(Mvcc::probe()) } else { act });
                 self.after(250 * MS, event);
             }
-            Event::Look => {
-                self.look();
-                self.after(LOOK, event);
+            Event::Poll => {
+                self.poll();
+                self.after(POLL_INTERVAL, event);
             }
-            Event::Fault => self.inflict(),
+            Event::Fault => self.inject_fault(),
         }
     }
 
-    fn inflict(&mut self) {
+    fn inject_fault(&mut self) {
         let faulty = self.plan.faulty.clone();
         let nodes = self.stores.len();
         let duration = faulty.end - faulty.start;
@@ -235,8 +235,8 @@ impl<'a> World<'a> {
         self.waiting.push((call, answer));
     }
 
-    fn look(&mut self) {
-        let Observed { calls, leaders, .. } = &mut self.observed;
+    fn poll(&mut self) {
+        let Observations { calls, leaders, .. } = &mut self.observed;
         self.waiting.retain_mut(|(call, answer)| {
             let answer = answer.try_recv();
             let is_done = matches!(answer, Ok(ClientAnswer::Outcome(Outcome::Done(_) | Outcome::Answer { .. })));
@@ -268,7 +268,7 @@ impl<'a> World<'a> {
         self.link(pair).tcp.advance(now).into_iter().for_each(|piece| self.deliver(pair, piece));
     }
 
-    fn deliver(&mut self, (src, dst): (usize, usize), piece: Piece<Frame>) {
+    fn deliver(&mut self, (src, dst): (usize, usize), piece: FrameFragment<Frame>) {
         let (Some(process), now) = (&mut self.processes[dst], instant(self.now)) else { return };
         process.wire.links.arrived(src.into(), (piece.bytes, piece.length), Duration::from_micros(piece.waited), now);
         match piece.frame {
@@ -301,7 +301,7 @@ impl<'a> World<'a> {
             if !plan.uses_udp || !fits.is_some_and(|fits| wire.links.should_send_as_datagram(dst, fits)) {
                 self.link(pair).tcp.write(length, frame, now);
             } else if let Some(at) = self.link(pair).tcp.datagram(length, now) {
-                let piece = Piece { bytes, length: bytes, waited: 0, frame: Some(frame) };
+                let piece = FrameFragment { bytes, length: bytes, waited: 0, frame: Some(frame) };
                 self.after(at - now, Event::Datagram(src, pair.1, piece));
             }
         }

@@ -1,10 +1,10 @@
 //! The administrator's script: it creates the users, repeatedly removes and restores the guest's
 //! permission, and compacts.
 
-use super::forms::{self, ROOT};
-use super::{GUEST, Own, PREFIX, Step};
+use super::translate::{self, ROOT};
+use super::{GUEST, PREFIX, ScriptState, ScriptStep};
 use crate::judge::revisions::history::{Act, Ban, NEVER};
-use crate::simulation::plan::{MS, Revisions};
+use crate::simulation::plan::{Level2Plan, MS};
 use crate::simulation::{Command, Outcome, Time};
 use paxos_model::mvcc::{Call, Error, FirstToken, Maintenance, Permission, Request, TokenChange, UserChange};
 
@@ -19,7 +19,7 @@ pub(super) struct Administrator {
 }
 
 fn call(request: Request) -> Command {
-    Call::new(forms::root(), request).into()
+    Call::new(translate::root(), request).into()
 }
 
 fn change(change: UserChange) -> Command {
@@ -27,13 +27,13 @@ fn change(change: UserChange) -> Command {
 }
 
 fn permit(prefix: &str) -> Command {
-    let name = forms::name(Some(GUEST));
+    let name = translate::name(Some(GUEST));
     let permissions = Some(vec![Permission::Write(prefix.into())]);
     change(UserChange::Set { token: TokenChange::Replace(name.clone()), name, permissions })
 }
 
 impl Administrator {
-    pub(super) fn new(plan: &Revisions) -> Administrator {
+    pub(super) fn new(plan: &Level2Plan) -> Administrator {
         let [number, name, hash, secret] = ["1", ROOT, ROOT, "secret"].map(Into::into);
         let first = Maintenance::FirstToken(FirstToken { node: 0, number, name, hash, secret, enforce: true });
         let history = plan.history_bytes.map(|bytes| call(Request::SetHistory(bytes)));
@@ -44,38 +44,38 @@ impl Administrator {
         }
     }
 
-    pub(super) fn next(&mut self, own: &mut Own) -> Step {
+    pub(super) fn next(&mut self, state: &mut ScriptState) -> ScriptStep {
         self.is_removing_permission = false;
         if let Some(command) = self.setup.last() {
-            return Step::Submit(command.clone());
+            return ScriptStep::Submit(command.clone());
         }
-        match own.random.below(20) {
+        match state.random.below(20) {
             0..4 => {
-                if let Some(ban) = own.history.bans.last_mut() {
-                    ban.until = ban.until.min(own.now);
+                if let Some(ban) = state.history.bans.last_mut() {
+                    ban.until = ban.until.min(state.now);
                 }
-                Step::Submit(permit(PREFIX))
+                ScriptStep::Submit(permit(PREFIX))
             }
             4 | 5 => {
                 self.is_removing_permission = true;
-                let removal = UserChange::Remove(forms::name(Some(GUEST)));
-                Step::Submit(if own.random.percent(50) { change(removal) } else { permit("elsewhere/") })
+                let removal = UserChange::Remove(translate::name(Some(GUEST)));
+                ScriptStep::Submit(if state.random.percent(50) { change(removal) } else { permit("elsewhere/") })
             }
-            6 | 7 => Step::Ask(Act::Compact(own.recent())),
-            8 if self.trims => Step::Submit(Maintenance::Trim(own.recent()).into()),
-            9 => Step::Submit(Maintenance::Sweep.into()),
-            _ => Step::Sleep(own.random.below(200 * MS)),
+            6 | 7 => ScriptStep::Ask(Act::Compact(state.recent_revision())),
+            8 if self.trims => ScriptStep::Submit(Maintenance::Trim(state.recent_revision()).into()),
+            9 => ScriptStep::Submit(Maintenance::Sweep.into()),
+            _ => ScriptStep::Sleep(state.random.below(200 * MS)),
         }
     }
 
     /// Handles the answer to the last command. Returns `None` if that answer is invalid for the
     /// command.
-    pub(super) fn answered(&mut self, own: &mut Own, now: Time, answer: &Outcome) -> Option<()> {
-        let returned = forms::returned(answer)?;
-        own.revision = own.revision.max(returned.revision);
+    pub(super) fn answered(&mut self, state: &mut ScriptState, now: Time, answer: &Outcome) -> Option<()> {
+        let returned = translate::returned(answer)?;
+        state.revision = state.revision.max(returned.revision);
         self.setup.pop();
-        if self.is_removing_permission && own.history.bans.last().is_none_or(|ban| ban.until != NEVER) {
-            own.history.bans.push(Ban { user: GUEST, from: now, until: NEVER });
+        if self.is_removing_permission && state.history.bans.last().is_none_or(|ban| ban.until != NEVER) {
+            state.history.bans.push(Ban { user: GUEST, from: now, until: NEVER });
         }
         matches!(returned.result, Ok(_) | Err(Error::NoSuchUser)).then_some(())
     }

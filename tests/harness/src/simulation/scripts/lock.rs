@@ -4,14 +4,14 @@
 //! holder reads the counter and writes it in two requests. It may be paused between them for longer
 //! than its lease lasts. Only the token keeps it from undoing the work of the next holders.
 
-use super::{Own, Step, TTL};
+use super::{ScriptState, ScriptStep, TTL};
 use crate::judge::history::val_of;
 use crate::judge::revisions::history::{
     Act, Compare, Field, History, Keys, LeaseId, Op, Outcome, Record as Shown, Relation, Request, Response, Revision,
     Txn, TxnResponse,
 };
+use crate::simulation::event_log::EventLog;
 use crate::simulation::plan::MS;
-use crate::simulation::record::Record;
 use paxos_model::mvcc::Mvcc;
 
 pub(crate) const COUNTED: &str = "increments under the lock";
@@ -25,7 +25,7 @@ const UNIQUE_BITS: u32 = 40;
 
 /// What a holder has last done.
 #[derive(Clone, Copy, Default)]
-pub(super) enum Holder {
+pub(super) enum LockHolder {
     #[default]
     Idle,
     /// It has asked for a lease, or renewed it.
@@ -42,12 +42,12 @@ fn get(key: &str) -> Op {
 }
 
 /// Does `success` if the lock has this token, which is 0 while it is free. Then shows the lock.
-fn if_token(operand: Revision, success: Op) -> Step {
+fn if_token(operand: Revision, success: Op) -> ScriptStep {
     let keys = Keys::One(LOCK.into());
     let field = Field::CreateRevision;
     let relation = Relation::Equal;
     let compares = vec![Compare { keys, field, relation, operand }];
-    Step::Ask(Act::Txn(Txn { compares, success: vec![success, get(LOCK)], failure: vec![get(LOCK)] }))
+    ScriptStep::Ask(Act::Txn(Txn { compares, success: vec![success, get(LOCK)], failure: vec![get(LOCK)] }))
 }
 
 /// The record that the last operation of a transaction has read.
@@ -55,54 +55,61 @@ fn shown(response: &TxnResponse) -> Option<&Shown> {
     if let Some(Response::Get { records, .. }) = response.responses.last() { records.first() } else { None }
 }
 
-impl Holder {
-    pub(super) fn next(&mut self, own: &mut Own, last: Option<Request>, is_calm: bool, record: &mut Record) -> Step {
+impl LockHolder {
+    pub(super) fn next(
+        &mut self,
+        state: &mut ScriptState,
+        last: Option<Request>,
+        is_winding_down: bool,
+        event_log: &mut EventLog,
+    ) -> ScriptStep {
         let (act, outcome) = last.map(|last| (last.act, last.outcome)).unzip();
         let response = match &outcome {
             Some(Outcome::Done { response, .. }) => response.as_ref(),
             _ => None,
         };
-        let lock = |own: &mut Own, lease| {
+        let lock = |state: &mut ScriptState, lease| {
             // A grant without an answer may be applied after the lease was found missing.
-            own.leases.insert(lease);
-            (Holder::Locking(lease), if_token(0, Op::Put { key: LOCK.into(), val: own.unique(), lease }))
+            state.leases.insert(lease);
+            (LockHolder::Locking(lease), if_token(0, Op::Put { key: LOCK.into(), val: state.unique(), lease }))
         };
-        let read = |lease, token| (Holder::Reading(lease, token), Step::Ask(Act::Txn(Txn::of(vec![get(COUNTER)]))));
+        let read =
+            |lease, token| (LockHolder::Reading(lease, token), ScriptStep::Ask(Act::Txn(Txn::of(vec![get(COUNTER)]))));
         let step;
         (*self, step) = match (*self, act, response) {
-            (Holder::Leasing, Some(Act::Grant { lease, .. } | Act::Renew(lease)), _) => lock(own, lease),
-            (Holder::Idle, Some(Act::Revoke(lease)), _) if own.leases.contains(&lease) => {
-                (Holder::Idle, Step::Ask(Act::Revoke(lease)))
+            (LockHolder::Leasing, Some(Act::Grant { lease, .. } | Act::Renew(lease)), _) => lock(state, lease),
+            (LockHolder::Idle, Some(Act::Revoke(lease)), _) if state.leases.contains(&lease) => {
+                (LockHolder::Idle, ScriptStep::Ask(Act::Revoke(lease)))
             }
-            (Holder::Idle | Holder::Leasing, ..) => (Holder::Leasing, own.grant()),
-            (Holder::Locking(_), ..) if outcome == Some(Outcome::NoLease) => (Holder::Leasing, own.grant()),
-            (Holder::Locking(lease), _, response) => match response.and_then(shown) {
+            (LockHolder::Idle | LockHolder::Leasing, ..) => (LockHolder::Leasing, state.grant()),
+            (LockHolder::Locking(_), ..) if outcome == Some(Outcome::NoLease) => (LockHolder::Leasing, state.grant()),
+            (LockHolder::Locking(lease), _, response) => match response.and_then(shown) {
                 Some(held) if held.lease == lease => read(lease, held.create_revision),
-                _ if own.random.percent(20) => (Holder::Leasing, Step::Ask(Act::Renew(lease))),
-                _ => lock(own, lease),
+                _ if state.random.percent(20) => (LockHolder::Leasing, ScriptStep::Ask(Act::Renew(lease))),
+                _ => lock(state, lease),
             },
-            (Holder::Reading(lease, token), _, None) => read(lease, token),
-            (Holder::Reading(lease, token), _, Some(response)) => {
+            (LockHolder::Reading(lease, token), _, None) => read(lease, token),
+            (LockHolder::Reading(lease, token), _, Some(response)) => {
                 let count = shown(response).map_or(0, |counter| counter.val >> UNIQUE_BITS);
-                let long = own.random.within(TTL - 100 * MS..TTL + 1500 * MS);
-                let pause = match own.random.below(20) {
-                    _ if is_calm => Step::Sleep(0),
-                    0..2 => Step::Sleep(long),
-                    2 => Step::SleepWithLeader(long),
-                    _ => Step::Sleep(0),
+                let long = state.random.within(TTL - 100 * MS..TTL + 1500 * MS);
+                let pause = match state.random.below(20) {
+                    _ if is_winding_down => ScriptStep::Sleep(0),
+                    0..2 => ScriptStep::Sleep(long),
+                    2 => ScriptStep::SleepWithLeader(long),
+                    _ => ScriptStep::Sleep(0),
                 };
-                (Holder::Paused(lease, token, count), pause)
+                (LockHolder::Paused(lease, token, count), pause)
             }
-            (Holder::Paused(lease, token, count), ..) => {
-                let val = (count + 1) << UNIQUE_BITS | own.unique();
-                (Holder::Writing(lease), if_token(token, Op::Put { key: COUNTER.into(), val, lease: 0 }))
+            (LockHolder::Paused(lease, token, count), ..) => {
+                let val = (count + 1) << UNIQUE_BITS | state.unique();
+                (LockHolder::Writing(lease), if_token(token, Op::Put { key: COUNTER.into(), val, lease: 0 }))
             }
             // A token serves one write only, since one without an answer may still be on its way.
-            (Holder::Writing(lease), _, response) => {
+            (LockHolder::Writing(lease), _, response) => {
                 if let Some(response) = response {
-                    record.count(if response.succeeded { COUNTED } else { FENCED });
+                    event_log.count(if response.succeeded { COUNTED } else { FENCED });
                 }
-                (Holder::Idle, Step::Ask(Act::Revoke(lease)))
+                (LockHolder::Idle, ScriptStep::Ask(Act::Revoke(lease)))
             }
         };
         step

@@ -1,6 +1,6 @@
 //! The script that sends random transactions on a few keys.
 
-use super::{Own, PREFIX, Step};
+use super::{PREFIX, ScriptState, ScriptStep};
 use crate::judge::revisions::history::{
     Act, Compare, Field, Keys, Op, Outcome, Record, Relation, Request, Response, Txn,
 };
@@ -27,7 +27,7 @@ pub(super) struct Transactor {
 }
 
 impl Transactor {
-    pub(super) fn next(&mut self, own: &mut Own, last: Option<Request>) -> Step {
+    pub(super) fn next(&mut self, state: &mut ScriptState, last: Option<Request>) -> ScriptStep {
         if let Some(Request { outcome: Outcome::Done { response: Some(response), .. }, .. }) = last {
             for response in response.responses {
                 if let Response::Get { records, .. } = response {
@@ -35,20 +35,20 @@ impl Transactor {
                 }
             }
         }
-        Step::Ask(match own.random.below(10) {
-            0 => Act::Local(self.txn(own, 1, &mut Vec::new())),
-            1..3 => Act::Txn(self.txn(own, 1, &mut Vec::new())),
-            _ => Act::Txn(self.txn(own, 1, &mut KEYS.to_vec())),
+        ScriptStep::Ask(match state.random.below(10) {
+            0 => Act::Local(self.txn(state, 1, &mut Vec::new())),
+            1..3 => Act::Txn(self.txn(state, 1, &mut Vec::new())),
+            _ => Act::Txn(self.txn(state, 1, &mut KEYS.to_vec())),
         })
     }
 
     /// A transaction that writes only keys of `free`, and takes them out: no key may be written
     /// twice.
-    fn txn(&self, own: &mut Own, depth: u32, free: &mut Vec<&str>) -> Txn {
-        let compares: Vec<Compare> = (0..own.random.below(3)).map(|_| self.compare(&mut own.random)).collect();
+    fn txn(&self, state: &mut ScriptState, depth: u32, free: &mut Vec<&str>) -> Txn {
+        let compares: Vec<Compare> = (0..state.random.below(3)).map(|_| self.compare(&mut state.random)).collect();
         let mut other = free.clone();
-        let success = self.branch(own, depth, free);
-        let failure = if compares.is_empty() { Vec::new() } else { self.branch(own, depth, &mut other) };
+        let success = self.branch(state, depth, free);
+        let failure = if compares.is_empty() { Vec::new() } else { self.branch(state, depth, &mut other) };
         free.retain(|key| other.contains(key));
         Txn { compares, success, failure }
     }
@@ -69,27 +69,27 @@ impl Transactor {
         Compare { keys, field, relation, operand }
     }
 
-    fn branch(&self, own: &mut Own, depth: u32, free: &mut Vec<&str>) -> Vec<Op> {
-        (0..own.random.within(1..4)).map(|_| self.op(own, depth, free)).collect()
+    fn branch(&self, state: &mut ScriptState, depth: u32, free: &mut Vec<&str>) -> Vec<Op> {
+        (0..state.random.within(1..4)).map(|_| self.op(state, depth, free)).collect()
     }
 
-    fn op(&self, own: &mut Own, depth: u32, free: &mut Vec<&str>) -> Op {
-        let keys = some_keys(&mut own.random);
+    fn op(&self, state: &mut ScriptState, depth: u32, free: &mut Vec<&str>) -> Op {
+        let keys = some_keys(&mut state.random);
         let is_free = KEYS.iter().all(|key| !keys.contains(key) || free.contains(key));
-        match own.random.below(10) {
+        match state.random.below(10) {
             0..4 if !free.is_empty() => {
-                let key = free.swap_remove(own.random.below(free.len() as u64) as usize);
-                Op::Put { key: key.into(), val: own.unique(), lease: 0 }
+                let key = free.swap_remove(state.random.below(free.len() as u64) as usize);
+                Op::Put { key: key.into(), val: state.unique(), lease: 0 }
             }
             // The whole prefix has the lock and its counter, too.
             4 | 5 if is_free && keys != Keys::Prefix(PREFIX.into()) => {
                 free.retain(|key| !keys.contains(key));
                 Op::Delete(keys)
             }
-            6 if depth < DEPTH_MAX => Op::Txn(self.txn(own, depth + 1, free)),
+            6 if depth < DEPTH_MAX => Op::Txn(self.txn(state, depth + 1, free)),
             _ => {
-                let revision = if own.random.percent(30) { own.recent() } else { 0 };
-                Op::Get { keys, revision, limit: *own.random.pick(&[0, 0, 1, 2]) }
+                let revision = if state.random.percent(30) { state.recent_revision() } else { 0 };
+                Op::Get { keys, revision, limit: *state.random.pick(&[0, 0, 1, 2]) }
             }
         }
     }

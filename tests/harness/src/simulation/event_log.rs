@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// Records events.
-pub(crate) struct Record {
+pub(crate) struct EventLog {
     digest: DefaultHasher,
     pub(crate) events: u64,
     last: VecDeque<String>,
@@ -16,9 +16,9 @@ pub(crate) struct Record {
     pub(crate) counts: BTreeMap<&'static str, u64>,
 }
 
-impl Record {
-    pub(crate) fn new(keep: usize) -> Record {
-        Record { digest: DefaultHasher::new(), events: 0, last: VecDeque::new(), keep, counts: BTreeMap::new() }
+impl EventLog {
+    pub(crate) fn new(keep: usize) -> EventLog {
+        EventLog { digest: DefaultHasher::new(), events: 0, last: VecDeque::new(), keep, counts: BTreeMap::new() }
     }
 
     /// Records an event. `what` goes into the digest, and `words` describes the event to a reader.

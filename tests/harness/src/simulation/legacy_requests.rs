@@ -2,7 +2,7 @@
 //! of a real node does. The same clients can therefore continue with one history after the level is
 //! raised.
 
-use super::clients::Doing;
+use super::clients::TaskKind;
 use super::scripts::root;
 use super::{Command, Outcome, Request};
 use paxos_model::kv::{Entry, Put, Written};
@@ -11,12 +11,14 @@ use paxos_model::replica::message::{Act, Done};
 use std::sync::Arc;
 
 /// Returns the level 2 form of `request`, or `None` if it needs no translation.
-pub(super) fn request(doing: &Doing, request: &Request) -> Option<Request> {
+pub(super) fn request(kind: &TaskKind, request: &Request) -> Option<Request> {
     let query = |read| Query::Read(Arc::new((root(), read)));
-    Some(match (doing, request) {
-        (Doing::Read(key), _) => Request::Read(query(Read::Get(key.as_str().into()))),
-        (Doing::Local(key, _), _) => Request::LocalRead(query(Read::Get(key.as_str().into()))),
-        (Doing::List(prefix), _) => Request::Read(query(Read::Range(Range::of(KeyRange::prefix(prefix.as_bytes()))))),
+    Some(match (kind, request) {
+        (TaskKind::Read(key), _) => Request::Read(query(Read::Get(key.as_str().into()))),
+        (TaskKind::Local(key, _), _) => Request::LocalRead(query(Read::Get(key.as_str().into()))),
+        (TaskKind::List(prefix), _) => {
+            Request::Read(query(Read::Range(Range::of(KeyRange::prefix(prefix.as_bytes())))))
+        }
         (_, Request::Write { session, act: Act::Apply(Command::Write { puts, .. }) }) => {
             let request = if let [put] = &puts[..] {
                 let key = put.key.clone().into();

@@ -12,7 +12,7 @@ use paxos_model::replica::message::{Entry, Message};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// All entries that were decided, and all states that were applied, at any node.
-pub(crate) struct Watch {
+pub(crate) struct Invariants {
     decided: BTreeMap<Slot, Entry<Command>>,
     states: BTreeMap<Slot, Executor<Mvcc>>,
     /// The last value that each node stored.
@@ -22,22 +22,22 @@ pub(crate) struct Watch {
     /// The ID of the cluster.
     cluster: Option<u64>,
     /// The number of voters at feature level 0.
-    founders: usize,
+    initial_voters: usize,
     /// The first slot that no node has applied, and who has synced a vote in each slot and ballot.
     unapplied: Slot,
     votes: BTreeMap<Slot, BTreeMap<Ballot, BTreeSet<usize>>>,
 }
 
-impl Watch {
-    pub(crate) fn new(nodes: usize, founders: usize) -> Watch {
+impl Invariants {
+    pub(crate) fn new(nodes: usize, initial_voters: usize) -> Invariants {
         let (decided, states, votes) = Default::default();
-        Watch {
+        Invariants {
             decided,
             states,
             stored: vec![None; nodes],
             applied: vec![None; nodes],
             cluster: None,
-            founders,
+            initial_voters,
             unapplied: 0,
             votes,
         }
@@ -66,7 +66,7 @@ impl Watch {
     }
 
     /// Notes that a node has another disk, which holds `value`.
-    pub(crate) fn exchanged(&mut self, node: usize, value: &Stored) {
+    pub(crate) fn disk_replaced(&mut self, node: usize, value: &Stored) {
         self.stored[node] = Some(value.clone());
     }
 
@@ -86,7 +86,7 @@ impl Watch {
             let votes = self.votes.remove(&self.unapplied).unwrap_or_default();
             let voters: BTreeSet<usize> = match &executor.settings {
                 Some(settings) => settings.configurations.at(slot).voters().map(usize::from).collect(),
-                None => (0..self.founders).collect(),
+                None => (0..self.initial_voters).collect(),
             };
             if !votes.values().any(|synced| 2 * synced.intersection(&voters).count() > voters.len()) {
                 return Err(format!("synced before applied: node {node} applies slot {slot} with the votes {votes:?}"));

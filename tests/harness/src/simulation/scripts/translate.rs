@@ -5,8 +5,8 @@ use crate::judge::history::{text_of, val_of};
 use crate::judge::revisions::history::{
     self, Act, Compare, Event, Field, Keys, Op, Outcome, Record, Relation, Response, Txn, TxnResponse, User, Val,
 };
-use crate::simulation::clients::InSession;
-use crate::simulation::{Command, Outcome as Answered, Request, Time};
+use crate::simulation::clients::SessionPosition;
+use crate::simulation::{Command, Outcome as NodeOutcome, Request, Time};
 use paxos_model::mvcc::{self, Answer, Bytes, Call, Caller, Error, KeyRange, Mvcc, Query, Read, Reply, Returned};
 use paxos_model::replica::message::{self, Done};
 use std::sync::Arc;
@@ -79,12 +79,12 @@ fn txn(Txn { compares, success, failure }: &Txn) -> mvcc::Txn {
     mvcc::Txn { compares: compares.iter().map(compare).collect(), success, failure }
 }
 
-pub(super) fn write(session: InSession, command: Command) -> Request {
+pub(super) fn write(session: SessionPosition, command: Command) -> Request {
     Request::Write { session, act: message::Act::Apply(command) }
 }
 
 /// Builds the request for `act`. For a write, calls `session` to get its operation ID.
-pub(super) fn request(act: &Act, user: Option<User>, session: impl FnOnce() -> InSession) -> Request {
+pub(super) fn request(act: &Act, user: Option<User>, session: impl FnOnce() -> SessionPosition) -> Request {
     let query = |read| Query::Read(Arc::new((caller(user), read)));
     let request = match act {
         Act::Local(asked) => return Request::LocalRead(query(Read::Txn(txn(asked)))),
@@ -129,16 +129,16 @@ fn response(txn: &mvcc::TxnResponse) -> Option<TxnResponse> {
     Some(TxnResponse { succeeded: txn.succeeded, responses: txn.responses.iter().map(one).collect::<Option<_>>()? })
 }
 
-pub(super) fn returned(answer: &Answered) -> Option<&Returned> {
+pub(super) fn returned(answer: &NodeOutcome) -> Option<&Returned> {
     match answer {
-        Answered::Done(Done::Applied(Reply::Returned(returned)))
-        | Answered::Answer { answer: Answer::Returned(returned), .. } => Some(returned),
+        NodeOutcome::Done(Done::Applied(Reply::Returned(returned)))
+        | NodeOutcome::Answer { answer: Answer::Returned(returned), .. } => Some(returned),
         _ => None,
     }
 }
 
 /// Converts `answer` to the outcome of `act`. Returns `None` if it is invalid for `act`.
-pub(super) fn outcome(act: &Act, answer: &Answered) -> Option<Outcome> {
+pub(super) fn outcome(act: &Act, answer: &NodeOutcome) -> Option<Outcome> {
     use mvcc::Response as Result;
     let Returned { revision, result, .. } = returned(answer)?;
     let done = |response| Outcome::Done { revision: *revision, response };
@@ -163,6 +163,6 @@ pub(super) fn read_all(store: &Mvcc, node: usize, now: Time, act: fn(Txn) -> Act
     let all = Txn::of(vec![Op::Get { keys: Keys::Prefix(PREFIX.into()), revision: 0, limit: 0 }]);
     let answer = Answer::Returned(store.read(&root(), &Read::Txn(txn(&all))).into());
     let act = act(all);
-    let outcome = outcome(&act, &Answered::Answer { applied: 0, answer }).expect("the keys can be read");
+    let outcome = outcome(&act, &NodeOutcome::Answer { applied: 0, answer }).expect("the keys can be read");
     history::Request { node, user: None, begin: now, end: now, act, outcome }
 }
