@@ -21,7 +21,7 @@ class Faulty(Cluster):
         self.certify()
         for node in self.members:
             (j.folder / f"{node.name}.shim").write_bytes(bytes(4096))
-            node.env = {"LD_PRELOAD": "./shim.so", "PAXOS_FIRE_SHIM": f"{node.name}.shim"}
+            node.env = {"LD_PRELOAD": "./shim.so", "PAXOS_FAULTS_SHIM": f"{node.name}.shim"}
 
     def certify(self, *flags):
         self.processes.run(PROGRAMS / "node", "certs", "nodes.json", "--into", "tls", *flags)

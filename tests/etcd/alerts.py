@@ -62,7 +62,7 @@ class Members:
                 "--initial-cluster=" + ",".join(f"m{n}=http://{peer}" for n, peer in enumerate(peers)),
                 f"--listen-peer-urls=http://{peers[n]}", f"--listen-client-urls=http://{self.clients[n]}",
                 f"--listen-metrics-urls=http://{self.metrics[n]}",
-                env={"LD_PRELOAD": "./shim.so", "PAXOS_FIRE_SHIM": f"m{n}.shim"}))
+                env={"LD_PRELOAD": "./shim.so", "PAXOS_FAULTS_SHIM": f"m{n}.shim"}))
         for at in self.metrics:
             j.until("ready", lambda at=at: request(at, "GET", "/readyz")[0] == 200, alive=self.processes)
 

@@ -12,7 +12,8 @@ use std::time::Duration;
 fn a_cluster_moves_to_other_nodes_under_load_and_kills() {
     let node = program("node");
     let check = Some(programs::check());
-    let settings = moving::Settings { seed: 1, times: 2, accidents: None, clients: 4, node, check, tell: false };
+    let settings =
+        moving::Settings { seed: 1, times: 2, accidents: None, clients: 4, node, check, prints_steps: false };
     let report = moving::run(&settings).expect("the run can be completed");
     println!("{report}");
     assert!(report.failures().is_empty(), "{report}");

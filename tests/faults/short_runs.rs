@@ -36,12 +36,12 @@ fn a_node_recovers_without_a_restart_after_a_meta_page_write_runs_out_of_space()
     let unknown = put("b".repeat(1 << 20));
     assert!(matches!(unknown, Attempt::Answer(504, _)), "nobody can know whether the write is done: {unknown:?}");
     let read = until("read", || sender.get(store, "/kvstore/k", 500));
-    until("LMDB to write the page again", || nodes.told(0).contains("is completed").then_some(()));
+    until("LMDB to write the page again", || nodes.log_tail(0).contains("is completed").then_some(()));
     let value = read["val"].as_str().expect("a value");
     assert!(value == "a" || value.len() == 1 << 20, "{value:.9}");
     nodes.shim(0).full(false).unwrap();
     until("write", || matches!(put("c".repeat(1 << 20)), Attempt::Answer(200, _)).then_some(()));
-    assert_eq!(nodes.look(), Ok(0), "{}", nodes.told(0));
+    assert_eq!(nodes.reap_exited(), Ok(0), "{}", nodes.log_tail(0));
     // The disk has what the node says that it has.
     nodes.kill(0).unwrap();
     nodes.start(0).unwrap();
@@ -72,7 +72,7 @@ fn a_node_recovers_without_a_restart_after_a_journal_sync_runs_out_of_space() {
     }
     nodes.shim(0).syncs_fail(false).unwrap();
     until("write", || matches!(put("c"), Attempt::Answer(200, _)).then_some(()));
-    assert_eq!(nodes.look(), Ok(0), "{}", nodes.told(0));
+    assert_eq!(nodes.reap_exited(), Ok(0), "{}", nodes.log_tail(0));
     nodes.kill(0).unwrap();
     nodes.start(0).unwrap();
     assert_eq!(until("read", || sender.get(store, "/kvstore/k", 500))["val"], "c");
@@ -106,14 +106,14 @@ fn a_node_whose_journal_cannot_be_synced_stops_and_does_not_start_until_it_can()
         matches!(unknown, Attempt::Answer(504, _) | Attempt::Lost),
         "nobody can know whether the write is done: {unknown:?}"
     );
-    until("end", || (nodes.look() == Ok(1)).then_some(()));
-    let stopped = nodes.told(0);
+    until("end", || (nodes.reap_exited() == Ok(1)).then_some(()));
+    let stopped = nodes.log_tail(0);
     assert!(["journal", words].iter().all(|word| stopped.contains(word)), "{stopped}");
     assert_eq!(stopped.matches("start the node again").count(), 1, "{stopped}");
     nodes.start(0).unwrap();
-    until("end at the start", || (nodes.look() == Ok(1)).then_some(()));
+    until("end at the start", || (nodes.reap_exited() == Ok(1)).then_some(()));
     // The node refuses before it saves anything.
-    let refused = nodes.told(0);
+    let refused = nodes.log_tail(0);
     assert!(refused.contains(at_start) && !refused.contains("node replace"), "{refused}");
     nodes.shim(0).syncs_fail(false).unwrap();
     nodes.start(0).unwrap();
@@ -186,7 +186,7 @@ fn settings(seconds: u64, members: bool) -> Settings {
         slow: None,
         members,
         only: String::new(),
-        tell: false,
+        prints_steps: false,
     }
 }
 

@@ -11,7 +11,7 @@
 //! Random kills are suspended whenever the victim could be the node that is needed to detect the
 //! accident.
 
-use super::moving::{COUNT, Mover, NodeAddresses, OPERATIONS_MIN, PATIENCE, addresses};
+use super::moving::{CLUSTER_SIZE, Mover, NodeAddresses, OPERATIONS_MIN, STEP_TIMEOUT, addresses};
 use super::request::{Attempt, HttpRequest};
 use paxos_harness::programs::{copy_data, send_signal, suspend, text};
 use paxos_harness::random::Random;
@@ -37,14 +37,14 @@ const KINDS: [(&str, Accident); 9] = [
     ("a new node starts while all members are silent", |mover| mover.join_alone()),
 ];
 
-fn told(error: std::io::Error) -> String {
+fn error_text(error: std::io::Error) -> String {
     error.to_string()
 }
 
 impl Mover<'_> {
     /// Causes the accident for `round`, waits until the cluster has recovered, and returns the
     /// accident's name. Each kind whose name contains `only` occurs once before any is repeated.
-    pub(super) fn have_accident(&mut self, round: usize, only: &str) -> Result<&'static str, String> {
+    pub(super) fn cause_accident(&mut self, round: usize, only: &str) -> Result<&'static str, String> {
         let mut deck: Vec<_> = KINDS.into_iter().filter(|(name, _)| name.contains(only)).collect();
         let pass = round.checked_div(deck.len()).ok_or(format!("there is no accident {only:?}"))?;
         let mut random = Random::new(self.settings.seed, 2000 + pass as u64);
@@ -53,13 +53,13 @@ impl Mover<'_> {
         }
         let (name, accident) = deck[round % deck.len()];
         self.is_killing = false;
-        self.await_whole()?;
+        self.await_healthy()?;
         // The first accident, too, needs writes that it could lose.
         self.await_operations(OPERATIONS_MIN)?;
         self.print_step(name);
         accident(self).map_err(|why| format!("{name}: {why}"))?;
         self.is_killing = true;
-        self.await_whole().map_err(|why| format!("after {name}: {why}"))?;
+        self.await_healthy().map_err(|why| format!("after {name}: {why}"))?;
         Ok(name)
     }
 
@@ -77,7 +77,7 @@ impl Mover<'_> {
     }
 
     fn third(&self) -> usize {
-        self.members()[COUNT - 1]
+        self.members()[CLUSTER_SIZE - 1]
     }
 
     /// Repeats a request to `node` until the answer satisfies `holds`.
@@ -88,13 +88,15 @@ impl Mover<'_> {
         what: &str,
         holds: impl Fn(u16, &Value) -> bool,
     ) -> Result<(u16, Value), String> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + STEP_TIMEOUT;
         loop {
-            self.disturb()?;
+            self.kill_one_if_due()?;
             match self.sender.send(self.load.http_addresses[node], request, &[], 4000) {
                 Attempt::Answer(status, body) if holds(status, &body) => return Ok((status, body)),
                 last if Instant::now() > end => {
-                    return Err(format!("node {node} is not {what} within {PATIENCE:?}; its last answer was {last:?}"));
+                    return Err(format!(
+                        "node {node} is not {what} within {STEP_TIMEOUT:?}; its last answer was {last:?}"
+                    ));
                 }
                 _ => std::thread::park_timeout(Duration::from_millis(20)),
             }
@@ -103,13 +105,13 @@ impl Mover<'_> {
 
     /// Waits until every node is ready, and knows that all members are voters with a registered
     /// disk ID.
-    fn await_whole(&mut self) -> Result<(), String> {
+    fn await_healthy(&mut self) -> Result<(), String> {
         let votes = |member: &Value| member["role"] == "voter" && member["store"].is_string();
         for node in self.members() {
             self.await_answer(node, HttpRequest::new("GET", "/readyz", ""), "ready", |status, _| status == 200)?;
             self.await_answer(node, HttpRequest::new("GET", "/members", ""), "one of three voters", |_, body| {
                 let members = body["members"].as_array();
-                body["settled"] == true && members.is_some_and(|all| all.len() == COUNT && all.iter().all(votes))
+                body["settled"] == true && members.is_some_and(|all| all.len() == CLUSTER_SIZE && all.iter().all(votes))
             })?;
         }
         Ok(())
@@ -125,7 +127,7 @@ impl Mover<'_> {
     /// Starts `node` again on an empty disk, with its unchanged command.
     fn wipe(&mut self, node: usize) -> Result<(), String> {
         let arguments = self.kill(node)?;
-        fs::remove_dir_all(self.data(node)).map_err(told)?;
+        fs::remove_dir_all(self.data(node)).map_err(error_text)?;
         self.start(node, arguments)?;
         self.is_killing = true;
         self.await_fence(node)
@@ -169,7 +171,7 @@ impl Mover<'_> {
         command
             .args(["replace", "config.json", &peer.to_string(), &wiped.to_string()])
             .current_dir(self.launcher.directory());
-        let output = command.output().map_err(told)?;
+        let output = command.output().map_err(error_text)?;
         self.start(peer, arguments)?;
         if output.status.success() { Ok(()) } else { Err(format!("`node replace` says: {}", text(&output.stderr))) }
     }
@@ -178,7 +180,7 @@ impl Mover<'_> {
         let both = [0, 1];
         for node in both {
             let arguments = self.kill(node)?;
-            fs::rename(self.data(node), self.data(node).with_extension("aside")).map_err(told)?;
+            fs::rename(self.data(node), self.data(node).with_extension("aside")).map_err(error_text)?;
             self.start(node, arguments)?;
         }
         let is_fenced = |_, status: &Value| status["fenced"].is_string();
@@ -192,7 +194,7 @@ impl Mover<'_> {
     fn swap_disk(&mut self, node: usize) -> Result<(), String> {
         let arguments = self.kill(node)?;
         let data = self.data(node);
-        fs::remove_dir_all(&data).and_then(|()| fs::rename(data.with_extension("aside"), &data)).map_err(told)?;
+        fs::remove_dir_all(&data).and_then(|()| fs::rename(data.with_extension("aside"), &data)).map_err(error_text)?;
         self.start(node, arguments)
     }
 
@@ -241,15 +243,15 @@ impl Mover<'_> {
             let text = text.replace(&format!("data{node}"), &format!("data{copy}"));
             text.replace(&rpc.to_string(), &new_rpc.to_string()).replace(&http.to_string(), &new_http.to_string())
         };
-        let config = fs::read_to_string(self.launcher.config()).map_err(told)?;
-        fs::write(self.launcher.directory().join("copy.json"), moved(&config)).map_err(told)?;
+        let config = fs::read_to_string(self.launcher.config()).map_err(error_text)?;
+        fs::write(self.launcher.directory().join("copy.json"), moved(&config)).map_err(error_text)?;
         let arguments = self.arguments[&node].iter().map(|word| moved(word).replace("config.json", "copy.json"));
         self.start(copy, arguments.collect())?;
-        self.load.serve(|serving| serving.push(copy));
+        self.load.change_targets(|targets| targets.push(copy));
         let fenced = self.await_fence(copy);
-        self.load.serve(|serving| serving.retain(|node| *node != copy));
+        self.load.change_targets(|targets| targets.retain(|node| *node != copy));
         self.kill(copy)?;
-        fenced.and(fs::remove_dir_all(data).map_err(told))
+        fenced.and(fs::remove_dir_all(data).map_err(error_text))
     }
 
     fn restore_old_copy(&mut self) -> Result<(), String> {
@@ -259,7 +261,7 @@ impl Mover<'_> {
         self.copy_stopped(node, &old)?;
         self.await_operations(self.load.operations() + OPERATIONS_MIN / 4)?;
         let arguments = self.kill(node)?;
-        fs::rename(&data, data.with_extension("aside")).and_then(|()| fs::rename(old, &data)).map_err(told)?;
+        fs::rename(&data, data.with_extension("aside")).and_then(|()| fs::rename(old, &data)).map_err(error_text)?;
         self.start(node, arguments)?;
         self.is_killing = true;
         self.await_fence(node)?;
@@ -268,8 +270,8 @@ impl Mover<'_> {
 
     fn remove_beside_silent(&mut self) -> Result<(), String> {
         let members = self.members();
-        let first = self.random.below(COUNT as u64) as usize;
-        let [silent, asked, healthy] = [0, 1, 2].map(|place| members[(first + place) % COUNT]);
+        let first = self.random.below(CLUSTER_SIZE as u64) as usize;
+        let [silent, asked, healthy] = [0, 1, 2].map(|place| members[(first + place) % CLUSTER_SIZE]);
         suspend(self.child(silent));
         let path = format!("/members/{healthy}");
         let is_final = |status, body: &Value| status != 503 || body["code"] == "too_few_voters";

@@ -1,7 +1,7 @@
 //! The clients of a run with injected faults. Each client sends one request after the other, to any
 //! node, and records the answers.
 
-use super::request::{Attempt, HttpRequest, Sender, Timeouts, longer};
+use super::request::{Attempt, HttpRequest, Sender, Timeouts, client_timeout};
 use super::revisions::PREFIX;
 use paxos_harness::judge::history::{
     Act, Cut, Entry, History, Listing, NEVER, Operation, Outcome, Time, Val, text_of, val_of,
@@ -25,12 +25,12 @@ const PAIRS: u64 = 2;
 const LISTED_PREFIXES: [&str; 3] = ["counted-", "versioned-", "pair-"];
 /// The prefix of keys that only make the state larger. Nobody reads them, so they are left out of
 /// the history.
-pub(crate) const FILLING: &str = "filling-";
+pub(crate) const FILLER_PREFIX: &str = "filling-";
 /// How long a client repeats a write in its session before it gives up.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(4);
 /// The maximum number of local reads that a client directs at a node after finding it down. These
 /// reads put the node's first answers after its restart into the history that is checked.
-const EAGER: u32 = 60;
+const EAGER_READS_MAX: u32 = 60;
 /// The longest pause of a client between two requests, in microseconds.
 const PAUSE_US: u64 = 8_000;
 
@@ -38,7 +38,7 @@ const PAUSE_US: u64 = 8_000;
 pub(crate) struct Load {
     pub(crate) http_addresses: Vec<SocketAddr>,
     /// The nodes that clients ask.
-    serving: Mutex<Vec<usize>>,
+    targets: Mutex<Vec<usize>>,
     pub(crate) began: Instant,
     pub(crate) seed: u64,
     /// The token of the administrator, if the cluster has users.
@@ -48,7 +48,7 @@ pub(crate) struct Load {
     operations: AtomicUsize,
     pub(crate) gaps: Gaps,
     /// Descriptions of the invalid answers that clients have received.
-    pub(crate) faults: Mutex<Vec<String>>,
+    pub(crate) invalid_answers: Mutex<Vec<String>>,
 }
 
 /// Measures how long no client was answered. Local reads do not count, since a node answers them
@@ -87,9 +87,19 @@ impl Gaps {
 
 impl Load {
     pub(crate) fn new(http_addresses: Vec<SocketAddr>, seed: u64) -> Load {
-        let (stop, operations, gaps, faults) = Default::default();
-        let serving = Mutex::new((0..http_addresses.len()).collect());
-        Load { http_addresses, serving, began: Instant::now(), seed, token: None, stop, operations, gaps, faults }
+        let (stop, operations, gaps, invalid_answers) = Default::default();
+        let targets = Mutex::new((0..http_addresses.len()).collect());
+        Load {
+            http_addresses,
+            targets,
+            began: Instant::now(),
+            seed,
+            token: None,
+            stop,
+            operations,
+            gaps,
+            invalid_answers,
+        }
     }
 
     /// Returns a sender with the administrator's permissions.
@@ -98,13 +108,13 @@ impl Load {
     }
 
     /// Changes which nodes clients ask.
-    pub(crate) fn serve(&self, change: impl FnOnce(&mut Vec<usize>)) {
-        change(&mut self.serving.lock().unwrap_or_else(|poisoned| poisoned.into_inner()));
+    pub(crate) fn change_targets(&self, change: impl FnOnce(&mut Vec<usize>)) {
+        change(&mut self.targets.lock().unwrap_or_else(|poisoned| poisoned.into_inner()));
     }
 
     /// Picks one of the nodes that clients ask, at random.
     pub(crate) fn any(&self, random: &mut Random) -> usize {
-        *random.pick(&self.serving.lock().unwrap_or_else(|poisoned| poisoned.into_inner()))
+        *random.pick(&self.targets.lock().unwrap_or_else(|poisoned| poisoned.into_inner()))
     }
 
     pub(crate) fn now(&self) -> Time {
@@ -120,10 +130,10 @@ impl Load {
         self.stop.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn fault(&self, what: String) {
-        let mut faults = self.faults.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
-        if faults.len() < 20 {
-            faults.push(what);
+    pub(crate) fn report_invalid_answer(&self, what: String) {
+        let mut invalid_answers = self.invalid_answers.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        if invalid_answers.len() < 20 {
+            invalid_answers.push(what);
         }
     }
 
@@ -172,11 +182,14 @@ pub(crate) fn fetch_backup(load: &Load, sender: &Sender, node: usize, ms: u64) -
         } else if line["slot"].is_u64() {
             head = Some((line["slot"].as_u64(), line["floor"].as_u64()));
         } else if let Some(key) =
-            line["key"].as_str().filter(|key| ![FILLING, PREFIX].iter().any(|it| key.starts_with(it)))
+            line["key"].as_str().filter(|key| ![FILLER_PREFIX, PREFIX].iter().any(|it| key.starts_with(it)))
         {
             match entry(&line) {
                 Some(entry) => drop(entries.insert(key.to_owned(), entry)),
-                None => load.fault(format!("a backup of node {node} has what nobody wrote: {:.200}", line.to_string())),
+                None => load.report_invalid_answer(format!(
+                    "a backup of node {node} has what nobody wrote: {:.200}",
+                    line.to_string()
+                )),
             }
         }
     });
@@ -258,11 +271,19 @@ impl Client<'_> {
         let outcome = match outcome {
             Ok(Some((200, body))) => match entry(&body) {
                 Some(done) if done.val == val && body["key"] == *key => Outcome::Applied(done.ver),
-                _ => return self.load.fault(format!("{val} was written to {key} and answered with {body}")),
+                _ => {
+                    return self
+                        .load
+                        .report_invalid_answer(format!("{val} was written to {key} and answered with {body}"));
+                }
             },
             Ok(Some((_, body))) => match entry(&body) {
                 Some(current) if body["key"] == *key => Outcome::Seen(current),
-                _ => return self.load.fault(format!("a conflict at {key} shows what nobody wrote: {body}")),
+                _ => {
+                    return self
+                        .load
+                        .report_invalid_answer(format!("a conflict at {key} shows what nobody wrote: {body}"));
+                }
             },
             Ok(None) => Outcome::Unknown,
             Err(()) => Outcome::Refused,
@@ -288,11 +309,17 @@ impl Client<'_> {
         let outcome = match outcome {
             Ok(Some((200, body))) if body["restored"] == 2 => Outcome::Applied(ver),
             Ok(Some((200, body))) => {
-                return self.load.fault(format!("a pair was written at {ver}, and answered with {body}"));
+                return self
+                    .load
+                    .report_invalid_answer(format!("a pair was written at {ver}, and answered with {body}"));
             }
             Ok(Some((_, body))) => match entry(&body) {
                 Some(current) => Outcome::Seen(current),
-                None => return self.load.fault(format!("a conflict at a pair shows what nobody wrote: {body}")),
+                None => {
+                    return self
+                        .load
+                        .report_invalid_answer(format!("a conflict at a pair shows what nobody wrote: {body}"));
+                }
             },
             Ok(None) => Outcome::Unknown,
             Err(()) => Outcome::Refused,
@@ -337,7 +364,7 @@ impl Client<'_> {
             // expires, the client retries the write, usually at another node.
             let wait = match gives_up_early {
                 true => Duration::from_micros(self.random.within(500..8000)),
-                false => longer(ms),
+                false => client_timeout(ms),
             };
             gives_up_early = false;
             match self.sender.send_and_wait(
@@ -359,7 +386,7 @@ impl Client<'_> {
                 }
                 Attempt::Lost => refused = Ok(None),
                 Attempt::Answer(status, body) => {
-                    self.load.fault(format!("{method} {path} at node {node}: {status} {body}"));
+                    self.load.report_invalid_answer(format!("{method} {path} at node {node}: {status} {body}"));
                     return (node, Ok(None));
                 }
             }
@@ -403,13 +430,16 @@ impl Client<'_> {
                     self.versions.insert(key.clone(), current.ver);
                     self.record(&key, node, begin, if local { Act::Local } else { Act::Read }, Outcome::Seen(current));
                 }
-                None => {
-                    self.load.fault(format!("{path} at node {node} shows what nobody wrote: {:.200}", body.to_string()))
-                }
+                None => self.load.report_invalid_answer(format!(
+                    "{path} at node {node} shows what nobody wrote: {:.200}",
+                    body.to_string()
+                )),
             },
-            Attempt::NotSent if local && self.eager.is_none() => self.eager = Some((node, EAGER)),
+            Attempt::NotSent if local && self.eager.is_none() => self.eager = Some((node, EAGER_READS_MAX)),
             Attempt::Answer(503, _) | Attempt::NotSent | Attempt::Lost => {}
-            Attempt::Answer(status, body) => self.load.fault(format!("{path} at node {node}: {status} {body}")),
+            Attempt::Answer(status, body) => {
+                self.load.report_invalid_answer(format!("{path} at node {node}: {status} {body}"))
+            }
         }
     }
 
@@ -422,7 +452,7 @@ impl Client<'_> {
             let keys: Option<Vec<String>> = serde_json::from_value(body).ok();
             match keys {
                 Some(keys) => self.history.listings.push(Listing { node, begin, end: self.load.now(), prefix, keys }),
-                None => self.load.fault(format!("a listing of {prefix} that is none")),
+                None => self.load.report_invalid_answer(format!("a listing of {prefix} that is none")),
             }
         }
     }
@@ -441,7 +471,7 @@ pub(crate) fn fill(sender: &Sender, to: SocketAddr, count: u64) -> bool {
     (0..count).all(|number| {
         let body = json!({"val": "f".repeat(30_000), "ver": 1}).to_string();
         let answer =
-            sender.send(to, HttpRequest::new("PUT", &format!("/kvstore/{FILLING}{number:03}"), &body), &[], 5000);
+            sender.send(to, HttpRequest::new("PUT", &format!("/kvstore/{FILLER_PREFIX}{number:03}"), &body), &[], 5000);
         matches!(answer, Attempt::Answer(200 | 409, _))
     })
 }

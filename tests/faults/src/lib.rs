@@ -23,8 +23,8 @@
 
 mod accidents;
 pub(crate) mod clients;
-pub(crate) mod ending;
-pub(crate) mod inflict;
+pub(crate) mod final_checks;
+pub(crate) mod inject;
 pub mod moving;
 pub mod namespaces;
 pub mod network;
@@ -37,7 +37,7 @@ pub(crate) mod schedule;
 pub mod shim;
 
 use clients::Load;
-use inflict::Inflictor;
+use inject::FaultInjector;
 use network::Network;
 use nodes::Nodes;
 use paxos_harness::judge::history::History;
@@ -59,13 +59,13 @@ pub(crate) const TAIL: u64 = 32;
 /// The nodes remember so few deleted keys that they soon forget some, which raises the floor.
 const TOMBSTONES: u64 = 3;
 /// How many keys of 30 KB are written first, so that a snapshot takes several messages.
-const FILLING: u64 = 60;
+const FILLER_KEYS: u64 = 60;
 /// A node keeps this many MiB of its trace, plus `TRACE_MIB_A_SECOND` for each second of the run.
 /// The sum is enough for the whole trace.
 const TRACE_MIB: u64 = 48;
 const TRACE_MIB_A_SECOND: u64 = 3;
 /// How long the nodes may take until they serve for the first time.
-const BEGINNING: Duration = Duration::from_secs(30);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// On a slow machine the clients go on after the faults until they have more operations than this.
 const OPERATIONS_MIN: usize = 1000;
 
@@ -92,7 +92,7 @@ pub struct Settings {
     /// Only faults whose names contain this text take place.
     pub only: String,
     /// Whether each step is printed as it begins.
-    pub tell: bool,
+    pub prints_steps: bool,
 }
 
 /// Runs nodes under faults and checks the outcome. Returns an error if the outcome cannot be
@@ -102,7 +102,7 @@ pub fn run(settings: &Settings) -> Result<Report, String> {
     in_directory(|directory| run_in(settings, directory), Report::failures)
 }
 
-/// Gives `run` a temporary directory. It is kept if something failed and `PAXOS_FIRE_KEEP` is set.
+/// Gives `run` a temporary directory. It is kept if something failed and `PAXOS_FAULTS_KEEP` is set.
 fn in_directory<R>(
     run: impl FnOnce(&Path) -> Result<R, String>,
     failures: impl FnOnce(&R) -> Vec<String>,
@@ -110,7 +110,7 @@ fn in_directory<R>(
     let directory = tempfile::tempdir().map_err(|error| error.to_string())?;
     let result = run(directory.path());
     let is_good = result.as_ref().is_ok_and(|report| failures(report).is_empty());
-    if !is_good && std::env::var_os("PAXOS_FIRE_KEEP").is_some() {
+    if !is_good && std::env::var_os("PAXOS_FAULTS_KEEP").is_some() {
         eprintln!("the files of the run are kept in {}", directory.keep().display());
     }
     result
@@ -145,9 +145,9 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
     }
     let mut load = Load::new(network.http_addresses(), settings.seed);
     let sender = Sender::default();
-    let end = Instant::now() + BEGINNING;
-    while !clients::fill(&sender, load.http_addresses[0], FILLING) {
-        nodes.look()?;
+    let end = Instant::now() + STARTUP_TIMEOUT;
+    while !clients::fill(&sender, load.http_addresses[0], FILLER_KEYS) {
+        nodes.reap_exited()?;
         if Instant::now() > end {
             return Err("the cluster does not accept the first writes".into());
         }
@@ -155,36 +155,36 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
     // Half of the runs have users.
     if settings.seed % 2 == 1 {
         let config = directory.join("config.json");
-        let end = Instant::now() + BEGINNING;
-        load.token = Some(revisions::enforce(&settings.node, &config, &load.http_addresses, end)?);
+        let end = Instant::now() + STARTUP_TIMEOUT;
+        load.token = Some(revisions::enable_auth(&settings.node, &config, &load.http_addresses, end)?);
     }
     let steps = schedule::schedule(
         settings.seed,
         settings.nodes,
         settings.seconds * 1000,
         &settings.only,
-        schedule::Possible { weather: network.has_weather(), members: settings.members },
+        schedule::PossibleFaults { link_faults: network.supports_link_faults(), members: settings.members },
     );
     if steps.is_empty() {
         return Err(format!("there is no fault {:?}", settings.only));
     }
     let workload = Workload::new(&load);
     let watching = AtomicBool::new(true);
-    let mut inflictor = Inflictor::new(nodes, &network, &load);
-    let (history, ballots, inflicted, lasted) = std::thread::scope(|scope| {
+    let mut injector = FaultInjector::new(nodes, &network, &load);
+    let (history, ballots, injected, lasted) = std::thread::scope(|scope| {
         let load = &load;
         let clients: Vec<_> = (0..settings.clients).map(|number| scope.spawn(move || load.client(number))).collect();
         let observer = scope.spawn(|| observe_leaders(load, &watching));
         let mut lasted = load.now();
-        let inflicted = workload.during(settings.clients.div_ceil(3), || {
-            let inflicted = inflict_all(settings, &steps, &mut inflictor);
+        let injected = workload.during(settings.clients.div_ceil(3), || {
+            let injected = inject_all(settings, &steps, &mut injector);
             lasted = load.now() - lasted;
-            let end = Instant::now() + BEGINNING;
-            while inflicted.is_ok() && load.operations() <= OPERATIONS_MIN && Instant::now() < end {
+            let end = Instant::now() + STARTUP_TIMEOUT;
+            while injected.is_ok() && load.operations() <= OPERATIONS_MIN && Instant::now() < end {
                 std::thread::park_timeout(Duration::from_millis(20));
             }
             load.end();
-            inflicted
+            injected
         });
         let mut history = History::default();
         let mut panicked = 0;
@@ -193,35 +193,39 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
         }
         watching.store(false, Ordering::Relaxed);
         let ballots = observer.join().unwrap_or_default();
-        let inflicted = if panicked == 0 { inflicted } else { Err(format!("{panicked} clients panicked")) };
-        (history, ballots, inflicted, lasted)
+        let injected = if panicked == 0 { injected } else { Err(format!("{panicked} clients panicked")) };
+        (history, ballots, injected, lasted)
     });
-    let Inflictor { nodes, done, in_transfer, deposed, stopped, disks_were_full, .. } = inflictor;
-    let mut report = Report::new(settings, history, done, ballots, lasted);
+    let FaultInjector { nodes, stats, in_transfer, deposed, stopped, disks_were_full, .. } = injector;
+    let mut report = Report::new(settings, history, stats, ballots, lasted);
     report.in_transfer = in_transfer;
     report.deposed = deposed;
     report.stopped = stopped;
-    report.verdict("after every fault somebody is answered again, and no node ends that should not", inflicted);
+    report.verdict("after every fault somebody is answered again, and no node ends that should not", injected);
     report.end(&load, nodes, &network, settings);
     report.add_revisions(workload.check(disks_were_full));
     Ok(report)
 }
 
-fn inflict_all(settings: &Settings, steps: &[schedule::Step], inflictor: &mut Inflictor<'_>) -> Result<(), String> {
+fn inject_all(
+    settings: &Settings,
+    steps: &[schedule::FaultStep],
+    injector: &mut FaultInjector<'_>,
+) -> Result<(), String> {
     let begin = Instant::now();
-    let mut inflicted = Ok(());
+    let mut injected = Ok(());
     for (number, step) in steps.iter().enumerate() {
-        if inflicted.is_err() || begin.elapsed() > Duration::from_secs(settings.seconds) {
+        if injected.is_err() || begin.elapsed() > Duration::from_secs(settings.seconds) {
             break;
         }
-        if settings.tell {
+        if settings.prints_steps {
             eprintln!("{:7.1} s  step {number}: {step:?}", begin.elapsed().as_secs_f64());
         }
-        inflicted = inflictor.step(step);
+        injected = injector.step(step);
     }
     // Faults end also after a failure. Otherwise all later verdicts would fail for the same reason.
-    let repaired = inflictor.mend();
-    inflicted.and(repaired)
+    let repaired = injector.repair();
+    injected.and(repaired)
 }
 
 /// Asks all nodes again and again whether they lead, until `watching` is false. Returns each ballot

@@ -8,7 +8,7 @@
 
 use super::accidents::RECOVERS;
 use super::clients::{self, Load, fetch_backup};
-use super::ending::replay_in;
+use super::final_checks::replay_in;
 use super::network::own_address;
 use super::request::{Attempt, HttpRequest, Sender};
 use super::revisions::{Workload, summary};
@@ -27,12 +27,12 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// The number of nodes that serve at a time.
-pub(super) const COUNT: usize = 3;
+pub(super) const CLUSTER_SIZE: usize = 3;
 /// Node `n` listens for peers at `FIRST_RPC_PORT + n`, and for clients at `FIRST_HTTP_PORT + n`.
 const FIRST_RPC_PORT: u16 = 20_000;
 const FIRST_HTTP_PORT: u16 = 22_000;
 /// How long one step of a move may take.
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time between two kills, in milliseconds.
 const KILLS_MS: std::ops::Range<u64> = 500..1500;
 /// The fewest operations of clients in one move.
@@ -57,7 +57,7 @@ pub struct Settings {
     /// write no traces.
     pub check: Option<PathBuf>,
     /// Whether each step is printed as it begins.
-    pub tell: bool,
+    pub prints_steps: bool,
 }
 
 /// The result of a run.
@@ -125,7 +125,7 @@ pub(super) fn addresses(number: usize, ip: IpAddr) -> NodeAddresses {
 
 impl Mover<'_> {
     pub(super) fn print_step(&self, what: &str) {
-        if self.settings.tell {
+        if self.settings.prints_steps {
             eprintln!("{:7.1} s  {what}", self.load.now() as f64 / 1e6);
         }
     }
@@ -157,7 +157,7 @@ impl Mover<'_> {
     }
 
     /// Kills a node if it is time, and starts it again at once.
-    pub(super) fn disturb(&mut self) -> Result<(), String> {
+    pub(super) fn kill_one_if_due(&mut self) -> Result<(), String> {
         for number in self.launcher.running() {
             if let Some(status) = self.launcher.try_reap(number).map_err(|error| error.to_string())? {
                 return Err(format!("node {number} ended by itself with {status}{}", self.launcher.log_tail(number)));
@@ -181,10 +181,10 @@ impl Mover<'_> {
         ms: u64,
         mut take: impl FnMut(Value) -> Option<T>,
     ) -> Result<T, String> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + STEP_TIMEOUT;
         let mut last = None;
         while Instant::now() < end {
-            self.disturb()?;
+            self.kill_one_if_due()?;
             let to = self.load.any(&mut self.random);
             let answer = self.sender.send(self.load.http_addresses[to], what, &[], ms);
             if let Attempt::Answer(200, body) = answer {
@@ -196,7 +196,7 @@ impl Mover<'_> {
             }
             std::thread::park_timeout(Duration::from_millis(5));
         }
-        Err(format!("{what:?} was not done within {PATIENCE:?}; the last answer was {last:?}"))
+        Err(format!("{what:?} was not done within {STEP_TIMEOUT:?}; the last answer was {last:?}"))
     }
 
     /// Adds a node in the place of `old`, and starts it by the command that the cluster gives.
@@ -221,7 +221,7 @@ impl Mover<'_> {
         // The cluster suggests the directory `data/nodeN`, and the launcher expects `dataN`.
         let words = command.split(' ').skip(1).map(|word| word.replace("data/node", "data"));
         self.start(new, words.chain(["--config".into(), "config.json".into()]).collect())?;
-        self.load.serve(|serving| serving.push(new));
+        self.load.change_targets(|targets| targets.push(new));
         Ok(())
     }
 
@@ -236,7 +236,7 @@ impl Mover<'_> {
     pub(super) fn leave(&mut self, old: &[usize]) -> Result<(), String> {
         self.await_removal(old)?;
         self.print_step(&format!("nodes {old:?} are switched off"));
-        self.load.serve(|serving| serving.retain(|node| !old.contains(node)));
+        self.load.change_targets(|targets| targets.retain(|node| !old.contains(node)));
         for number in old {
             self.kill(*number)?;
             let _ = fs::remove_dir_all(self.data(*number));
@@ -246,23 +246,25 @@ impl Mover<'_> {
 
     /// Goes on killing nodes until the clients have recorded `count` operations.
     pub(super) fn await_operations(&mut self, count: usize) -> Result<(), String> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + STEP_TIMEOUT;
         while self.load.operations() < count {
             if Instant::now() > end {
-                return Err(format!("the clients did not complete {OPERATIONS_MIN} operations within {PATIENCE:?}"));
+                return Err(format!(
+                    "the clients did not complete {OPERATIONS_MIN} operations within {STEP_TIMEOUT:?}"
+                ));
             }
-            self.disturb()?;
+            self.kill_one_if_due()?;
             std::thread::park_timeout(Duration::from_millis(5));
         }
         Ok(())
     }
 
     /// Replaces all nodes, and returns the name of this kind of move.
-    fn move_on(&mut self, round: usize) -> Result<&'static str, String> {
-        let old: Vec<usize> = (round * COUNT..(round + 1) * COUNT).collect();
+    fn move_cluster(&mut self, round: usize) -> Result<&'static str, String> {
+        let old: Vec<usize> = (round * CLUSTER_SIZE..(round + 1) * CLUSTER_SIZE).collect();
         let is_at_once = round % 2 == 1;
         for node in &old {
-            self.replace(*node, node + COUNT)?;
+            self.replace(*node, node + CLUSTER_SIZE)?;
             if !is_at_once {
                 self.leave(&[*node])?;
             }
@@ -279,8 +281,8 @@ impl Mover<'_> {
             self.load.gaps.take(self.load.now());
             let operations = self.load.operations();
             let name = match &self.settings.accidents {
-                Some(only) => self.have_accident(round, only)?,
-                None => self.move_on(round)?,
+                Some(only) => self.cause_accident(round, only)?,
+                None => self.move_cluster(round)?,
             };
             *self.rounds.entry(name).or_default() += 1;
             // A move may be over before slow clients have done enough to be worth checking.
@@ -291,20 +293,20 @@ impl Mover<'_> {
     }
 
     /// Requires that all nodes show the same state at the same slot.
-    fn agree(&mut self, history: &mut History) -> Result<(), String> {
-        let end = Instant::now() + PATIENCE;
-        let serving = self.launcher.running();
+    fn check_agreement(&mut self, history: &mut History) -> Result<(), String> {
+        let end = Instant::now() + STEP_TIMEOUT;
+        let targets = self.launcher.running();
         while Instant::now() < end {
             let cuts: Vec<Cut> =
-                serving.iter().filter_map(|node| fetch_backup(self.load, &self.sender, *node, 5000)).collect();
-            if cuts.len() == serving.len() && cuts.iter().all(|cut| cut.slot == cuts[0].slot) {
+                targets.iter().filter_map(|node| fetch_backup(self.load, &self.sender, *node, 5000)).collect();
+            if cuts.len() == targets.len() && cuts.iter().all(|cut| cut.slot == cuts[0].slot) {
                 let is_same = cuts.iter().all(|cut| cut.checksum == cuts[0].checksum);
                 history.cuts.extend(cuts);
                 return if is_same { Ok(()) } else { Err("the nodes have different states".into()) };
             }
             std::thread::park_timeout(Duration::from_millis(5));
         }
-        Err(format!("the nodes show no common slot for {PATIENCE:?}"))
+        Err(format!("the nodes show no common slot for {STEP_TIMEOUT:?}"))
     }
 }
 
@@ -316,16 +318,16 @@ pub fn run(settings: &Settings) -> Result<Report, String> {
 
 fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
     let ip = IpAddr::from(own_address(254));
-    let count = COUNT * (settings.times + 1);
+    let count = CLUSTER_SIZE * (settings.times + 1);
     let launcher = Launcher::new(directory);
     let entry = |number: usize| {
         let NodeAddresses { rpc, http } = addresses(number, ip);
         launcher.entry(number, rpc, http)
     };
     let options = [("snapshot_every", json!(SNAPSHOT_EVERY)), ("tail", json!(TAIL)), ("store_max_mib", json!(256))];
-    launcher.configure((0..COUNT).map(entry).collect(), &options).map_err(|error| error.to_string())?;
+    launcher.configure((0..CLUSTER_SIZE).map(entry).collect(), &options).map_err(|error| error.to_string())?;
     let load = Load::new((0..count).map(|number| addresses(number, ip).http).collect(), settings.seed);
-    load.serve(|serving| serving.truncate(COUNT));
+    load.change_targets(|targets| targets.truncate(CLUSTER_SIZE));
     let mut mover = Mover {
         settings,
         launcher,
@@ -335,10 +337,10 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
         arguments: BTreeMap::new(),
         rounds: BTreeMap::new(),
         is_killing: true,
-        next_kill: Instant::now() + PATIENCE,
+        next_kill: Instant::now() + STEP_TIMEOUT,
         kills: 0,
     };
-    for number in 0..COUNT {
+    for number in 0..CLUSTER_SIZE {
         mover.start(number, vec!["config.json".into(), number.to_string()])?;
     }
     mover.ask(HttpRequest::new("GET", "/readyz", ""), 2000, |_| Some(()))?;
@@ -364,9 +366,12 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
         (history, if panicked == 0 { moved } else { Err(format!("{panicked} clients panicked")) })
     });
     let gap = moved.as_ref().copied().unwrap_or_default();
-    let agreed = mover.agree(&mut history);
-    let faults = load.faults.lock().map_or_else(|_| vec!["a client panicked".into()], |faults| faults.clone());
-    let validity = if faults.is_empty() { Ok(()) } else { Err(faults.join("\n    ")) };
+    let agreed = mover.check_agreement(&mut history);
+    let invalid_answers = load
+        .invalid_answers
+        .lock()
+        .map_or_else(|_| vec!["a client panicked".into()], |invalid_answers| invalid_answers.clone());
+    let validity = if invalid_answers.is_empty() { Ok(()) } else { Err(invalid_answers.join("\n    ")) };
     let guarantee = if settings.accidents.is_some() { RECOVERS } else { "the cluster moves whenever it is asked to" };
     let mut verdicts: Vec<Verdict> = vec![
         (guarantee, moved.map(drop)),

@@ -11,7 +11,7 @@
 //! `tc`. Such a fault affects a node's traffic to all its peers alike. Where the kernel has no
 //! netem, the schedule leaves out such faults.
 
-use super::proxy::{State, Weather};
+use super::proxy::{LinkFaults, LinkState};
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -58,9 +58,9 @@ impl Namespaces {
             run(&["ip", "-n", &space, "link", "set", "eth0", "up"])?;
             run(&["ip", "-n", &space, "link", "set", "lo", "up"])?;
         }
-        spaces.netem = spaces.set_netem(0, Weather { delay_ms: 1, ..Weather::default() }).is_ok();
+        spaces.netem = spaces.set_netem(0, LinkFaults { delay_ms: 1, ..LinkFaults::default() }).is_ok();
         if spaces.netem {
-            spaces.set_netem(0, Weather::default())?;
+            spaces.set_netem(0, LinkFaults::default())?;
         }
         Ok(spaces)
     }
@@ -92,15 +92,15 @@ impl Namespaces {
     }
 
     /// Whether the kernel has netem, which delays, loses, repeats and alters packets.
-    pub fn has_weather(&self) -> bool {
+    pub fn supports_link_faults(&self) -> bool {
         self.netem
     }
 
-    pub fn set(&self, from: usize, to: usize, weather: Weather) -> io::Result<()> {
+    pub fn set(&self, from: usize, to: usize, link_faults: LinkFaults) -> io::Result<()> {
         let mut cut = self.cut.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
         let space = self.space(from);
         let address = format!("{}/32", self.address(to));
-        if weather.state == State::Up {
+        if link_faults.state == LinkState::Up {
             if cut.remove(&(from, to)) {
                 run(&["ip", "-n", &space, "route", "del", "blackhole", &address])?;
             }
@@ -108,7 +108,7 @@ impl Namespaces {
             run(&["ip", "-n", &space, "route", "add", "blackhole", &address])?;
         }
         if self.netem && to == (from + 1) % self.count {
-            self.set_netem(from, weather)?;
+            self.set_netem(from, link_faults)?;
         }
         Ok(())
     }
@@ -124,9 +124,9 @@ impl Namespaces {
         Ok(())
     }
 
-    fn set_netem(&self, node: usize, weather: Weather) -> io::Result<()> {
+    fn set_netem(&self, node: usize, link_faults: LinkFaults) -> io::Result<()> {
         let space = self.space(node);
-        let Weather { delay_ms, loss, duplication, corruption, .. } = weather;
+        let LinkFaults { delay_ms, loss, duplication, corruption, .. } = link_faults;
         if [delay_ms, loss, duplication, corruption] == [0; 4] {
             // This fails if packets were not disturbed before, which does no harm.
             let _ = run(&["tc", "-n", &space, "qdisc", "del", "dev", "eth0", "root"]);

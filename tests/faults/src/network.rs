@@ -2,7 +2,7 @@
 //! messages, or the kernel does, between network namespaces.
 
 use super::namespaces::Namespaces;
-use super::proxy::{Proxy, SlowLinks, Tally, Weather};
+use super::proxy::{LinkFaults, Proxy, SlowLinks, Tally};
 use super::shim::Route;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::process::Command;
@@ -108,17 +108,17 @@ impl Network {
         }
     }
 
-    pub fn has_weather(&self) -> bool {
+    pub fn supports_link_faults(&self) -> bool {
         match self {
             Network::Proxy { .. } => true,
-            Network::Namespaces(spaces) => spaces.has_weather(),
+            Network::Namespaces(spaces) => spaces.supports_link_faults(),
         }
     }
 
-    pub fn set(&self, from: usize, to: usize, weather: Weather) -> Result<(), String> {
+    pub fn set(&self, from: usize, to: usize, link_faults: LinkFaults) -> Result<(), String> {
         match self {
-            Network::Proxy { proxy, .. } => proxy.set(from, to, weather),
-            Network::Namespaces(spaces) => spaces.set(from, to, weather).map_err(|error| error.to_string())?,
+            Network::Proxy { proxy, .. } => proxy.set(from, to, link_faults),
+            Network::Namespaces(spaces) => spaces.set(from, to, link_faults).map_err(|error| error.to_string())?,
         }
         Ok(())
     }

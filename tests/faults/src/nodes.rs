@@ -27,7 +27,7 @@ pub struct ShimTotals {
 }
 
 /// The faults that a node has.
-struct Node {
+struct NodeFaults {
     hangs: bool,
     /// Whether the node may stop by itself, because its disk fails or is full.
     may_end: bool,
@@ -38,7 +38,7 @@ pub struct Nodes<'a> {
     launcher: Launcher,
     network: &'a Network,
     program: PathBuf,
-    nodes: Vec<Node>,
+    nodes: Vec<NodeFaults>,
     /// How much of its trace each node keeps, in MiB. `None`: the nodes write no traces.
     trace_mib: Option<u64>,
     /// Whether the nodes encrypt what they send each other.
@@ -67,7 +67,7 @@ impl<'a> Nodes<'a> {
             entries[node]["transport"] = transports[node].into();
             let mut shim = Shim::new(&library, &directory.join(format!("shim{node}")))?;
             shim.route(&network.routes(node))?;
-            nodes.push(Node { hangs: false, may_end: false, shim });
+            nodes.push(NodeFaults { hangs: false, may_end: false, shim });
         }
         launcher.configure(entries, fields)?;
         let encrypts = fields.iter().any(|(name, _)| *name == "tls");
@@ -145,7 +145,10 @@ impl<'a> Nodes<'a> {
             match self.launcher.try_reap(node).map_err(|error| error.to_string())? {
                 Some(status) if status.success() => return Ok(()),
                 Some(status) => {
-                    return Err(format!("node {node} was asked to stop, and ended with {status}{}", self.told(node)));
+                    return Err(format!(
+                        "node {node} was asked to stop, and ended with {status}{}",
+                        self.log_tail(node)
+                    ));
                 }
                 None => std::thread::park_timeout(Duration::from_millis(20)),
             }
@@ -170,7 +173,7 @@ impl<'a> Nodes<'a> {
     /// Returns the totals of the shims' counters over all nodes.
     pub fn shims(&self) -> io::Result<ShimTotals> {
         let mut totals = ShimTotals::default();
-        for Node { shim, .. } in &self.nodes {
+        for NodeFaults { shim, .. } in &self.nodes {
             totals.hits += shim.hits()?;
             totals.undone += shim.undone()?;
         }
@@ -184,12 +187,12 @@ impl<'a> Nodes<'a> {
 
     /// Counts the nodes that stopped by themselves since the last call. Returns an error unless
     /// each of them was allowed to stop (see `may_end`) and exited with status 1.
-    pub fn look(&mut self) -> Result<usize, String> {
+    pub fn reap_exited(&mut self) -> Result<usize, String> {
         let mut ended = 0;
         for node in 0..self.count() {
             let Some(status) = self.launcher.try_reap(node).map_err(|error| error.to_string())? else { continue };
             if !(self.nodes[node].may_end && status.code() == Some(1)) {
-                return Err(format!("node {node} ended by itself with {status}{}", self.told(node)));
+                return Err(format!("node {node} ended by itself with {status}{}", self.log_tail(node)));
             }
             ended += 1;
         }
@@ -197,13 +200,13 @@ impl<'a> Nodes<'a> {
     }
 
     /// The last 12 lines of a node's log.
-    pub fn told(&self, node: usize) -> String {
+    pub fn log_tail(&self, node: usize) -> String {
         self.launcher.log_tail(node)
     }
 
     /// Returns an error unless the logs report a checkpoint, a growth and a wrap-around of a
     /// journal.
-    pub fn used_ring(&self) -> Result<(), String> {
+    pub fn check_journal_events(&self) -> Result<(), String> {
         let logs: io::Result<Vec<_>> = (0..self.count()).map(|node| fs::read(self.launcher.log(node))).collect();
         let logs = paxos_harness::text(&logs.map_err(|error| error.to_string())?.concat());
         let missing =

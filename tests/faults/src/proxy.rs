@@ -42,7 +42,7 @@ pub struct SlowLinks {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum State {
+pub enum LinkState {
     #[default]
     Up,
     Stalled,
@@ -52,8 +52,8 @@ pub enum State {
 /// What a link does to its messages. `loss`, `duplication` and `corruption` are probabilities in
 /// percent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Weather {
-    pub state: State,
+pub struct LinkFaults {
+    pub state: LinkState,
     /// The longest delay. Each datagram has its own, so datagrams overtake each other.
     pub delay_ms: u64,
     pub loss: u64,
@@ -78,7 +78,7 @@ fn count(counter: &AtomicU64) {
 
 /// One direction between two nodes.
 struct Link {
-    weather: watch::Receiver<Weather>,
+    link_faults: watch::Receiver<LinkFaults>,
     slow: Option<SlowLinks>,
     /// When the link has sent all that it has queued.
     idle_at: Mutex<Instant>,
@@ -93,16 +93,16 @@ impl Link {
         draw(&mut self.random.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn now(&self) -> Weather {
-        *self.weather.borrow()
+    fn now(&self) -> LinkFaults {
+        *self.link_faults.borrow()
     }
 
     fn happens(&self, chance: u64) -> bool {
         chance > 0 && self.random(|random| random.percent(chance))
     }
 
-    fn delay(&self, weather: Weather) -> Option<Duration> {
-        let ms = (weather.delay_ms > 0).then(|| self.random(|random| random.below(weather.delay_ms + 1)))?;
+    fn delay(&self, link_faults: LinkFaults) -> Option<Duration> {
+        let ms = (link_faults.delay_ms > 0).then(|| self.random(|random| random.below(link_faults.delay_ms + 1)))?;
         count(&self.tally.delayed);
         Some(Duration::from_millis(ms))
     }
@@ -146,7 +146,7 @@ impl Link {
 pub struct Proxy {
     /// `None` once this is being dropped.
     runtime: Option<Runtime>,
-    weather: Vec<Vec<watch::Sender<Weather>>>,
+    link_faults: Vec<Vec<watch::Sender<LinkFaults>>>,
     /// `addresses[from][to]` is the address at which node `from` finds node `to`.
     addresses: Vec<Vec<SocketAddr>>,
     pub tally: Arc<Tally>,
@@ -159,20 +159,20 @@ impl Proxy {
         let runtime = Builder::new_multi_thread().worker_threads(1).thread_name("proxy").enable_all().build()?;
         let count = nodes.len();
         let tally = Arc::<Tally>::default();
-        let mut weather = Vec::new();
+        let mut link_faults = Vec::new();
         let mut links = Vec::new();
         for from in 0..count {
             let (senders, row): (Vec<_>, Vec<_>) = (0..count)
                 .map(|to| {
-                    let (sender, weather) = watch::channel(Weather::default());
+                    let (sender, link_faults) = watch::channel(LinkFaults::default());
                     let random = Mutex::new(Random::new(seed, (from * count + to) as u64 + 1000));
                     let tally = tally.clone();
                     let (delayed, connections) = Default::default();
                     let idle_at = Mutex::new(Instant::now());
-                    (sender, Arc::new(Link { weather, slow, idle_at, random, delayed, connections, tally }))
+                    (sender, Arc::new(Link { link_faults, slow, idle_at, random, delayed, connections, tally }))
                 })
                 .unzip();
-            weather.push(senders);
+            link_faults.push(senders);
             links.push(row);
         }
         let mut addresses = vec![nodes.to_vec(); count];
@@ -183,15 +183,15 @@ impl Proxy {
                 *address = runtime.block_on(open(at, nodes[to], link, back))?;
             }
         }
-        Ok(Proxy { runtime: Some(runtime), weather, addresses, tally })
+        Ok(Proxy { runtime: Some(runtime), link_faults, addresses, tally })
     }
 
     pub fn address(&self, from: usize, to: usize) -> SocketAddr {
         self.addresses[from][to]
     }
 
-    pub fn set(&self, from: usize, to: usize, weather: Weather) {
-        self.weather[from][to].send_replace(weather);
+    pub fn set(&self, from: usize, to: usize, link_faults: LinkFaults) {
+        self.link_faults[from][to].send_replace(link_faults);
     }
 }
 
@@ -232,22 +232,23 @@ async fn datagrams(socket: UdpSocket, to: SocketAddr, link: Arc<Link>) {
             // reports that as an error of a later call on this socket.
             continue;
         };
-        let weather = link.now();
-        if weather.state != State::Up || link.happens(weather.loss) || link.congestion().is_some() {
+        let link_faults = link.now();
+        if link_faults.state != LinkState::Up || link.happens(link_faults.loss) || link.congestion().is_some() {
             count(&link.tally.lost);
             continue;
         }
-        let times = if link.happens(weather.duplication) { 2 } else { 1 };
+        let times = if link.happens(link_faults.duplication) { 2 } else { 1 };
         if times > 1 {
             count(&link.tally.duplicated);
         }
         for _ in 0..times {
             let mut bytes = buffer[..length].to_vec();
-            if link.happens(weather.corruption) {
+            if link.happens(link_faults.corruption) {
                 link.corrupt(&mut bytes);
             }
             count(&link.tally.carried);
-            match link.delay(weather).into_iter().chain(link.transit(bytes.len())).reduce(Duration::saturating_add) {
+            match link.delay(link_faults).into_iter().chain(link.transit(bytes.len())).reduce(Duration::saturating_add)
+            {
                 None => drop(socket.send_to(&bytes, to).await),
                 Some(_) if link.delayed.load(Ordering::Relaxed) >= DELAYED_MAX => count(&link.tally.lost),
                 Some(delay) => {
@@ -257,7 +258,7 @@ async fn datagrams(socket: UdpSocket, to: SocketAddr, link: Arc<Link>) {
                     tokio::spawn(async move {
                         sleep(delay).await;
                         link.delayed.fetch_sub(1, Ordering::Relaxed);
-                        if link.now().state == State::Up {
+                        if link.now().state == LinkState::Up {
                             drop(socket.send_to(&bytes, to).await);
                         }
                     });
@@ -299,9 +300,9 @@ async fn connections(listener: TcpListener, to: SocketAddr, link: Arc<Link>, bac
 /// Waits while the link is stalled, and then connects to the node at `to`. Returns `None` if the
 /// link is cut or the connection fails.
 async fn reach(to: SocketAddr, link: &Link) -> Option<TcpStream> {
-    let mut weather = link.weather.clone();
-    let state = weather.wait_for(|weather| weather.state != State::Stalled).await.ok()?.state;
-    if state == State::Cut {
+    let mut link_faults = link.link_faults.clone();
+    let state = link_faults.wait_for(|link_faults| link_faults.state != LinkState::Stalled).await.ok()?.state;
+    if state == LinkState::Cut {
         return None;
     }
     let stream = timeout(CONNECT_TIME, TcpStream::connect(to)).await.ok()?.ok()?;
@@ -329,10 +330,10 @@ async fn carry(from: impl AsyncReadExt + Unpin, mut to: impl AsyncWriteExt + Unp
         // What is under way still arrives.
         std::future::pending::<()>().await;
     };
-    let mut changes = link.weather.clone();
+    let mut changes = link.link_faults.clone();
     tokio::select! {
         biased;
-        _ = changes.wait_for(|weather| weather.state == State::Cut) => {}
+        _ = changes.wait_for(|link_faults| link_faults.state == LinkState::Cut) => {}
         () = take => {}
         _ = deliver => {}
     }
@@ -340,22 +341,22 @@ async fn carry(from: impl AsyncReadExt + Unpin, mut to: impl AsyncWriteExt + Unp
 
 /// Reads a connection to its end, applies the link's faults to each piece, and passes the piece on.
 async fn disturb(mut from: impl AsyncReadExt + Unpin, to: mpsc::Sender<Piece>, link: &Link) {
-    let mut changes = link.weather.clone();
+    let mut changes = link.link_faults.clone();
     let mut buffer = vec![0; CHUNK];
     while let Ok(length @ 1..) = from.read(&mut buffer).await {
-        if changes.wait_for(|weather| weather.state == State::Up).await.is_err() {
+        if changes.wait_for(|link_faults| link_faults.state == LinkState::Up).await.is_err() {
             return;
         }
-        let weather = link.now();
-        if let Some(delay) = link.delay(weather).max(link.congestion()) {
+        let link_faults = link.now();
+        if let Some(delay) = link.delay(link_faults).max(link.congestion()) {
             sleep(delay).await;
         }
-        if link.happens(weather.loss) {
+        if link.happens(link_faults.loss) {
             count(&link.tally.lost);
             sleep(RESENT).await;
         }
         let mut bytes = buffer[..length].to_vec();
-        if link.happens(weather.corruption) {
+        if link.happens(link_faults.corruption) {
             link.corrupt(&mut bytes);
         }
         count(&link.tally.carried);

@@ -2,8 +2,8 @@
 
 use super::Settings;
 use super::clients::Load;
-use super::ending;
-use super::inflict::Done;
+use super::final_checks;
+use super::inject::FaultStats;
 use super::network::Network;
 use super::nodes::{Nodes, ShimTotals};
 use paxos_harness::judge::history::{Act, History, Outcome, Time};
@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 pub struct Report {
     settings: Settings,
     history: History,
-    done: BTreeMap<&'static str, Done>,
+    stats: BTreeMap<&'static str, FaultStats>,
     /// Each ballot in which a node was seen to lead.
     ballots: BTreeSet<String>,
     lasted: Time,
@@ -28,7 +28,7 @@ pub struct Report {
     recovery: Option<Time>,
     /// In how many slots the logs of two nodes were compared.
     compared: u64,
-    judging: Duration,
+    check_time: Duration,
     packets: String,
     /// The totals of the shims' counters.
     disks: ShimTotals,
@@ -42,17 +42,17 @@ impl Report {
     pub(crate) fn new(
         settings: &Settings,
         history: History,
-        done: BTreeMap<&'static str, Done>,
+        stats: BTreeMap<&'static str, FaultStats>,
         ballots: BTreeSet<String>,
         lasted: Time,
     ) -> Report {
         let settings = settings.clone();
-        let (in_transfer, deposed, stopped, verdicts, recovery, compared, judging, packets, disks, replayed) =
+        let (in_transfer, deposed, stopped, verdicts, recovery, compared, check_time, packets, disks, replayed) =
             Default::default();
         Report {
             settings,
             history,
-            done,
+            stats,
             ballots,
             lasted,
             in_transfer,
@@ -61,7 +61,7 @@ impl Report {
             verdicts,
             recovery,
             compared,
-            judging,
+            check_time,
             packets,
             disks,
             replayed,
@@ -81,7 +81,7 @@ impl Report {
     /// Requires that the nodes recover and agree, and checks the history of the clients.
     pub(crate) fn end(&mut self, load: &Load, mut nodes: Nodes<'_>, network: &Network, settings: &Settings) {
         let carried = network.carried();
-        match ending::progress(load, &mut nodes) {
+        match final_checks::check_progress(load, &mut nodes) {
             Ok(recovery) => {
                 let is_bypassed = carried.is_some() && network.carried() == carried;
                 let used = if is_bypassed { Err("the proxy carried none of the last writes".into()) } else { Ok(()) };
@@ -91,23 +91,26 @@ impl Report {
             }
             Err(why) => self.verdict("every node does a write once all faults have ended", Err(why)),
         }
-        let agreement = ending::agreement(load, &mut nodes, &mut self.history);
+        let agreement = final_checks::check_agreement(load, &mut nodes, &mut self.history);
         self.verdict("all nodes have one state at one slot", agreement);
-        let logs = ending::logs(&nodes, &settings.logcat);
+        let logs = final_checks::check_logs(&nodes, &settings.logcat);
         self.compared = *logs.as_ref().unwrap_or(&0);
         self.verdict("all logs have the same entry in each slot", logs.map(drop));
         self.verdict("no node panicked", nodes.panics());
-        self.verdict("journals grow, wrap around and are checkpointed", nodes.used_ring());
-        let faults = load.faults.lock().map_or_else(|_| vec!["a client panicked".into()], |faults| faults.clone());
-        let validity = if faults.is_empty() { Ok(()) } else { Err(faults.join("\n    ")) };
+        self.verdict("journals grow, wrap around and are checkpointed", nodes.check_journal_events());
+        let invalid_answers = load
+            .invalid_answers
+            .lock()
+            .map_or_else(|_| vec!["a client panicked".into()], |invalid_answers| invalid_answers.clone());
+        let validity = if invalid_answers.is_empty() { Ok(()) } else { Err(invalid_answers.join("\n    ")) };
         self.verdict("every answer is valid", validity);
         let begin = Instant::now();
         self.verdicts.extend(judge::check_history(&self.history, true));
-        self.judging = begin.elapsed();
+        self.check_time = begin.elapsed();
         self.packets = network.packet_summary();
         self.disks = nodes.shims().unwrap_or_default();
         if let Some(check) = &settings.check {
-            let replayed = ending::replay(&mut nodes, check);
+            let replayed = final_checks::replay(&mut nodes, check);
             self.replayed = replayed.as_ref().cloned().unwrap_or_default();
             self.verdict("the nodes' traces replay on the model without a violation", replayed.map(drop));
         }
@@ -120,7 +123,7 @@ impl Report {
 
     /// How many kinds of faults took place.
     pub fn kinds(&self) -> usize {
-        self.done.len()
+        self.stats.len()
     }
 
     pub fn operations(&self) -> usize {
@@ -158,7 +161,7 @@ impl fmt::Display for Report {
             f,
             "operations  {} checked in {:.1} s: {}",
             self.operations(),
-            self.judging.as_secs_f64(),
+            self.check_time.as_secs_f64(),
             self.outcomes()
         )?;
         writeln!(f, "revisions   {}", super::revisions::summary(&self.exercised))?;
@@ -175,7 +178,7 @@ impl fmt::Display for Report {
         writeln!(f, "            {} nodes stopped since their disk failed", self.stopped)?;
         writeln!(f, "            {} leaders killed while a node was still far behind", self.in_transfer)?;
         writeln!(f, "            {} deposed leaders woke up after their successor had written", self.deposed)?;
-        let worst = self.done.values().map(|done| done.gap).max().unwrap_or(0);
+        let worst = self.stats.values().map(|stats| stats.gap).max().unwrap_or(0);
         writeln!(f, "worst time without an answer: {:.2} s, faults included", seconds(worst))?;
         if let Some(recovery) = self.recovery {
             writeln!(
@@ -186,8 +189,14 @@ impl fmt::Display for Report {
             )?;
         }
         writeln!(f, "{:<44} {:>6}  longest without an answer, until all serve again", "fault", "times")?;
-        for (name, done) in &self.done {
-            writeln!(f, "{name:<44} {:>6}  {:>6.2} s {:>6.2} s", done.times, seconds(done.gap), seconds(done.back))?;
+        for (name, stats) in &self.stats {
+            writeln!(
+                f,
+                "{name:<44} {:>6}  {:>6.2} s {:>6.2} s",
+                stats.times,
+                seconds(stats.gap),
+                seconds(stats.recovery_time)
+            )?;
         }
         for (what, verdict) in &self.verdicts {
             match verdict {

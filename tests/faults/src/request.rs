@@ -9,7 +9,7 @@ use ureq::Agent;
 use ureq::http::Request;
 
 /// A client waits this much longer than the node may take. After that it takes the node to be down.
-const LONGER: Duration = Duration::from_millis(700);
+const CLIENT_GRACE: Duration = Duration::from_millis(700);
 /// The largest answer that a client reads, in bytes.
 const ANSWER_MAX: u64 = 64 << 20;
 
@@ -55,8 +55,8 @@ pub enum Attempt {
 }
 
 /// How long a client waits for a request that the node may take `ms` milliseconds for.
-pub fn longer(ms: u64) -> Duration {
-    Duration::from_millis(ms) + LONGER
+pub fn client_timeout(ms: u64) -> Duration {
+    Duration::from_millis(ms) + CLIENT_GRACE
 }
 
 /// Sends requests, each on a connection of its own. If connections were reused, the HTTP library
@@ -111,7 +111,7 @@ impl Sender {
     }
 
     pub fn send(&self, to: SocketAddr, what: HttpRequest<'_>, headers: &[(&str, String)], ms: u64) -> Attempt {
-        self.send_and_wait(to, what, headers, Timeouts { server_ms: ms, client: longer(ms) })
+        self.send_and_wait(to, what, headers, Timeouts { server_ms: ms, client: client_timeout(ms) })
     }
 
     /// Like [`Sender::send`], but with an explicit client-side timeout, which may be shorter than
@@ -176,7 +176,7 @@ impl Sender {
             to,
             HttpRequest::new("GET", path, ""),
             &[],
-            Timeouts { server_ms: ms, client: longer(ms) },
+            Timeouts { server_ms: ms, client: client_timeout(ms) },
             |status, _, from| {
                 let mut text = String::new();
                 while status == 200 && from.read_line(&mut text)? > 0 {

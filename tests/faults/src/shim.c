@@ -58,7 +58,7 @@ static struct words none, *words = &none;
 static void __attribute__((constructor)) begin(void) {
     /* The system kills the node when the harness ends, whatever the reason. */
     prctl(PR_SET_PDEATHSIG, SIGKILL);
-    const char *path = getenv("PAXOS_FIRE_SHIM");
+    const char *path = getenv("PAXOS_FAULTS_SHIM");
     int file = path ? open(path, O_RDWR | O_CLOEXEC) : -1;
     if (file >= 0) {
         void *map = mmap(0, sizeof(struct words), PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);

@@ -58,7 +58,7 @@ impl Shim {
     }
 
     pub fn preload(&self, command: &mut Command) {
-        command.env("LD_PRELOAD", &self.library).env("PAXOS_FIRE_SHIM", &self.path);
+        command.env("LD_PRELOAD", &self.library).env("PAXOS_FAULTS_SHIM", &self.path);
     }
 
     /// Installs the routes that lead the node's messages through the proxy.

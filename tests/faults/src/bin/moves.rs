@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The exit status is 0 if all guarantees held, 1 if one was violated or the run could not be
-//! checked, and 2 for wrong usage. If `PAXOS_FIRE_KEEP` is set, the directory of a failed run is
+//! checked, and 2 for wrong usage. If `PAXOS_FAULTS_KEEP` is set, the directory of a failed run is
 //! kept.
 
 use clap::Parser;
@@ -47,7 +47,7 @@ fn main() -> ExitCode {
     println!("cargo moves --times {times} --seed {seed} --clients {clients}{flag}");
     let node = programs::program("node");
     let check = (!cli.untraced && accidents.is_none()).then(programs::check);
-    let settings = Settings { seed, times: times as usize, accidents, clients, node, check, tell: !cli.quiet };
+    let settings = Settings { seed, times: times as usize, accidents, clients, node, check, prints_steps: !cli.quiet };
     match programs::build(&["node"]).and_then(|()| moving::run(&settings)) {
         Ok(report) => {
             print!("{report}");

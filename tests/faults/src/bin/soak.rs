@@ -10,7 +10,7 @@
 //! if all guarantees held, 1 if one was violated or the run could not be checked, and 2 for wrong
 //! usage.
 //!
-//! If `PAXOS_FIRE_KEEP` is set, the directory of a failed run is kept, with the data and logs of
+//! If `PAXOS_FAULTS_KEEP` is set, the directory of a failed run is kept, with the data and logs of
 //! the nodes. Runs only on Linux, and needs a C compiler.
 
 use clap::Parser;
@@ -85,7 +85,7 @@ fn main() -> ExitCode {
         slow: cli.round_trip_ms.map(|round_trip_ms| SlowLinks { round_trip_ms, mbit: cli.mbit }),
         members: cli.members,
         only: cli.only,
-        tell: !cli.quiet,
+        prints_steps: !cli.quiet,
     };
     let Settings { seconds, seed, nodes, clients, only, .. } = &settings;
     let links = match settings.slow {

@@ -1,8 +1,8 @@
 //! Clients that hold leases: each gets one, gives it keys, renews it a few times, and then revokes
 //! it or lets it expire. It asks for the lease until that has ended, and begins again.
 
-use super::asking::Client;
-use super::{ENDING, HOLDERS, PREFIX};
+use super::client::Client;
+use super::{HOLDERS, PREFIX, SHUTDOWN_TIMEOUT};
 use paxos_harness::judge::revisions::history::{Act, LeaseId, Op, Outcome, Txn};
 use std::time::Duration;
 
@@ -51,7 +51,7 @@ pub(super) fn run(mut client: Client<'_>) {
         let mut end = None;
         while client.ask(Act::Lease(lease)) != Outcome::NoLease {
             let now = workload.load.now();
-            if workload.is_stopped() && now > *end.get_or_insert(now + ENDING) {
+            if workload.is_stopped() && now > *end.get_or_insert(now + SHUTDOWN_TIMEOUT) {
                 return;
             }
             std::thread::park_timeout(ASK_EVERY);

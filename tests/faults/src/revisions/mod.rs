@@ -1,17 +1,17 @@
 //! The clients of transactions, watches and leases. They run beside those of `clients.rs`, on keys
 //! of their own, and [`paxos_harness::judge::revisions`] checks what they saw.
 
-mod asking;
+mod client;
 mod leases;
 mod transactions;
 mod users;
 mod watches;
 mod wire;
 
-pub(crate) use users::enforce;
+pub(crate) use users::enable_auth;
 
 use super::clients::Load;
-use asking::Client;
+use client::Client;
 use paxos_harness::judge::Verdict;
 use paxos_harness::judge::revisions::history::{Calm, History, Keys, Revision, Time};
 use paxos_harness::judge::revisions::{Exercised, check_history, counts};
@@ -29,7 +29,7 @@ const HOLDERS: u64 = 3;
 /// rest is for a loaded machine.
 const GRACE: Time = 15_000_000;
 /// How long each part of the end of a run may take.
-const ENDING: Time = 30_000_000;
+const SHUTDOWN_TIMEOUT: Time = 30_000_000;
 /// What every run must exercise.
 const REQUIRED: [&str; 13] = [
     counts::WRITES,
@@ -58,7 +58,7 @@ pub(crate) struct Workload<'a> {
     load: &'a Load,
     history: Mutex<History>,
     /// The highest revision of any answer.
-    present: AtomicI64,
+    highest_revision: AtomicI64,
     /// The watches of all keys have recorded every revision below this one. No client compacts
     /// beyond it.
     recorded: AtomicI64,
@@ -73,7 +73,15 @@ impl<'a> Workload<'a> {
     pub(crate) fn new(load: &'a Load) -> Workload<'a> {
         let history = Mutex::new(History { prefix: PREFIX.into(), ..History::default() });
         let (guest, stop) = Default::default();
-        Workload { load, history, present: 1.into(), recorded: 1.into(), guest, stop, last: Revision::MAX.into() }
+        Workload {
+            load,
+            history,
+            highest_revision: 1.into(),
+            recorded: 1.into(),
+            guest,
+            stop,
+            last: Revision::MAX.into(),
+        }
     }
 
     fn history(&self) -> MutexGuard<'_, History> {
@@ -127,7 +135,9 @@ impl<'a> Workload<'a> {
                 self.history().calm = Some(Calm { since, grace: GRACE });
                 // On a slow machine, a short run may not have exercised every required case yet.
                 let so_far = || self.history().clone();
-                while !self.missing(&check_history(&so_far()).1).is_empty() && self.load.now() < since + ENDING {
+                while !self.missing(&check_history(&so_far()).1).is_empty()
+                    && self.load.now() < since + SHUTDOWN_TIMEOUT
+                {
                     self.pause(500);
                 }
             }

@@ -1,7 +1,7 @@
 //! Clients that send random transactions, ranges and compactions.
 
-use super::asking::Client;
-use super::{ENDING, PREFIX, all_keys, leases};
+use super::client::Client;
+use super::{PREFIX, SHUTDOWN_TIMEOUT, all_keys, leases};
 use paxos_harness::judge::revisions::history::{
     Act, Compare, Field, Keys, Op, Outcome, Record, Relation, Response, Revision, Txn,
 };
@@ -49,7 +49,7 @@ pub(super) fn read(mut client: Client<'_>) {
 /// Makes the last revision of a run, which watches must reach.
 pub(super) fn write_last(mut client: Client<'_>) -> Option<Revision> {
     let load = client.workload.load;
-    let end = load.now() + ENDING;
+    let end = load.now() + SHUTDOWN_TIMEOUT;
     while load.now() < end {
         let put = Op::Put { key: format!("{PREFIX}last"), val: client.unique(), lease: 0 };
         if let Outcome::Done { revision, .. } = client.ask(Act::Txn(Txn::of(vec![put]))) {
@@ -57,7 +57,7 @@ pub(super) fn write_last(mut client: Client<'_>) -> Option<Revision> {
         }
         std::thread::park_timeout(Duration::from_millis(20));
     }
-    load.fault("no transaction is done after the faults".into());
+    load.report_invalid_answer("no transaction is done after the faults".into());
     None
 }
 
@@ -84,7 +84,7 @@ pub(super) fn any_keys(client: &mut Client<'_>) -> Keys {
 /// Mostly a recent revision. Sometimes one that may be compacted, or may not exist yet.
 pub(super) fn any_revision(client: &mut Client<'_>) -> Revision {
     let back = *client.random.pick(&[10, 30, 100, 2000]);
-    (client.workload.present.load(Ordering::Relaxed) + 3 - client.random.below(back) as Revision).max(1)
+    (client.workload.highest_revision.load(Ordering::Relaxed) + 3 - client.random.below(back) as Revision).max(1)
 }
 
 impl Writer<'_> {

@@ -3,7 +3,7 @@
 //! restore it could be applied late.
 
 use super::PREFIX;
-use super::asking::Client;
+use super::client::Client;
 use crate::request::{Attempt, HttpRequest, Sender};
 use paxos_harness::judge::revisions::history::{Ban, NEVER, User};
 use paxos_harness::programs::text;
@@ -24,7 +24,7 @@ pub(super) struct Guest {
 
 /// Makes an administrator at node 0, whose configuration is `config`, and waits until every node
 /// demands a token. Returns the token.
-pub(crate) fn enforce(
+pub(crate) fn enable_auth(
     node: &Path,
     config: &Path,
     http_addresses: &[SocketAddr],

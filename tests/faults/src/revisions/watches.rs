@@ -1,8 +1,8 @@
 //! Clients that watch. Each stream lasts a short time, and is resumed at any node.
 
-use super::asking::Client;
+use super::client::Client;
 use super::transactions::{any_keys, any_revision};
-use super::{ENDING, all_keys, wire};
+use super::{SHUTDOWN_TIMEOUT, all_keys, wire};
 use paxos_harness::judge::revisions::history::{Act, Batch, CompactedNotice, Keys, Op, Outcome, Revision, Txn, Watch};
 use serde_json::Value;
 use std::sync::atomic::Ordering;
@@ -20,8 +20,10 @@ pub(super) fn record(mut client: Client<'_>) {
     while next <= workload.last.load(Ordering::Relaxed) {
         let now = workload.load.now();
         let last = workload.last.load(Ordering::Relaxed);
-        if last != Revision::MAX && now > *end.get_or_insert(now + ENDING) {
-            return workload.load.fault(format!("a watch stays at revision {next}, and does not show {last}"));
+        if last != Revision::MAX && now > *end.get_or_insert(now + SHUTDOWN_TIMEOUT) {
+            return workload
+                .load
+                .report_invalid_answer(format!("a watch stays at revision {next}, and does not show {last}"));
         }
         let should_continue = |next| {
             workload.recorded.fetch_max(next, Ordering::Relaxed);
@@ -87,7 +89,7 @@ fn stream(
             Some("unauthorized" | "forbidden") if !client.is_allowed() => {}
             Some("no_leader" | "no_answer" | "not_ready" | "removed" | "stopping" | "busy") => {}
             _ if wire::refusal(status, &line) == Some(Outcome::Refused) => {}
-            _ => load.fault(format!("{path} at node {node}: {status} {text:.300}")),
+            _ => load.report_invalid_answer(format!("{path} at node {node}: {status} {text:.300}")),
         }
         false
     });

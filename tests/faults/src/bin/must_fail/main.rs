@@ -17,7 +17,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "how long it takes is printed")]
 
-mod finds;
+mod detect;
 mod mutants;
 
 use clap::{Parser, ValueEnum};
@@ -62,10 +62,10 @@ enum By {
 impl By {
     fn mutants(self, root: &Path, names: &[String]) -> Result<Vec<Mutant>, String> {
         match self {
-            By::Fire => mutants::of_fire(root),
-            By::Simulation => mutants::of_simulation(root),
-            By::Costs => mutants::of_costs(root),
-            By::RoundTrip => mutants::of_round_trip(root, names),
+            By::Fire => mutants::for_fault_injection(root),
+            By::Simulation => mutants::for_simulation(root),
+            By::Costs => mutants::for_costs(root),
+            By::RoundTrip => mutants::for_round_trip(root, names),
         }
     }
 
@@ -80,9 +80,9 @@ impl By {
 
     fn find(self, cli: &Cli, build_directory: &Workshop, programs: &Path, mutant: &Mutant) -> Result<String, String> {
         match self {
-            By::Fire => finds::by_fire(cli, programs, mutant),
-            By::Simulation | By::Costs => finds::by_simulation(cli, programs, mutant),
-            By::RoundTrip => finds::by_round_trip(build_directory.copy(), programs, mutant),
+            By::Fire => detect::by_fault_injection(cli, programs, mutant),
+            By::Simulation | By::Costs => detect::by_simulation(cli, programs, mutant),
+            By::RoundTrip => detect::by_round_trip(build_directory.copy(), programs, mutant),
         }
     }
 }

@@ -4,10 +4,10 @@ use mutant_patch::table::{Entry, read_all};
 use paxos_harness::judge::revisions;
 use std::path::Path;
 
-const OWN: &str = "tests/faults/mutants";
-const OF_CHECK: &str = "spec/mutants";
+const FAULT_MUTANTS: &str = "tests/faults/mutants";
+const SPEC_MUTANTS: &str = "spec/mutants";
 /// Mutants of `check` that also show under fault injection, with their verdicts.
-const OF_SPEC: [(&str, &str); 3] = [
+const SPEC_MUTANTS_FOR_FAULT_INJECTION: [(&str, &str); 3] = [
     ("read-without-round", LINEARIZABLE),
     ("local-read-after-restart", "local reads never go back"),
     ("conflict-answered-as-written", "every answer"),
@@ -84,9 +84,11 @@ impl Mutant {
 }
 
 /// The mutants that must be found under fault injection.
-pub(crate) fn of_fire(root: &Path) -> Result<Vec<Mutant>, String> {
-    let mut mutants = with_verdicts(&read_all(root, OF_CHECK)?, &OF_SPEC)?;
-    for entry in read_all(root, OWN)?.into_iter().filter(|entry| BY_COSTS.iter().all(|(name, _)| *name != entry.name)) {
+pub(crate) fn for_fault_injection(root: &Path) -> Result<Vec<Mutant>, String> {
+    let mut mutants = with_verdicts(&read_all(root, SPEC_MUTANTS)?, &SPEC_MUTANTS_FOR_FAULT_INJECTION)?;
+    for entry in
+        read_all(root, FAULT_MUTANTS)?.into_iter().filter(|entry| BY_COSTS.iter().all(|(name, _)| *name != entry.name))
+    {
         let verdict = entry.verdict.clone().ok_or_else(|| entry.error("it has no `verdict`"))?;
         mutants.push(Mutant { entry, verdict });
     }
@@ -95,19 +97,19 @@ pub(crate) fn of_fire(root: &Path) -> Result<Vec<Mutant>, String> {
 }
 
 /// Returns the mutants that the simulation must detect.
-pub(crate) fn of_simulation(root: &Path) -> Result<Vec<Mutant>, String> {
-    with_verdicts(&[read_all(root, OWN)?, read_all(root, OF_CHECK)?].concat(), &BY_SIMULATION)
+pub(crate) fn for_simulation(root: &Path) -> Result<Vec<Mutant>, String> {
+    with_verdicts(&[read_all(root, FAULT_MUTANTS)?, read_all(root, SPEC_MUTANTS)?].concat(), &BY_SIMULATION)
 }
 
 /// The mutants that the simulation with costs must find.
-pub(crate) fn of_costs(root: &Path) -> Result<Vec<Mutant>, String> {
-    with_verdicts(&read_all(root, OWN)?, &BY_COSTS)
+pub(crate) fn for_costs(root: &Path) -> Result<Vec<Mutant>, String> {
+    with_verdicts(&read_all(root, FAULT_MUTANTS)?, &BY_COSTS)
 }
 
 /// The mutants whose counterexamples are repeated. All mutants of `check` can be named.
-pub(crate) fn of_round_trip(root: &Path, names: &[String]) -> Result<Vec<Mutant>, String> {
+pub(crate) fn for_round_trip(root: &Path, names: &[String]) -> Result<Vec<Mutant>, String> {
     let names = if names.is_empty() { ROUND_TRIPS.map(str::to_owned).to_vec() } else { names.to_vec() };
-    let entries = read_all(root, OF_CHECK)?;
+    let entries = read_all(root, SPEC_MUTANTS)?;
     let mutant = |name: &String| {
         let entry = named(&entries, name)?;
         let verdict = entry.property.clone().ok_or_else(|| entry.error("it has no `property`"))?;

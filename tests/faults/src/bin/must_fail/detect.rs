@@ -24,7 +24,7 @@ fn by_moves(cli: &Cli, programs: &Path, mutant: &Mutant, accidents: Option<&str>
             clients: 6,
             node: programs.join("node"),
             check: None,
-            tell: false,
+            prints_steps: false,
         };
         let found = match moving::run(&settings) {
             Ok(report) => report.failures(),
@@ -40,7 +40,7 @@ fn by_moves(cli: &Cli, programs: &Path, mutant: &Mutant, accidents: Option<&str>
 /// Runs nodes built from the mutant under load and injected faults, one seed after another, until a
 /// run fails with the message that is expected for this mutant (its `verdict`). If the mutant
 /// has the key `run`, runs that stress test instead.
-pub(crate) fn by_fire(cli: &Cli, programs: &Path, mutant: &Mutant) -> Result<String, String> {
+pub(crate) fn by_fault_injection(cli: &Cli, programs: &Path, mutant: &Mutant) -> Result<String, String> {
     if let Some(run) = mutant.entry.run {
         return by_moves(cli, programs, mutant, (run == Run::Accidents).then(|| mutant.faults()));
     }
@@ -59,7 +59,7 @@ pub(crate) fn by_fire(cli: &Cli, programs: &Path, mutant: &Mutant) -> Result<Str
             slow: None,
             members: false,
             only: mutant.faults().to_owned(),
-            tell: false,
+            prints_steps: false,
         };
         let found = match paxos_faults::run(&settings) {
             Ok(report) => report.failures(),

@@ -12,19 +12,19 @@ use std::time::{Duration, Instant};
 
 /// The timeout for every node to complete a write. The same timeout then applies for all nodes to
 /// reach the same slot.
-const RECOVERY: Duration = Duration::from_secs(30);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Calls `attempt` until it returns a value, or fails after the timeout `RECOVERY`. The error
+/// Calls `attempt` until it returns a value, or fails after the timeout `RECOVERY_TIMEOUT`. The error
 /// message is then "30s after the last fault", followed by `what`.
 fn until<T>(what: &str, nodes: &mut Nodes<'_>, mut attempt: impl FnMut() -> Option<T>) -> Result<T, String> {
-    let end = Instant::now() + RECOVERY;
+    let end = Instant::now() + RECOVERY_TIMEOUT;
     loop {
-        nodes.look()?;
+        nodes.reap_exited()?;
         if let Some(value) = attempt() {
             return Ok(value);
         }
         if Instant::now() > end {
-            return Err(format!("{RECOVERY:?} after the last fault {what}"));
+            return Err(format!("{RECOVERY_TIMEOUT:?} after the last fault {what}"));
         }
         std::thread::park_timeout(Duration::from_millis(20));
     }
@@ -32,7 +32,7 @@ fn until<T>(what: &str, nodes: &mut Nodes<'_>, mut attempt: impl FnMut() -> Opti
 
 /// Sends a write to each node in turn, and fails if a node does not acknowledge one in time.
 /// Returns the total duration in microseconds.
-pub(crate) fn progress(load: &Load, nodes: &mut Nodes<'_>) -> Result<u64, String> {
+pub(crate) fn check_progress(load: &Load, nodes: &mut Nodes<'_>) -> Result<u64, String> {
     let sender = load.sender();
     let begin = load.now();
     for node in 0..nodes.count() {
@@ -47,7 +47,7 @@ pub(crate) fn progress(load: &Load, nodes: &mut Nodes<'_>) -> Result<u64, String
 /// Takes a backup from each node, and fails unless all show the same state at the same slot. Must
 /// be called after all clients have stopped writing. The backups are added to the history as the
 /// last reads.
-pub(crate) fn agreement(load: &Load, nodes: &mut Nodes<'_>, history: &mut History) -> Result<(), String> {
+pub(crate) fn check_agreement(load: &Load, nodes: &mut Nodes<'_>, history: &mut History) -> Result<(), String> {
     let sender = load.sender();
     let count = nodes.count();
     let cuts = until("the nodes show no common slot", nodes, || {
@@ -90,7 +90,7 @@ pub(crate) fn replay_in(traces: &Path, check: &Path) -> Result<String, String> {
 
 /// Checks that the nodes' logs on disk have the same entry in each decided slot. Returns the number
 /// of comparisons made.
-pub(crate) fn logs(nodes: &Nodes<'_>, logcat: &Path) -> Result<u64, String> {
+pub(crate) fn check_logs(nodes: &Nodes<'_>, logcat: &Path) -> Result<u64, String> {
     let mut slots: BTreeMap<u64, String> = BTreeMap::new();
     let mut compared = 0;
     for node in 0..nodes.count() {

@@ -3,7 +3,7 @@
 
 use super::users::Guest;
 use super::{Workload, wire};
-use crate::request::{Attempt, HttpRequest, HttpResponse, Sender, Timeouts, longer};
+use crate::request::{Attempt, HttpRequest, HttpResponse, Sender, Timeouts, client_timeout};
 use paxos_harness::judge::revisions::history::{Act, Op, Outcome, Request, Time, Txn, Val};
 use paxos_harness::random::Random;
 use std::sync::Arc;
@@ -103,8 +103,11 @@ impl<'a> Client<'a> {
             let node = load.any(&mut self.random);
             let ms = self.random.within(200..1500);
             let short_timeout = Duration::from_micros(self.random.within(500..8000));
-            let wait =
-                if std::mem::take(&mut gives_up_early) { short_timeout } else { self.timeout.unwrap_or(longer(ms)) };
+            let wait = if std::mem::take(&mut gives_up_early) {
+                short_timeout
+            } else {
+                self.timeout.unwrap_or(client_timeout(ms))
+            };
             let sent = self.user_sender().exchange(
                 load.http_addresses[node],
                 HttpRequest::new(method, &path, &body),
@@ -121,7 +124,7 @@ impl<'a> Client<'a> {
                     let may_be_denied = !self.is_allowed() || matches!(act, Act::Local(_));
                     let outcome = wire::outcome(&act, status, revision, &answer);
                     outcome.filter(|outcome| *outcome != Outcome::Denied || may_be_denied).unwrap_or_else(|| {
-                        load.fault(format!("{method} {path} {body} at node {node}: {status} {answer}"));
+                        load.report_invalid_answer(format!("{method} {path} {body} at node {node}: {status} {answer}"));
                         Outcome::Unknown
                     })
                 }
@@ -152,7 +155,7 @@ impl<'a> Client<'a> {
         };
         let user = self.guest.as_ref().map(|guest| guest.user);
         let request = Request { node, user, begin, end: load.now(), act, outcome: outcome.clone() };
-        self.workload.present.fetch_max(request.revision().unwrap_or(0), Ordering::Relaxed);
+        self.workload.highest_revision.fetch_max(request.revision().unwrap_or(0), Ordering::Relaxed);
         self.workload.history().requests.push(request);
         outcome
     }
