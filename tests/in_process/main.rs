@@ -5,12 +5,12 @@
 //! module. This binary is separate from `tests/node` because its tests read metrics, such as the
 //! count of dropped messages, that are global to the test process.
 
+mod checker;
+mod checker_revisions;
 mod counterexamples;
 mod embed;
 mod faults;
-mod judge;
-mod judge_revisions;
-mod naive_judge;
+mod naive_checker;
 mod scale;
 mod simulation;
 mod transport;

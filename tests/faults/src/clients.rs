@@ -3,8 +3,8 @@
 
 use super::request::{Attempt, HttpRequest, Sender, Timeouts, client_timeout};
 use super::revisions::PREFIX;
-use paxos_harness::judge::history::{
-    Act, Cut, Entry, History, Listing, NEVER, Operation, Outcome, Time, Val, text_of, val_of,
+use paxos_harness::checker::history::{
+    Act, Backup, Entry, History, Listing, NEVER, Operation, Outcome, Time, Val, text_of, val_of,
 };
 use paxos_harness::random::Random;
 use serde_json::{Value, json};
@@ -170,7 +170,7 @@ pub(crate) fn entry(body: &Value) -> Option<Entry> {
 }
 
 /// Asks `node` for a backup. Returns `None` if it does not arrive whole.
-pub(crate) fn fetch_backup(load: &Load, sender: &Sender, node: usize, ms: u64) -> Option<Cut> {
+pub(crate) fn fetch_backup(load: &Load, sender: &Sender, node: usize, ms: u64) -> Option<Backup> {
     let begin = load.now();
     let mut head = None;
     let mut end = None;
@@ -194,7 +194,7 @@ pub(crate) fn fetch_backup(load: &Load, sender: &Sender, node: usize, ms: u64) -
         }
     });
     let (slot, floor) = head?;
-    whole.then_some(Cut { node, begin, end: load.now(), slot: slot?, floor: floor?, entries, checksum: end? })
+    whole.then_some(Backup { node, begin, end: load.now(), slot: slot?, floor: floor?, entries, checksum: end? })
 }
 
 struct Client<'a> {
@@ -460,8 +460,8 @@ impl Client<'_> {
     fn backup(&mut self) {
         let node = self.node();
         let ms = self.ms();
-        let cut = fetch_backup(self.load, &self.sender, node, ms);
-        self.history.cuts.extend(cut);
+        let backup = fetch_backup(self.load, &self.sender, node, ms);
+        self.history.backups.extend(backup);
     }
 }
 

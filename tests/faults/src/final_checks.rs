@@ -4,7 +4,7 @@
 use super::clients::{Load, fetch_backup};
 use super::nodes::Nodes;
 use super::request::{Attempt, HttpRequest};
-use paxos_harness::judge::history::{Cut, History};
+use paxos_harness::checker::history::{Backup, History};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
@@ -50,15 +50,16 @@ pub(crate) fn check_progress(load: &Load, nodes: &mut Nodes<'_>) -> Result<u64, 
 pub(crate) fn check_agreement(load: &Load, nodes: &mut Nodes<'_>, history: &mut History) -> Result<(), String> {
     let sender = load.sender();
     let count = nodes.count();
-    let cuts = until("the nodes show no common slot", nodes, || {
-        let cuts: Vec<Cut> = (0..count).map(|node| fetch_backup(load, &sender, node, 5000)).collect::<Option<_>>()?;
-        cuts.iter().all(|cut| cut.slot == cuts[0].slot).then_some(cuts)
+    let backups = until("the nodes show no common slot", nodes, || {
+        let backups: Vec<Backup> =
+            (0..count).map(|node| fetch_backup(load, &sender, node, 5000)).collect::<Option<_>>()?;
+        backups.iter().all(|backup| backup.slot == backups[0].slot).then_some(backups)
     })?;
-    let checksums: Vec<&String> = cuts.iter().map(|cut| &cut.checksum).collect();
+    let checksums: Vec<&String> = backups.iter().map(|backup| &backup.checksum).collect();
     if checksums.iter().any(|checksum| *checksum != checksums[0]) {
-        return Err(format!("the nodes have different states at slot {}: {checksums:?}", cuts[0].slot));
+        return Err(format!("the nodes have different states at slot {}: {checksums:?}", backups[0].slot));
     }
-    history.cuts.extend(cuts);
+    history.backups.extend(backups);
     Ok(())
 }
 

@@ -9,7 +9,7 @@
 //! 2. *Recovery.* All faults end, and every node must do a write in time.
 //! 3. *Checks.* All nodes must have the same log, and the same state at the same slot. Their traces
 //!    must replay on the model. The clients' history must satisfy every guarantee that
-//!    [`paxos_harness::judge`] checks.
+//!    [`paxos_harness::checker`] checks.
 //!
 //! All processes end with the run. All traffic stays on the loopback interface, or between network
 //! namespaces.
@@ -40,7 +40,7 @@ use clients::Load;
 use inject::FaultInjector;
 use network::Network;
 use nodes::Nodes;
-use paxos_harness::judge::history::History;
+use paxos_harness::checker::history::History;
 use paxos_harness::random::Random;
 use report::Report;
 use request::Sender;

@@ -13,9 +13,9 @@ use super::network::own_address;
 use super::request::{Attempt, HttpRequest, Sender};
 use super::revisions::{Workload, summary};
 use super::{SNAPSHOT_EVERY, TAIL, in_directory};
-use paxos_harness::judge::history::{Cut, History};
-use paxos_harness::judge::revisions::Exercised;
-use paxos_harness::judge::{self, Verdict, broken};
+use paxos_harness::checker::history::{Backup, History};
+use paxos_harness::checker::revisions::CaseCounts;
+use paxos_harness::checker::{self, Verdict, violations};
 use paxos_harness::launcher::Launcher;
 use paxos_harness::random::Random;
 use serde_json::{Value, json};
@@ -69,14 +69,14 @@ pub struct Report {
     pub gap: Duration,
     pub operations: usize,
     /// What the clients of transactions, watches and leases have exercised.
-    pub exercised: Exercised,
+    pub exercised: CaseCounts,
     pub verdicts: Vec<Verdict>,
 }
 
 impl Report {
     /// Returns one message for each guarantee that was violated.
     pub fn failures(&self) -> Vec<String> {
-        broken(&self.verdicts)
+        violations(&self.verdicts)
     }
 }
 
@@ -297,11 +297,11 @@ impl Mover<'_> {
         let end = Instant::now() + STEP_TIMEOUT;
         let targets = self.launcher.running();
         while Instant::now() < end {
-            let cuts: Vec<Cut> =
+            let backups: Vec<Backup> =
                 targets.iter().filter_map(|node| fetch_backup(self.load, &self.sender, *node, 5000)).collect();
-            if cuts.len() == targets.len() && cuts.iter().all(|cut| cut.slot == cuts[0].slot) {
-                let is_same = cuts.iter().all(|cut| cut.checksum == cuts[0].checksum);
-                history.cuts.extend(cuts);
+            if backups.len() == targets.len() && backups.iter().all(|backup| backup.slot == backups[0].slot) {
+                let is_same = backups.iter().all(|backup| backup.checksum == backups[0].checksum);
+                history.backups.extend(backups);
                 return if is_same { Ok(()) } else { Err("the nodes have different states".into()) };
             }
             std::thread::park_timeout(Duration::from_millis(5));
@@ -378,7 +378,7 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
         ("all nodes have one state at one slot", agreed),
         ("every answer is valid", validity),
     ];
-    verdicts.extend(judge::check_history(&history, true));
+    verdicts.extend(checker::check_history(&history, true));
     let (of_revisions, exercised) = workload.check(false);
     verdicts.extend(of_revisions);
     let kills = mover.kills;

@@ -6,9 +6,9 @@ use super::final_checks;
 use super::inject::FaultStats;
 use super::network::Network;
 use super::nodes::{Nodes, ShimTotals};
-use paxos_harness::judge::history::{Act, History, Outcome, Time};
-use paxos_harness::judge::revisions::Exercised;
-use paxos_harness::judge::{self, Verdict, broken};
+use paxos_harness::checker::history::{Act, History, Outcome, Time};
+use paxos_harness::checker::revisions::CaseCounts;
+use paxos_harness::checker::{self, Verdict, violations};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -35,7 +35,7 @@ pub struct Report {
     /// What `check` says of the traces that it replayed.
     replayed: String,
     /// What the clients of transactions, watches and leases have exercised.
-    exercised: Exercised,
+    exercised: CaseCounts,
 }
 
 impl Report {
@@ -65,7 +65,7 @@ impl Report {
             packets,
             disks,
             replayed,
-            exercised: Exercised::new(),
+            exercised: CaseCounts::new(),
         }
     }
 
@@ -73,7 +73,7 @@ impl Report {
         self.verdicts.push((what, verdict));
     }
 
-    pub(crate) fn add_revisions(&mut self, (verdicts, exercised): (Vec<Verdict>, Exercised)) {
+    pub(crate) fn add_revisions(&mut self, (verdicts, exercised): (Vec<Verdict>, CaseCounts)) {
         self.verdicts.extend(verdicts);
         self.exercised = exercised;
     }
@@ -105,7 +105,7 @@ impl Report {
         let validity = if invalid_answers.is_empty() { Ok(()) } else { Err(invalid_answers.join("\n    ")) };
         self.verdict("every answer is valid", validity);
         let begin = Instant::now();
-        self.verdicts.extend(judge::check_history(&self.history, true));
+        self.verdicts.extend(checker::check_history(&self.history, true));
         self.check_time = begin.elapsed();
         self.packets = network.packet_summary();
         self.disks = nodes.shims().unwrap_or_default();
@@ -118,7 +118,7 @@ impl Report {
 
     /// Returns one message for each guarantee that was violated.
     pub fn failures(&self) -> Vec<String> {
-        broken(&self.verdicts)
+        violations(&self.verdicts)
     }
 
     /// How many kinds of faults took place.
@@ -144,7 +144,7 @@ impl Report {
             *counts.entry(name).or_default() += 1;
         }
         counts.insert("listings", self.history.listings.len() as u64);
-        counts.insert("backups", self.history.cuts.len() as u64);
+        counts.insert("backups", self.history.backups.len() as u64);
         counts.iter().map(|(name, count)| format!("{count} {name}")).collect::<Vec<_>>().join(", ")
     }
 }

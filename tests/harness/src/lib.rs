@@ -3,7 +3,7 @@
 //! - [`Cluster`] runs real nodes as child processes, and sends them requests.
 //! - [`simulation`] runs the nodes' loop with simulated time, network and disks.
 //! - [`replay`] replays a model checker's counterexample on that loop.
-//! - [`judge`] checks that clients saw only what the store guarantees. [`simulation`] and the fault
+//! - [`checker`] checks that clients saw only what the store guarantees. [`simulation`] and the fault
 //!   injection in `tests/faults` record histories for it.
 //!
 //! The binaries in `src/bin` run `simulation` and `replay` for longer than a test does. Their
@@ -12,10 +12,10 @@
 #![allow(missing_docs, reason = "only tests use this crate; comments stand where a name does not say it all")]
 
 pub mod background;
+pub mod checker;
 #[allow(clippy::disallowed_types, reason = "real nodes are asked over sockets")]
 pub mod client;
 pub mod cluster;
-pub mod judge;
 pub mod launcher;
 pub mod load;
 pub mod outbox;

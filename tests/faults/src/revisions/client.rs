@@ -4,7 +4,7 @@
 use super::users::Guest;
 use super::{Workload, wire};
 use crate::request::{Attempt, HttpRequest, HttpResponse, Sender, Timeouts, client_timeout};
-use paxos_harness::judge::revisions::history::{Act, Op, Outcome, Request, Time, Txn, Val};
+use paxos_harness::checker::revisions::history::{Act, Op, Outcome, Request, Time, Txn, Val};
 use paxos_harness::random::Random;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -3,7 +3,7 @@
 
 use super::client::Client;
 use super::{HOLDERS, PREFIX, SHUTDOWN_TIMEOUT};
-use paxos_harness::judge::revisions::history::{Act, LeaseId, Op, Outcome, Txn};
+use paxos_harness::checker::revisions::history::{Act, LeaseId, Op, Outcome, Txn};
 use std::time::Duration;
 
 /// The shortest TTL that the store grants, in milliseconds.
@@ -36,7 +36,7 @@ pub(super) fn run(mut client: Client<'_>) {
         }
         let numbers = 0..=client.random.below(KEYS_MAX);
         let puts = numbers.map(|number| Op::Put { key: key(client.number, number), val: client.unique(), lease });
-        let puts = Txn::of(puts.collect());
+        let puts = Txn::unconditional(puts.collect());
         client.ask(Act::Txn(puts));
         for _ in 0..client.random.within(1..4) {
             // Some renewals race with the expiry.

@@ -1,5 +1,5 @@
 //! The clients of transactions, watches and leases. They run beside those of `clients.rs`, on keys
-//! of their own, and [`paxos_harness::judge::revisions`] checks what they saw.
+//! of their own, and [`paxos_harness::checker::revisions`] checks what they saw.
 
 mod client;
 mod leases;
@@ -12,9 +12,9 @@ pub(crate) use users::enable_auth;
 
 use super::clients::Load;
 use client::Client;
-use paxos_harness::judge::Verdict;
-use paxos_harness::judge::revisions::history::{Calm, History, Keys, Revision, Time};
-use paxos_harness::judge::revisions::{Exercised, check_history, counts};
+use paxos_harness::checker::Verdict;
+use paxos_harness::checker::revisions::history::{FaultFreePeriod, History, Keys, Revision, Time};
+use paxos_harness::checker::revisions::{CaseCounts, check_history, counts};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{ScopedJoinHandle, park_timeout};
@@ -132,7 +132,7 @@ impl<'a> Workload<'a> {
             let outcome = faults();
             if outcome.is_ok() {
                 let since = self.load.now();
-                self.history().calm = Some(Calm { since, grace: GRACE });
+                self.history().fault_free = Some(FaultFreePeriod { since, grace: GRACE });
                 // On a slow machine, a short run may not have exercised every required case yet.
                 let so_far = || self.history().clone();
                 while !self.missing(&check_history(&so_far()).1).is_empty()
@@ -150,14 +150,14 @@ impl<'a> Workload<'a> {
         })
     }
 
-    fn missing(&self, exercised: &Exercised) -> Vec<&'static str> {
+    fn missing(&self, exercised: &CaseCounts) -> Vec<&'static str> {
         let of_users = REQUIRED_OF_USERS.into_iter().filter(|_| self.load.token.is_some());
         REQUIRED.into_iter().chain(of_users).filter(|name| !exercised.contains_key(name)).collect()
     }
 
     /// Checks what the clients saw. Nodes compact by themselves if `disks_were_full`. No fault
     /// changes a monotonic clock, so no lease is excused.
-    pub(crate) fn check(&self, disks_were_full: bool) -> (Vec<Verdict>, Exercised) {
+    pub(crate) fn check(&self, disks_were_full: bool) -> (Vec<Verdict>, CaseCounts) {
         let mut history = self.history();
         history.compacts_itself = disks_were_full;
         let (mut verdicts, exercised) = check_history(&history);
@@ -177,6 +177,6 @@ impl<'a> Workload<'a> {
 }
 
 /// The counts as one line of a report.
-pub(crate) fn summary(exercised: &Exercised) -> String {
+pub(crate) fn summary(exercised: &CaseCounts) -> String {
     exercised.iter().map(|(name, count)| format!("{count} {name}")).collect::<Vec<_>>().join(", ")
 }

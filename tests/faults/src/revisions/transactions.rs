@@ -2,8 +2,8 @@
 
 use super::client::Client;
 use super::{PREFIX, SHUTDOWN_TIMEOUT, all_keys, leases};
-use paxos_harness::judge::revisions::history::{
-    Act, Compare, Field, Keys, Op, Outcome, Record, Relation, Response, Revision, Txn,
+use paxos_harness::checker::revisions::history::{
+    Act, Compare, Field, KeyRecord, Keys, Op, Outcome, Relation, Response, Revision, Txn,
 };
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,7 +17,7 @@ const PAUSE_MS: u64 = 20;
 struct Writer<'a> {
     client: Client<'a>,
     /// The records of its last read, against which it compares.
-    known: Vec<Record>,
+    known: Vec<KeyRecord>,
 }
 
 pub(super) fn run(client: Client<'_>) {
@@ -41,7 +41,7 @@ pub(super) fn read(mut client: Client<'_>) {
     client.timeout = Some(Duration::from_millis(100));
     while !client.workload.is_stopped() {
         let get = Op::Get { keys: any_keys(&mut client), revision: 0, limit: 0 };
-        client.ask(Act::Txn(Txn::of(vec![get])));
+        client.ask(Act::Txn(Txn::unconditional(vec![get])));
         client.workload.pause(client.random.below(2 * PAUSE_MS));
     }
 }
@@ -52,7 +52,7 @@ pub(super) fn write_last(mut client: Client<'_>) -> Option<Revision> {
     let end = load.now() + SHUTDOWN_TIMEOUT;
     while load.now() < end {
         let put = Op::Put { key: format!("{PREFIX}last"), val: client.unique(), lease: 0 };
-        if let Outcome::Done { revision, .. } = client.ask(Act::Txn(Txn::of(vec![put]))) {
+        if let Outcome::Done { revision, .. } = client.ask(Act::Txn(Txn::unconditional(vec![put]))) {
             return Some(revision);
         }
         std::thread::park_timeout(Duration::from_millis(20));
@@ -96,10 +96,10 @@ impl Writer<'_> {
         match self.client.random.below(100) {
             0..50 => Act::Txn(self.writing()),
             // It changes nothing, and makes no revision, if the keys are absent.
-            50..53 => Act::Txn(Txn::of(vec![Op::Delete(keys_in(&mut self.client, GROUPS[0]))])),
-            53..73 => Act::Txn(Txn::of(vec![self.get()])),
+            50..53 => Act::Txn(Txn::unconditional(vec![Op::Delete(keys_in(&mut self.client, GROUPS[0]))])),
+            53..73 => Act::Txn(Txn::unconditional(vec![self.get()])),
             73..85 => Act::Txn(self.reading()),
-            85..91 => Act::Local(Txn::of(vec![self.get()])),
+            85..91 => Act::Local(Txn::unconditional(vec![self.get()])),
             91..97 => Act::Local(self.reading()),
             _ => {
                 self.client.guest = None;
@@ -117,7 +117,7 @@ impl Writer<'_> {
 
     fn compare(&mut self) -> Compare {
         let random = &mut self.client.random;
-        let known = if self.known.is_empty() { Record::default() } else { random.pick(&self.known).clone() };
+        let known = if self.known.is_empty() { KeyRecord::default() } else { random.pick(&self.known).clone() };
         let (field, operand) = *random.pick(&[
             (Field::Val, known.val as i64),
             (Field::Version, known.version),

@@ -5,7 +5,7 @@
 use super::PREFIX;
 use super::client::Client;
 use crate::request::{Attempt, HttpRequest, Sender};
-use paxos_harness::judge::revisions::history::{Ban, NEVER, User};
+use paxos_harness::checker::revisions::history::{DenialPeriod, NEVER, User};
 use paxos_harness::programs::text;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
@@ -78,7 +78,7 @@ pub(super) fn run(mut client: Client<'_>) {
             is_removed = change(&mut client, "PUT", user, &permissions("write:other/")).is_some();
         }
         if is_removed {
-            workload.history().bans.push(Ban { user, from: workload.load.now(), until: NEVER });
+            workload.history().denial_periods.push(DenialPeriod { user, from: workload.load.now(), until: NEVER });
         }
         workload.pause(client.random.within(200..700));
         // The number of users is limited.

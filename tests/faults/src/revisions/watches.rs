@@ -3,7 +3,9 @@
 use super::client::Client;
 use super::transactions::{any_keys, any_revision};
 use super::{SHUTDOWN_TIMEOUT, all_keys, wire};
-use paxos_harness::judge::revisions::history::{Act, Batch, CompactedNotice, Keys, Op, Outcome, Revision, Txn, Watch};
+use paxos_harness::checker::revisions::history::{
+    Act, Batch, CompactedNotice, Keys, Op, Outcome, Revision, Txn, Watch,
+};
 use serde_json::Value;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -35,7 +37,7 @@ pub(super) fn record(mut client: Client<'_>) {
             // Another watch has shown what this one missed.
             next = workload.recorded.load(Ordering::Relaxed);
         } else {
-            let all = Txn::of(vec![Op::Get { keys: all_keys(), revision: 0, limit: 0 }]);
+            let all = Txn::unconditional(vec![Op::Get { keys: all_keys(), revision: 0, limit: 0 }]);
             if let Outcome::Done { revision, .. } = client.ask(Act::Txn(all)) {
                 next = revision + 1;
             }

@@ -1,8 +1,8 @@
 //! Translates between the history's types and the JSON of `docs/reference/revisions.md`.
 
-use paxos_harness::judge::history::val_of;
-use paxos_harness::judge::revisions::history::{
-    Act, Compare, Event, Field, Keys, Op, Outcome, Record, Relation, Response, Revision, Txn, TxnResponse,
+use paxos_harness::checker::history::val_of;
+use paxos_harness::checker::revisions::history::{
+    Act, Compare, Event, Field, KeyRecord, Keys, Op, Outcome, Relation, Response, Revision, Txn, TxnResponse,
 };
 use serde_json::{Value, json};
 
@@ -79,8 +79,8 @@ pub(super) fn request(act: &Act) -> (&'static str, String, String) {
     }
 }
 
-fn record(body: &Value) -> Option<Record> {
-    Some(Record {
+fn record(body: &Value) -> Option<KeyRecord> {
+    Some(KeyRecord {
         key: body["key"].as_str()?.to_owned(),
         val: val_of(body["val"].as_str()?)?,
         create_revision: body["create_revision"].as_i64()?,
@@ -97,7 +97,7 @@ pub(super) fn event(body: &Value) -> Option<Event> {
 }
 
 fn range(body: &Value) -> Option<Response> {
-    let records: Vec<Record> = body["records"].as_array()?.iter().map(record).collect::<Option<_>>()?;
+    let records: Vec<KeyRecord> = body["records"].as_array()?.iter().map(record).collect::<Option<_>>()?;
     let count = body["count"].as_u64()? as usize;
     (body["more"] == (records.len() < count)).then_some(Response::Get { records, count })
 }

@@ -4,7 +4,7 @@
 use super::clients::{Client, Task, TaskKind};
 use super::scripts::PREFIX;
 use super::{Outcome, Time, legacy_requests};
-use crate::judge::history::{Act as KeyAct, Cut, Entry, Listing, NEVER, Outcome as KeyOutcome, val_of};
+use crate::checker::history::{Act as KeyAct, Backup, Entry, Listing, NEVER, Outcome as KeyOutcome, val_of};
 use paxos::node::ClientAnswer;
 use paxos_model::kv::{self, Written};
 use paxos_model::mvcc::{Answer, Error, KeyRange, Mvcc, Reply};
@@ -136,7 +136,7 @@ impl Client {
             }
             (TaskKind::Backup, Outcome::Answer { .. }) => {
                 if let Some(applied) = applied {
-                    self.history.cuts.push(cut(task.node, task.begin..now, applied)?);
+                    self.history.backups.push(backup_of(task.node, task.begin..now, applied)?);
                 }
             }
             (TaskKind::OpenSession, Outcome::Done(Done::Opened(session))) => self.set_session(*session),
@@ -151,7 +151,7 @@ impl Client {
 }
 
 /// A backup of the whole applied state.
-pub(super) fn cut(node: usize, time: Range<Time>, applied: &Executor<Mvcc>) -> Result<Cut, String> {
+pub(super) fn backup_of(node: usize, time: Range<Time>, applied: &Executor<Mvcc>) -> Result<Backup, String> {
     let floor = applied.machine.floor();
     let mut entries = BTreeMap::new();
     let all = KeyRange::all();
@@ -163,5 +163,5 @@ pub(super) fn cut(node: usize, time: Range<Time>, applied: &Executor<Mvcc>) -> R
     let mut hasher = DefaultHasher::new();
     applied.machine.hash(&mut hasher);
     let checksum = format!("{:016x}", hasher.finish());
-    Ok(Cut { node, begin: time.start, end: time.end, slot: applied.applied, floor, entries, checksum })
+    Ok(Backup { node, begin: time.start, end: time.end, slot: applied.applied, floor, entries, checksum })
 }

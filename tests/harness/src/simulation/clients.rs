@@ -4,7 +4,7 @@
 use super::plan::MS;
 use super::scripts::Script;
 use super::{Command, Request, Time};
-use crate::judge::history::{Act as KeyAct, Entry, History, Operation, Outcome as KeyOutcome, Val, text_of};
+use crate::checker::history::{Act as KeyAct, Entry, History, Operation, Outcome as KeyOutcome, Val, text_of};
 use crate::random::Random;
 use paxos::node::ClientAnswer;
 use paxos_model::kv::Put;

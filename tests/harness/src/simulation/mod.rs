@@ -38,8 +38,8 @@ pub(crate) mod requests;
 pub(crate) mod run;
 pub(crate) mod scripts;
 
-pub use crate::judge::history::Time;
-use crate::judge::revisions::counts;
+pub use crate::checker::history::Time;
+use crate::checker::revisions::counts;
 use crate::random::Random;
 pub use disk::JOURNAL_COUNTERS;
 use event_log::EventLog;

@@ -3,7 +3,7 @@
 
 use super::ON_DISK;
 use super::Time;
-use super::answers::cut;
+use super::answers::backup_of;
 use super::clients::Client;
 use super::disk::{Disk, Outputs};
 use super::event_log::EventLog;
@@ -17,7 +17,7 @@ use super::operator::Operator;
 use super::plan::{MS, Plan};
 use super::scripts::Script;
 use super::scripts::watchers::Auditor;
-use crate::judge::{self, history::History};
+use crate::checker::{self, history::History};
 use crate::outbox::Outbox;
 use crate::random::Random;
 use paxos::node::{Outcome as Ended, OutputRouter, Peers, ReplicaDriver, Settings};
@@ -201,11 +201,11 @@ impl SimulationRun {
         }
         // As a read of every key, the final state shows an answered write that is lost.
         let last = self.most_advanced_state().ok_or("progress: no node runs")?;
-        history.cuts.push(cut(0, self.now..self.now, last)?);
-        for (name, verdict) in judge::check_history(&history, true) {
+        history.backups.push(backup_of(0, self.now..self.now, last)?);
+        for (name, verdict) in checker::check_history(&history, true) {
             verdict.map_err(|why| format!("{name}: {why}"))?;
         }
-        self.judge_scripts()
+        self.check_scripts()
     }
 
     pub(super) fn push(&mut self, at: Time, event: Event) {

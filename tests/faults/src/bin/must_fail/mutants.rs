@@ -1,7 +1,7 @@
 //! The mutants that each method must find, and the verdicts that must refute them.
 
 use mutant_patch::table::{Entry, read_all};
-use paxos_harness::judge::revisions;
+use paxos_harness::checker::revisions;
 use std::path::Path;
 
 const FAULT_MUTANTS: &str = "tests/faults/mutants";

@@ -3,7 +3,7 @@
 
 use super::translate::{self, ROOT};
 use super::{GUEST, PREFIX, ScriptState, ScriptStep};
-use crate::judge::revisions::history::{Act, Ban, NEVER};
+use crate::checker::revisions::history::{Act, DenialPeriod, NEVER};
 use crate::simulation::plan::{Level2Plan, MS};
 use crate::simulation::{Command, Outcome, Time};
 use paxos_model::mvcc::{Call, Error, FirstToken, Maintenance, Permission, Request, TokenChange, UserChange};
@@ -51,7 +51,7 @@ impl Administrator {
         }
         match state.random.below(20) {
             0..4 => {
-                if let Some(ban) = state.history.bans.last_mut() {
+                if let Some(ban) = state.history.denial_periods.last_mut() {
                     ban.until = ban.until.min(state.now);
                 }
                 ScriptStep::Submit(permit(PREFIX))
@@ -74,8 +74,8 @@ impl Administrator {
         let returned = translate::returned(answer)?;
         state.revision = state.revision.max(returned.revision);
         self.setup.pop();
-        if self.is_removing_permission && state.history.bans.last().is_none_or(|ban| ban.until != NEVER) {
-            state.history.bans.push(Ban { user: GUEST, from: now, until: NEVER });
+        if self.is_removing_permission && state.history.denial_periods.last().is_none_or(|ban| ban.until != NEVER) {
+            state.history.denial_periods.push(DenialPeriod { user: GUEST, from: now, until: NEVER });
         }
         matches!(returned.result, Ok(_) | Err(Error::NoSuchUser)).then_some(())
     }

@@ -3,7 +3,7 @@
 
 use super::transactions::KEYS;
 use super::{PREFIX, ScriptState, ScriptStep, TTL};
-use crate::judge::revisions::history::{Act, LeaseId, Op, Outcome, Request, Txn};
+use crate::checker::revisions::history::{Act, LeaseId, Op, Outcome, Request, Txn};
 use crate::simulation::Time;
 use crate::simulation::event_log::EventLog;
 use crate::simulation::plan::MS;
@@ -47,7 +47,7 @@ impl LeaseKeeper {
                     format!("{PREFIX}l/{lease}/1"),
                     (*state.random.pick(&KEYS)).into(),
                 ];
-                return ScriptStep::Ask(Act::Txn(Txn::of(
+                return ScriptStep::Ask(Act::Txn(Txn::unconditional(
                     keys.map(|key| Op::Put { key, val: state.unique(), lease }).into(),
                 )));
             }

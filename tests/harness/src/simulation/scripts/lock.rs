@@ -5,10 +5,10 @@
 //! than its lease lasts. Only the token keeps it from undoing the work of the next holders.
 
 use super::{ScriptState, ScriptStep, TTL};
-use crate::judge::history::val_of;
-use crate::judge::revisions::history::{
-    Act, Compare, Field, History, Keys, LeaseId, Op, Outcome, Record as Shown, Relation, Request, Response, Revision,
-    Txn, TxnResponse,
+use crate::checker::history::val_of;
+use crate::checker::revisions::history::{
+    Act, Compare, Field, History, KeyRecord, Keys, LeaseId, Op, Outcome, Relation, Request, Response, Revision, Txn,
+    TxnResponse,
 };
 use crate::simulation::event_log::EventLog;
 use crate::simulation::plan::MS;
@@ -51,7 +51,7 @@ fn if_token(operand: Revision, success: Op) -> ScriptStep {
 }
 
 /// The record that the last operation of a transaction has read.
-fn shown(response: &TxnResponse) -> Option<&Shown> {
+fn shown(response: &TxnResponse) -> Option<&KeyRecord> {
     if let Some(Response::Get { records, .. }) = response.responses.last() { records.first() } else { None }
 }
 
@@ -73,8 +73,9 @@ impl LockHolder {
             state.leases.insert(lease);
             (LockHolder::Locking(lease), if_token(0, Op::Put { key: LOCK.into(), val: state.unique(), lease }))
         };
-        let read =
-            |lease, token| (LockHolder::Reading(lease, token), ScriptStep::Ask(Act::Txn(Txn::of(vec![get(COUNTER)]))));
+        let read = |lease, token| {
+            (LockHolder::Reading(lease, token), ScriptStep::Ask(Act::Txn(Txn::unconditional(vec![get(COUNTER)]))))
+        };
         let step;
         (*self, step) = match (*self, act, response) {
             (LockHolder::Leasing, Some(Act::Grant { lease, .. } | Act::Renew(lease)), _) => lock(state, lease),

@@ -1,5 +1,5 @@
 //! The clients of feature level 2. Each follows a script, and records what it asks and sees for
-//! [`crate::judge::revisions`]. Their keys begin with [`PREFIX`], which no other client uses.
+//! [`crate::checker::revisions`]. Their keys begin with [`PREFIX`], which no other client uses.
 
 pub(super) mod administrator;
 pub(super) mod keeper;
@@ -14,8 +14,10 @@ use super::faults::{Fault, FaultTarget};
 use super::plan::{Level2Plan, MS};
 use super::run::{Event, SimulationRun};
 use super::{Command, Outcome as NodeOutcome, Time};
-use crate::judge::revisions::history::{Act, Calm, History, LeaseId, Outcome, Request, Revision, User, Val};
-use crate::judge::{self, revisions};
+use crate::checker::revisions::history::{
+    Act, FaultFreePeriod, History, LeaseId, Outcome, Request, Revision, User, Val,
+};
+use crate::checker::{self, revisions};
 use crate::random::Random;
 use administrator::Administrator;
 use keeper::LeaseKeeper;
@@ -237,12 +239,12 @@ impl SimulationRun {
     }
 
     /// Checks the histories that the scripts have recorded.
-    pub(super) fn judge_scripts(&mut self) -> Result<(), String> {
+    pub(super) fn check_scripts(&mut self) -> Result<(), String> {
         let Some(plan) = &self.plan.revisions else { return Ok(()) };
         let mut history = History {
             prefix: PREFIX.into(),
             compacts_itself: plan.history_bytes.is_some() || plan.trims,
-            calm: self.recovered.map(|since| Calm { since, grace: GRACE }),
+            fault_free: self.recovered.map(|since| FaultFreePeriod { since, grace: GRACE }),
             ..self.auditor.history.clone()
         };
         for script in self.clients.iter().filter_map(|client| client.script.as_ref()) {
@@ -259,8 +261,8 @@ impl SimulationRun {
         for (what, count) in exercised {
             *self.event_log.counts.entry(what).or_default() += count as u64;
         }
-        let broken = judge::broken(&verdicts);
-        if broken.is_empty() { Ok(()) } else { Err(broken.join("; ")) }
+        let violations = checker::violations(&verdicts);
+        if violations.is_empty() { Ok(()) } else { Err(violations.join("; ")) }
     }
 }
 

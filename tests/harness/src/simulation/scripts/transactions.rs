@@ -1,8 +1,8 @@
 //! The script that sends random transactions on a few keys.
 
 use super::{PREFIX, ScriptState, ScriptStep};
-use crate::judge::revisions::history::{
-    Act, Compare, Field, Keys, Op, Outcome, Record, Relation, Request, Response, Txn,
+use crate::checker::revisions::history::{
+    Act, Compare, Field, KeyRecord, Keys, Op, Outcome, Relation, Request, Response, Txn,
 };
 use crate::random::Random;
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ pub(super) fn some_keys(random: &mut Random) -> Keys {
 #[derive(Default)]
 pub(super) struct Transactor {
     /// The records that it has last read, so that its compares often hold.
-    known: BTreeMap<String, Record>,
+    known: BTreeMap<String, KeyRecord>,
 }
 
 impl Transactor {

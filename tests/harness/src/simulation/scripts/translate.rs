@@ -1,9 +1,9 @@
 //! Translates the requests of a history into those of the store, and its replies back.
 
 use super::{PREFIX, SECOND};
-use crate::judge::history::{text_of, val_of};
-use crate::judge::revisions::history::{
-    self, Act, Compare, Event, Field, Keys, Op, Outcome, Record, Relation, Response, Txn, TxnResponse, User, Val,
+use crate::checker::history::{text_of, val_of};
+use crate::checker::revisions::history::{
+    self, Act, Compare, Event, Field, KeyRecord, Keys, Op, Outcome, Relation, Response, Txn, TxnResponse, User, Val,
 };
 use crate::simulation::clients::SessionPosition;
 use crate::simulation::{Command, Outcome as NodeOutcome, Request, Time};
@@ -102,11 +102,11 @@ pub(super) fn request(act: &Act, user: Option<User>, session: impl FnOnce() -> S
     write(session, Call { attempt: session.is_some().into(), ..Call::new(caller(user), request) }.into())
 }
 
-fn record(record: &mvcc::Record) -> Option<Record> {
+fn record(record: &mvcc::Record) -> Option<KeyRecord> {
     let mvcc::Record { create_revision, mod_revision, version, lease, .. } = *record;
     let key = record.key.as_text()?.to_owned();
     let val = val_of(record.value.as_text()?)?;
-    Some(Record { key, val, create_revision, mod_revision, version, lease })
+    Some(KeyRecord { key, val, create_revision, mod_revision, version, lease })
 }
 
 pub(super) fn events(batch: &mvcc::Batch) -> Vec<Event> {
@@ -160,7 +160,7 @@ pub(super) fn outcome(act: &Act, answer: &NodeOutcome) -> Option<Outcome> {
 
 /// A read of all keys that `store` answers at once. `act` says what the read promises.
 pub(super) fn read_all(store: &Mvcc, node: usize, now: Time, act: fn(Txn) -> Act) -> history::Request {
-    let all = Txn::of(vec![Op::Get { keys: Keys::Prefix(PREFIX.into()), revision: 0, limit: 0 }]);
+    let all = Txn::unconditional(vec![Op::Get { keys: Keys::Prefix(PREFIX.into()), revision: 0, limit: 0 }]);
     let answer = Answer::Returned(store.read(&root(), &Read::Txn(txn(&all))).into());
     let act = act(all);
     let outcome = outcome(&act, &NodeOutcome::Answer { applied: 0, answer }).expect("the keys can be read");

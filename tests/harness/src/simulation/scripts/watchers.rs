@@ -6,7 +6,7 @@
 
 use super::transactions::some_keys;
 use super::{PREFIX, ScriptState, ScriptStep, count_if, translate};
-use crate::judge::revisions::history::{
+use crate::checker::revisions::history::{
     Act, Batch, CompactedNotice, History, Keys, Op, Outcome, Request, Revision, Txn, Watch,
 };
 use crate::simulation::Time;
@@ -61,7 +61,7 @@ impl Watcher {
             self.resume = Some((some_keys(&mut state.random), *state.random.pick(&start)));
         }
         let (keys, _) = self.resume.clone().expect("it was just chosen");
-        ScriptStep::Ask(Act::Txn(Txn::of(vec![Op::Get { keys, revision: 0, limit: 0 }])))
+        ScriptStep::Ask(Act::Txn(Txn::unconditional(vec![Op::Get { keys, revision: 0, limit: 0 }])))
     }
 
     /// Opens a watch at the node that has answered `read`.

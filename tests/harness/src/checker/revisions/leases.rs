@@ -6,7 +6,7 @@
 
 use super::history::{Act, History, LeaseId, NEVER, Op, Outcome, Request, Revision, Time};
 use super::map::{all_ops, done_ops};
-use super::order::Order;
+use super::order::SerialOrder;
 use super::require;
 use std::collections::BTreeMap;
 
@@ -42,7 +42,7 @@ fn leases_of(request: &Request) -> Vec<LeaseId> {
     }
 }
 
-pub(super) fn check(history: &History, order: &Order<'_>, ended: &[(LeaseId, Revision)]) -> Result<(), String> {
+pub(super) fn check(history: &History, order: &SerialOrder<'_>, ended: &[(LeaseId, Revision)]) -> Result<(), String> {
     let mut leases: BTreeMap<LeaseId, Lease<'_>> = BTreeMap::new();
     for request in &history.requests {
         leases_of(request).into_iter().for_each(|id| leases.entry(id).or_default().requests.push(request));
@@ -62,15 +62,15 @@ pub(super) fn check(history: &History, order: &Order<'_>, ended: &[(LeaseId, Rev
     let mut answers: Vec<(Time, Revision)> = answers.filter_map(|it| Some((it.begin, it.revision()?))).collect();
     answers.sort_unstable();
     leases.iter().try_for_each(|(id, lease)| {
-        judge_lease(history, order, &answers, *id, lease).map_err(|why| format!("lease {id} {why}"))
+        check_lease(history, order, &answers, *id, lease).map_err(|why| format!("lease {id} {why}"))
     })
 }
 
 /// Checks one lease. `answers` has the revisions of all linearizable answers, sorted by the start
 /// times of their requests.
-fn judge_lease(
+fn check_lease(
     history: &History,
-    order: &Order<'_>,
+    order: &SerialOrder<'_>,
     answers: &[(Time, Revision)],
     id: LeaseId,
     lease: &Lease<'_>,
@@ -103,10 +103,10 @@ fn judge_lease(
         require!(left.is_none(), "has ended, but revision {revision} still has {left:?}");
     }
 
-    if let Some(calm) = history.calm {
+    if let Some(fault_free) = history.fault_free {
         let renewals = lease.requests.iter().filter(|it| matches!(it.act, Act::Grant { .. } | Act::Renew(_)));
         let renewed = renewals.map(|it| if it.revision().is_some() { it.end } else { it.begin });
-        let due = renewed.fold(calm.since, Time::max) + ttl + calm.grace;
+        let due = renewed.fold(fault_free.since, Time::max) + ttl + fault_free.grace;
         let late = done().find(|request| request.begin > due);
         require!(late.is_none(), "should have ended by {due}, before {late:?}");
         require!(ended_by != NEVER, "was never seen to end");

@@ -6,10 +6,10 @@
 //! that it asked for.
 
 use super::history::{Act, Batch, History, Revision, Watch};
-use super::order::{Order, start_of};
+use super::order::{SerialOrder, start_of};
 use super::require;
 
-pub(super) fn check(history: &History, order: &Order<'_>) -> Result<(), String> {
+pub(super) fn check(history: &History, order: &SerialOrder<'_>) -> Result<(), String> {
     let compactions = history.requests.iter().filter(|request| request.may_be_done());
     let compactions: Vec<_> = compactions.filter(|it| matches!(it.act, Act::Compact(_))).collect();
     for watch in &history.watches {
@@ -22,7 +22,7 @@ pub(super) fn check(history: &History, order: &Order<'_>) -> Result<(), String> 
             let may_lack_previous = |revision| {
                 compactions.iter().any(|request| request.act == Act::Compact(revision) && request.begin <= batch.at)
             };
-            judge_batch(order, watch, next, batch, may_lack_previous)
+            check_batch(order, watch, next, batch, may_lack_previous)
                 .map_err(|why| format!("{watch} is at {next}, and shows {batch:?}: {why}"))?;
             next = batch.next;
         }
@@ -30,8 +30,8 @@ pub(super) fn check(history: &History, order: &Order<'_>) -> Result<(), String> 
     Ok(())
 }
 
-fn judge_batch(
-    order: &Order<'_>,
+fn check_batch(
+    order: &SerialOrder<'_>,
     watch: &Watch,
     next: Revision,
     batch: &Batch,

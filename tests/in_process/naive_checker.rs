@@ -1,7 +1,7 @@
 //! Checks the history of one key by trying all orders of its operations. This checker is slow but
 //! simple, and serves as the reference for testing the fast checker.
 
-use paxos_harness::judge::history::{Act, Entry, Operation, Outcome};
+use paxos_harness::checker::history::{Act, Entry, Operation, Outcome};
 use std::collections::BTreeSet;
 
 /// Whether the operations could have happened one after the other.

@@ -88,7 +88,7 @@ pub struct Listing {
 
 /// A backup: the whole state at one slot, as a node streamed it.
 #[derive(Clone, Debug)]
-pub struct Cut {
+pub struct Backup {
     pub node: usize,
     pub begin: Time,
     pub end: Time,
@@ -105,7 +105,7 @@ pub struct Cut {
 pub struct History {
     pub keys: BTreeMap<String, Vec<Operation>>,
     pub listings: Vec<Listing>,
-    pub cuts: Vec<Cut>,
+    pub backups: Vec<Backup>,
 }
 
 impl History {
@@ -123,10 +123,10 @@ impl History {
             self.keys.entry(key).or_default().extend(operations);
         }
         self.listings.extend(other.listings);
-        self.cuts.extend(other.cuts);
+        self.backups.extend(other.backups);
     }
 
     pub fn operations(&self) -> usize {
-        self.keys.values().map(Vec::len).sum::<usize>() + self.listings.len() + self.cuts.len()
+        self.keys.values().map(Vec::len).sum::<usize>() + self.listings.len() + self.backups.len()
     }
 }

@@ -1,8 +1,8 @@
 //! Tests the checker of transactions, watches and leases. It must accept a valid history, and
 //! reject that history after any single corruption.
 
-use paxos_harness::judge::revisions::history::*;
-use paxos_harness::judge::revisions::{COMPACTION, LEASES, PERMISSIONS, SERIAL, WATCHES, check_history, counts};
+use paxos_harness::checker::revisions::history::*;
+use paxos_harness::checker::revisions::{COMPACTION, LEASES, PERMISSIONS, SERIAL, WATCHES, check_history, counts};
 
 const LEASE: LeaseId = 7;
 const TTL: Time = 100;
@@ -16,11 +16,11 @@ fn put(key: &str, val: Val, lease: LeaseId) -> Op {
 }
 
 fn get(revision: Revision) -> Txn {
-    Txn::of(vec![Op::Get { keys: all(), revision, limit: 0 }])
+    Txn::unconditional(vec![Op::Get { keys: all(), revision, limit: 0 }])
 }
 
-fn record(key: &str, val: Val, (create_revision, mod_revision, version): (i64, i64, i64), lease: LeaseId) -> Record {
-    Record { key: key.into(), val, create_revision, mod_revision, version, lease }
+fn record(key: &str, val: Val, (create_revision, mod_revision, version): (i64, i64, i64), lease: LeaseId) -> KeyRecord {
+    KeyRecord { key: key.into(), val, create_revision, mod_revision, version, lease }
 }
 
 fn done(revision: Revision) -> Outcome {
@@ -31,7 +31,7 @@ fn answered(revision: Revision, responses: Vec<Response>) -> Outcome {
     Outcome::Done { revision, response: Some(TxnResponse { succeeded: true, responses }) }
 }
 
-fn read(revision: Revision, records: &[&Record]) -> Outcome {
+fn read(revision: Revision, records: &[&KeyRecord]) -> Outcome {
     let count = records.len();
     let records = records.iter().copied().cloned().collect();
     answered(revision, vec![Response::Get { records, count }])
@@ -42,7 +42,7 @@ fn at(begin: Time, act: Act, outcome: Outcome) -> Request {
     Request { node: 0, user: None, begin, end: begin + 5, act, outcome }
 }
 
-fn batch(at: Time, events: &[(&Record, Option<&Record>)], next: Revision) -> Batch {
+fn batch(at: Time, events: &[(&KeyRecord, Option<&KeyRecord>)], next: Revision) -> Batch {
     let events =
         events.iter().map(|(record, previous)| Event { record: (*record).clone(), previous: previous.cloned() });
     Batch { at, events: events.collect(), next }
@@ -50,7 +50,7 @@ fn batch(at: Time, events: &[(&Record, Option<&Record>)], next: Revision) -> Bat
 
 /// Revision 2 writes `a`; 3 writes it again, without an answer; 4 gives `b` and `c` a lease, which
 /// expires at 5. Watch 0 sees all of it. Watch 1 belongs to a user, and is resumed by watch 2.
-fn sound() -> History {
+fn valid_history() -> History {
     let a2 = record("k/a", 1, (2, 2, 1), 0);
     let a3 = record("k/a", 2, (2, 3, 2), 0);
     let b = record("k/b", 3, (4, 4, 1), LEASE);
@@ -59,10 +59,11 @@ fn sound() -> History {
     let no_c = record("k/c", 0, (0, 5, 0), 0);
     let is_first = Compare { keys: Keys::One("k/a".into()), field: Field::Val, relation: Relation::Equal, operand: 1 };
     let guarded = Txn { compares: vec![is_first], success: vec![put("k/a", 2, 0)], failure: Vec::new() };
-    let nested = Txn::of(vec![put("k/b", 3, LEASE), Op::Txn(Txn::of(vec![put("k/c", 4, LEASE)]))]);
+    let nested =
+        Txn::unconditional(vec![put("k/b", 3, LEASE), Op::Txn(Txn::unconditional(vec![put("k/c", 4, LEASE)]))]);
     let inner = Response::Txn(TxnResponse { succeeded: true, responses: vec![Response::Put] });
     let requests = vec![
-        at(10, Act::Txn(Txn::of(vec![put("k/a", 1, 0)])), answered(2, vec![Response::Put])),
+        at(10, Act::Txn(Txn::unconditional(vec![put("k/a", 1, 0)])), answered(2, vec![Response::Put])),
         at(20, Act::Txn(guarded), Outcome::Unknown),
         at(30, Act::Grant { lease: LEASE, ttl: TTL }, done(3)),
         at(40, Act::Txn(nested), answered(4, vec![Response::Put, inner])),
@@ -72,7 +73,7 @@ fn sound() -> History {
         at(80, Act::Compact(3), done(4)),
         at(90, Act::Txn(get(2)), Outcome::Compacted { oldest: 3 }),
         at(100, Act::Local(get(0)), read(2, &[&a2])),
-        Request { user: Some(1), ..at(110, Act::Txn(Txn::of(vec![put("k/a", 5, 0)])), Outcome::Denied) },
+        Request { user: Some(1), ..at(110, Act::Txn(Txn::unconditional(vec![put("k/a", 5, 0)])), Outcome::Denied) },
         at(200, Act::Lease(LEASE), Outcome::NoLease),
         at(210, Act::Txn(get(0)), read(5, &[&a3])),
     ];
@@ -90,26 +91,26 @@ fn sound() -> History {
         prefix: "k/".into(),
         requests,
         watches: vec![whole, first, resumed],
-        bans: vec![Ban { user: 1, from: 35, until: 300 }],
-        calm: Some(Calm { since: 100, grace: 50 }),
+        denial_periods: vec![DenialPeriod { user: 1, from: 35, until: 300 }],
+        fault_free: Some(FaultFreePeriod { since: 100, grace: 50 }),
         ..History::default()
     }
 }
 
 fn violated(change: impl FnOnce(&mut History)) -> Vec<(&'static str, String)> {
-    let mut history = sound();
+    let mut history = valid_history();
     change(&mut history);
     check_history(&history).0.into_iter().filter_map(|(what, verdict)| Some((what, verdict.err()?))).collect()
 }
 
 #[track_caller]
-fn refused(property: &str, words: &str, change: impl FnOnce(&mut History)) {
+fn assert_rejected(property: &str, words: &str, change: impl FnOnce(&mut History)) {
     let violated = violated(change);
     assert!(violated.iter().any(|(what, why)| *what == property && why.contains(words)), "{violated:#?}");
 }
 
 #[track_caller]
-fn accepted(change: impl FnOnce(&mut History)) {
+fn assert_accepted(change: impl FnOnce(&mut History)) {
     assert_eq!(violated(change), []);
 }
 
@@ -120,8 +121,8 @@ fn each_batch(history: &mut History, change: impl Fn(&mut Batch)) {
 
 #[test]
 fn a_sound_history_is_accepted_and_counted() {
-    accepted(|_| {});
-    let (_, exercised) = check_history(&sound());
+    assert_accepted(|_| {});
+    let (_, exercised) = check_history(&valid_history());
     for once in [counts::UNKNOWN_BUT_DONE, counts::NESTED, counts::OLD_READS, counts::EXPIRIES, counts::RESUMED] {
         assert_eq!(exercised.get(once), Some(&1), "{once}");
     }
@@ -130,21 +131,21 @@ fn a_sound_history_is_accepted_and_counted() {
 
 #[test]
 fn transactions_that_are_not_strictly_serializable_are_refused() {
-    refused(SERIAL, "was seen before", |it| it.requests[9].act = Act::Txn(get(0)));
-    refused(SERIAL, "the answer is", |it| it.requests[12].outcome = read(5, &[]));
-    refused(SERIAL, "the answer is", |it| it.requests[5].outcome = it.requests[4].outcome.clone());
-    refused(SERIAL, "a future revision", |it| it.requests[4].act = Act::Txn(get(5)));
-    refused(SERIAL, "contradicts the answer", |it| it.requests[1].outcome = Outcome::Refused);
-    refused(SERIAL, "nobody wrote", |it| drop(it.requests.remove(1)));
-    refused(SERIAL, "before its cause", |it| it.requests[1].begin = 28);
-    refused(SERIAL, "two writes", |it| it.requests.push(it.requests[0].clone()));
+    assert_rejected(SERIAL, "was seen before", |it| it.requests[9].act = Act::Txn(get(0)));
+    assert_rejected(SERIAL, "the answer is", |it| it.requests[12].outcome = read(5, &[]));
+    assert_rejected(SERIAL, "the answer is", |it| it.requests[5].outcome = it.requests[4].outcome.clone());
+    assert_rejected(SERIAL, "a future revision", |it| it.requests[4].act = Act::Txn(get(5)));
+    assert_rejected(SERIAL, "contradicts the answer", |it| it.requests[1].outcome = Outcome::Refused);
+    assert_rejected(SERIAL, "nobody wrote", |it| drop(it.requests.remove(1)));
+    assert_rejected(SERIAL, "before its cause", |it| it.requests[1].begin = 28);
+    assert_rejected(SERIAL, "two writes", |it| it.requests.push(it.requests[0].clone()));
     // Half of a transaction, and a branch whose compare does not hold.
-    refused(SERIAL, "watches show", |it| each_batch(it, |it| it.events.retain(|it| it.record.key != "k/c")));
-    refused(SERIAL, "is not Request", |it| {
+    assert_rejected(SERIAL, "watches show", |it| each_batch(it, |it| it.events.retain(|it| it.record.key != "k/c")));
+    assert_rejected(SERIAL, "is not Request", |it| {
         let Act::Txn(txn) = &mut it.requests[1].act else { unreachable!() };
         txn.compares[0].relation = Relation::NotEqual;
     });
-    refused(SERIAL, "second time", |it| {
+    assert_rejected(SERIAL, "second time", |it| {
         let before = record("k/a", 2, (2, 3, 2), 0);
         let again = record("k/a", 2, (2, 6, 3), 0);
         it.watches[0].batches.push(batch(300, &[(&again, Some(&before))], 7));
@@ -154,10 +155,10 @@ fn transactions_that_are_not_strictly_serializable_are_refused() {
         let deleted = record("k/a", 0, (0, 6, 0), 0);
         it.watches[0].batches.push(batch(300, &[(&deleted, Some(&before))], 7));
     };
-    refused(SERIAL, "neither a request", deletion);
-    accepted(|it| {
+    assert_rejected(SERIAL, "neither a request", deletion);
+    assert_accepted(|it| {
         deletion(it);
-        it.requests.push(at(290, Act::Txn(Txn::of(vec![Op::Delete(all())])), Outcome::Unknown));
+        it.requests.push(at(290, Act::Txn(Txn::unconditional(vec![Op::Delete(all())])), Outcome::Unknown));
     });
 }
 
@@ -167,12 +168,12 @@ fn the_check_resumes_after_a_gap() {
         it.watches.remove(1);
         it.watches[0].batches.truncate(1);
     };
-    accepted(gap);
-    refused(SERIAL, "the answer is", |it| {
+    assert_accepted(gap);
+    assert_rejected(SERIAL, "the answer is", |it| {
         gap(it);
         it.requests[12].outcome = read(5, &[]);
     });
-    refused(SERIAL, "was read, but its write", |it| {
+    assert_rejected(SERIAL, "was read, but its write", |it| {
         gap(it);
         it.requests[1].outcome = Outcome::Refused;
     });
@@ -180,36 +181,40 @@ fn the_check_resumes_after_a_gap() {
 
 #[test]
 fn watches_that_lose_repeat_or_split_events_are_refused() {
-    refused(WATCHES, "other watches show", |it| drop(it.watches[1].batches.remove(0)));
-    refused(WATCHES, "other watches show", |it| drop(it.watches[2].batches[0].events.pop()));
+    assert_rejected(WATCHES, "other watches show", |it| drop(it.watches[1].batches.remove(0)));
+    assert_rejected(WATCHES, "other watches show", |it| drop(it.watches[2].batches[0].events.pop()));
     // Progress that overtakes an event.
-    refused(WATCHES, "other watches show", |it| it.watches[1].batches.push(batch(34, &[], 5)));
-    refused(WATCHES, "goes back", |it| it.watches[2].batches.insert(0, batch(31, &[], 3)));
-    refused(WATCHES, "outside", |it| it.watches[2].start = 5);
-    refused(WATCHES, "outside", |it| it.watches[2].keys = Keys::One("k/b".into()));
-    refused(WATCHES, "outside", |it| {
+    assert_rejected(WATCHES, "other watches show", |it| it.watches[1].batches.push(batch(34, &[], 5)));
+    assert_rejected(WATCHES, "goes back", |it| it.watches[2].batches.insert(0, batch(31, &[], 3)));
+    assert_rejected(WATCHES, "outside", |it| it.watches[2].start = 5);
+    assert_rejected(WATCHES, "outside", |it| it.watches[2].keys = Keys::One("k/b".into()));
+    assert_rejected(WATCHES, "outside", |it| {
         let again = it.watches[2].batches[1].clone();
         it.watches[2].batches.push(again);
     });
-    refused(WATCHES, "out of order", |it| {
+    assert_rejected(WATCHES, "out of order", |it| {
         let first = it.watches[1].batches.remove(0);
         it.watches[1].batches[0].events.extend(first.events);
     });
-    refused(WATCHES, "the record before", |it| it.watches[1].batches[1].events[0].previous = None);
-    refused(WATCHES, "was seen before", |it| {
+    assert_rejected(WATCHES, "the record before", |it| it.watches[1].batches[1].events[0].previous = None);
+    assert_rejected(WATCHES, "was seen before", |it| {
         (it.watches[2].start, it.watches[2].batches) = (0, vec![batch(31, &[], 3)])
     });
 }
 
 #[test]
 fn compaction_must_be_justified_and_take_effect() {
-    refused(COMPACTION, "Compacted", |it| it.requests[7].outcome = Outcome::Refused);
-    refused(COMPACTION, "Compacted", |it| it.requests[8].act = Act::Txn(get(3)));
-    refused(COMPACTION, "Done", |it| it.requests[8].outcome = it.requests[5].outcome.clone());
-    refused(COMPACTION, "FutureRevision", |it| it.requests[8].outcome = Outcome::FutureRevision);
-    refused(COMPACTION, "needs 4", |it| it.watches[1].compacted = Some(CompactedNotice { at: 95, oldest: Some(3) }));
-    refused(COMPACTION, "needs 4", |it| it.watches[1].compacted = Some(CompactedNotice { at: 95, oldest: None }));
-    accepted(|it| {
+    assert_rejected(COMPACTION, "Compacted", |it| it.requests[7].outcome = Outcome::Refused);
+    assert_rejected(COMPACTION, "Compacted", |it| it.requests[8].act = Act::Txn(get(3)));
+    assert_rejected(COMPACTION, "Done", |it| it.requests[8].outcome = it.requests[5].outcome.clone());
+    assert_rejected(COMPACTION, "FutureRevision", |it| it.requests[8].outcome = Outcome::FutureRevision);
+    assert_rejected(COMPACTION, "needs 4", |it| {
+        it.watches[1].compacted = Some(CompactedNotice { at: 95, oldest: Some(3) })
+    });
+    assert_rejected(COMPACTION, "needs 4", |it| {
+        it.watches[1].compacted = Some(CompactedNotice { at: 95, oldest: None })
+    });
+    assert_accepted(|it| {
         (it.watches[1].compacted, it.compacts_itself) = (Some(CompactedNotice { at: 95, oldest: Some(5) }), true)
     });
 }
@@ -217,16 +222,16 @@ fn compaction_must_be_justified_and_take_effect() {
 #[test]
 fn leases_that_end_early_in_parts_or_never_are_refused() {
     let early = |it: &mut History| it.watches[0].batches[3].at = 169;
-    refused(LEASES, "has a TTL", early);
-    refused(LEASES, "has a TTL", |it| it.requests.push(at(150, Act::Renew(LEASE), Outcome::NoLease)));
-    accepted(|it| {
+    assert_rejected(LEASES, "has a TTL", early);
+    assert_rejected(LEASES, "has a TTL", |it| it.requests.push(at(150, Act::Renew(LEASE), Outcome::NoLease)));
+    assert_accepted(|it| {
         early(it);
         it.requests.push(at(160, Act::Revoke(LEASE), Outcome::Unknown));
     });
-    refused(LEASES, "had ended by 180, before", |it| it.requests.push(at(190, Act::Renew(LEASE), done(5))));
-    refused(LEASES, "without a grant", |it| it.requests[2].outcome = Outcome::Refused);
-    refused(LEASES, "still has", |it| it.requests.push(at(120, Act::Revoke(LEASE), done(4))));
-    refused(SERIAL, "all keys of a lease", |it| {
+    assert_rejected(LEASES, "had ended by 180, before", |it| it.requests.push(at(190, Act::Renew(LEASE), done(5))));
+    assert_rejected(LEASES, "without a grant", |it| it.requests[2].outcome = Outcome::Refused);
+    assert_rejected(LEASES, "still has", |it| it.requests.push(at(120, Act::Revoke(LEASE), done(4))));
+    assert_rejected(SERIAL, "all keys of a lease", |it| {
         each_batch(it, |batch| batch.events.retain(|event| event.record.version > 0 || event.record.key == "k/b"));
         it.requests.pop();
     });
@@ -235,15 +240,17 @@ fn leases_that_end_early_in_parts_or_never_are_refused() {
         it.requests.push(at(asked, Act::Lease(LEASE), done(4)));
         it.watches.iter_mut().for_each(|watch| watch.batches.retain(|batch| batch.next < 6));
     };
-    refused(LEASES, "should have ended", |it| lasting(it, 251));
-    refused(LEASES, "never seen to end", |it| lasting(it, 250));
+    assert_rejected(LEASES, "should have ended", |it| lasting(it, 251));
+    assert_rejected(LEASES, "never seen to end", |it| lasting(it, 250));
 }
 
 #[test]
 fn requests_and_events_without_permission_are_refused() {
-    refused(PERMISSIONS, "done:", |it| it.requests[4].user = Some(1));
-    refused(PERMISSIONS, "is the work of", |it| (it.requests[1].user, it.bans[0].from) = (Some(1), 19));
+    assert_rejected(PERMISSIONS, "done:", |it| it.requests[4].user = Some(1));
+    assert_rejected(PERMISSIONS, "is the work of", |it| {
+        (it.requests[1].user, it.denial_periods[0].from) = (Some(1), 19)
+    });
     // The watch is older than the removal, and the event is not.
-    refused(PERMISSIONS, "shows", |it| it.watches[2].user = Some(1));
-    accepted(|it| (it.requests[4].user, it.bans[0].until) = (Some(1), 52));
+    assert_rejected(PERMISSIONS, "shows", |it| it.watches[2].user = Some(1));
+    assert_accepted(|it| (it.requests[4].user, it.denial_periods[0].until) = (Some(1), 52));
 }

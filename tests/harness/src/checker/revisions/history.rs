@@ -13,7 +13,7 @@
 //! - A write that is repeated in a session, or with an idempotency key, is one [`Request`] from the
 //!   first attempt to the last. Other repetitions are requests of their own.
 
-pub use crate::judge::history::{NEVER, Time, Val};
+pub use crate::checker::history::{NEVER, Time, Val};
 
 pub type Revision = i64;
 /// The ID of a lease. 0 means no lease.
@@ -39,7 +39,7 @@ impl Keys {
 /// A key with its value. The record of a deletion has only `key` and `mod_revision`; the other
 /// fields are 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Record {
+pub struct KeyRecord {
     pub key: String,
     pub val: Val,
     pub create_revision: Revision,
@@ -104,7 +104,7 @@ pub struct Txn {
 
 impl Txn {
     /// A transaction without compares.
-    pub fn of(success: Vec<Op>) -> Txn {
+    pub fn unconditional(success: Vec<Op>) -> Txn {
         Txn { success, ..Txn::default() }
     }
 }
@@ -113,7 +113,7 @@ impl Txn {
 pub enum Response {
     /// `count` is the number of matching keys, regardless of the limit.
     Get {
-        records: Vec<Record>,
+        records: Vec<KeyRecord>,
         count: usize,
     },
     Put,
@@ -179,8 +179,8 @@ pub struct Request {
 /// A change of a key, and the record before it if the watch showed one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    pub record: Record,
-    pub previous: Option<Record>,
+    pub record: KeyRecord,
+    pub previous: Option<KeyRecord>,
 }
 
 /// One delivery of a watch: events, or a progress notification without events. All changes below
@@ -224,7 +224,7 @@ pub struct CompactedNotice {
 /// acknowledged. It ends when the next request that restores the permission is sent, or at
 /// [`NEVER`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ban {
+pub struct DenialPeriod {
     pub user: User,
     pub from: Time,
     pub until: Time,
@@ -233,7 +233,7 @@ pub struct Ban {
 /// The fault-free period at the end of a run. Clients then poll each granted lease until it is
 /// gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Calm {
+pub struct FaultFreePeriod {
     /// From this time on, all nodes run and have a quorum.
     pub since: Time,
     /// How much longer than its TTL a lease may last in this period.
@@ -245,11 +245,11 @@ pub struct History {
     pub prefix: String,
     pub requests: Vec<Request>,
     pub watches: Vec<Watch>,
-    pub bans: Vec<Ban>,
+    pub denial_periods: Vec<DenialPeriod>,
     /// Whether nodes may have compacted by themselves: a disk was full, or the history too large.
     pub compacts_itself: bool,
     /// If `None`, the check does not require leases to end.
-    pub calm: Option<Calm>,
+    pub fault_free: Option<FaultFreePeriod>,
 }
 
 impl History {
@@ -257,7 +257,7 @@ impl History {
     pub fn merge(&mut self, other: History) {
         self.requests.extend(other.requests);
         self.watches.extend(other.watches);
-        self.bans.extend(other.bans);
+        self.denial_periods.extend(other.denial_periods);
     }
 }
 

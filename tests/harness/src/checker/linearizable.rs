@@ -27,17 +27,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The write that produced a state of the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Maker {
+struct SourceWrite {
     begin: Time,
     /// Whether the write had no version, and so follows directly on the version before.
-    next: bool,
+    is_unversioned: bool,
 }
 
 /// A state of the key that a client saw or made.
 #[derive(Clone, Debug)]
-struct State {
+struct ObservedState {
     val: Val,
-    maker: Option<Maker>,
+    source: Option<SourceWrite>,
     /// The latest start and the earliest end of all operations that saw or made this state.
     begin: Time,
     end: Time,
@@ -55,7 +55,7 @@ struct UnknownWrites {
 /// Checks all operations on one key. Set `floor` if the version of an absent key may rise without a
 /// write.
 pub fn check_key(operations: &[Operation], floor: bool) -> Result<(), String> {
-    let (mut states, mut unknown) = gather(operations)?;
+    let (mut states, mut unknown) = collect_states(operations)?;
     // For each state, the earliest end of an operation that saw this state or a later one.
     let mut ends = Vec::with_capacity(states.len());
     let mut earliest = NEVER;
@@ -64,25 +64,25 @@ pub fn check_key(operations: &[Operation], floor: bool) -> Result<(), String> {
         ends.push(earliest);
     }
     ends.reverse();
-    attribute(&mut states, &mut unknown, &ends, floor)?;
-    in_time(&states, &ends)?;
+    assign_sources(&mut states, &mut unknown, &ends, floor)?;
+    check_real_time_order(&states, &ends)?;
     fill_gaps(&states, &unknown, &ends, floor)
 }
 
 /// Collects the states that were seen or made, by version, and the writes of unknown outcome.
-fn gather(operations: &[Operation]) -> Result<(BTreeMap<u64, State>, UnknownWrites), String> {
-    let mut states: BTreeMap<u64, State> = BTreeMap::new();
+fn collect_states(operations: &[Operation]) -> Result<(BTreeMap<u64, ObservedState>, UnknownWrites), String> {
+    let mut states: BTreeMap<u64, ObservedState> = BTreeMap::new();
     let mut unknown = UnknownWrites::default();
     for operation in operations {
         let Operation { begin, end, act, outcome, .. } = *operation;
-        let (entry, maker) = match (act, outcome) {
+        let (entry, source) = match (act, outcome) {
             (_, Outcome::Refused) | (Act::Read | Act::Local, Outcome::Unknown) => continue,
             (Act::Write { val: 0, ver: None }, _) => return Err(format!("a delete without a version: {operation:?}")),
             (Act::Write { val, ver }, Outcome::Applied(applied_ver)) => {
                 if ver.is_some_and(|ver| ver != applied_ver) {
                     return Err(format!("done at another version than its own: {operation:?}"));
                 }
-                (Entry { val, ver: applied_ver }, Some(Maker { begin, next: ver.is_none() }))
+                (Entry { val, ver: applied_ver }, Some(SourceWrite { begin, is_unversioned: ver.is_none() }))
             }
             (Act::Write { ver, .. }, Outcome::Seen(entry)) => {
                 if ver.is_none_or(|ver| ver > entry.ver) {
@@ -105,14 +105,14 @@ fn gather(operations: &[Operation]) -> Result<(BTreeMap<u64, State>, UnknownWrit
             (Act::Read | Act::Local, Outcome::Applied(_)) => return Err(format!("a read that wrote: {operation:?}")),
         };
         let begin = if act == Act::Local { 0 } else { begin };
-        let state = states.entry(entry.ver).or_insert(State { val: entry.val, maker: None, begin, end });
+        let state = states.entry(entry.ver).or_insert(ObservedState { val: entry.val, source: None, begin, end });
         if state.val != entry.val {
             return Err(format!("version {} has the values {} and {}: {operation:?}", entry.ver, state.val, entry.val));
         }
-        if maker.is_some() && state.maker.is_some() {
+        if source.is_some() && state.source.is_some() {
             return Err(format!("two writes made version {}: {operation:?}", entry.ver));
         }
-        state.maker = state.maker.or(maker);
+        state.source = state.source.or(source);
         state.begin = state.begin.max(begin);
         state.end = state.end.min(end);
     }
@@ -130,8 +130,8 @@ fn gather(operations: &[Operation]) -> Result<(BTreeMap<u64, State>, UnknownWrit
 /// Finds a source for each observed state of the key that no acknowledged write produced. The
 /// source is a write of unknown outcome, the start of the run, or a rise of the floor. A write of a
 /// value explains only one state, so it is then removed from `unknown`.
-fn attribute(
-    states: &mut BTreeMap<u64, State>,
+fn assign_sources(
+    states: &mut BTreeMap<u64, ObservedState>,
     unknown: &mut UnknownWrites,
     ends: &[Time],
     floor: bool,
@@ -139,30 +139,30 @@ fn attribute(
     let mut previous_ver = 0;
     let mut previous_val = 0;
     for ((ver, state), end) in states.iter_mut().zip(ends) {
-        if state.maker.is_none() {
-            state.maker = Some(if state.val != 0 {
+        if state.source.is_none() {
+            state.source = Some(if state.val != 0 {
                 let Some((requested_ver, begin)) = unknown.puts.remove(&state.val) else {
                     return Err(format!("nobody wrote value {}, which was seen at version {ver}", state.val));
                 };
                 if requested_ver.is_some_and(|requested_ver| requested_ver != *ver) {
                     return Err(format!("value {} was seen at version {ver}, and was not written there", state.val));
                 }
-                Maker { begin, next: requested_ver.is_none() }
+                SourceWrite { begin, is_unversioned: requested_ver.is_none() }
             } else if *ver == 0 {
-                Maker { begin: 0, next: false }
+                SourceWrite { begin: 0, is_unversioned: false }
             } else if let Some(begin) = unknown.deletes.get(ver).filter(|begin| *begin <= end) {
-                Maker { begin: *begin, next: false }
+                SourceWrite { begin: *begin, is_unversioned: false }
             } else if floor && (previous_val == 0 || deleted_between(unknown, previous_ver, *ver, *end)) {
-                Maker { begin: 0, next: false }
+                SourceWrite { begin: 0, is_unversioned: false }
             } else {
                 return Err(format!("the key is absent at version {ver}, where nobody deleted it"));
             });
         }
-        if let Some(maker) = state.maker {
-            if maker.begin > state.end {
+        if let Some(source) = state.source {
+            if source.begin > state.end {
                 return Err(format!("version {ver} was seen before its write began"));
             }
-            state.begin = state.begin.max(maker.begin);
+            state.begin = state.begin.max(source.begin);
         }
         previous_ver = *ver;
         previous_val = state.val;
@@ -177,7 +177,7 @@ fn deleted_between(unknown: &UnknownWrites, above: u64, below: u64, end: Time) -
 }
 
 /// Checks that the order of versions agrees with real time.
-fn in_time(states: &BTreeMap<u64, State>, ends: &[Time]) -> Result<(), String> {
+fn check_real_time_order(states: &BTreeMap<u64, ObservedState>, ends: &[Time]) -> Result<(), String> {
     // The latest start of an operation that saw a lower version, and that version.
     let mut latest_start = 0;
     let mut latest_start_ver = 0;
@@ -198,7 +198,12 @@ fn in_time(states: &BTreeMap<u64, State>, ends: &[Time]) -> Result<(), String> {
 }
 
 /// Checks that writes of unknown outcome can explain the versions that no client saw.
-fn fill_gaps(states: &BTreeMap<u64, State>, unknown: &UnknownWrites, ends: &[Time], floor: bool) -> Result<(), String> {
+fn fill_gaps(
+    states: &BTreeMap<u64, ObservedState>,
+    unknown: &UnknownWrites,
+    ends: &[Time],
+    floor: bool,
+) -> Result<(), String> {
     // A gap is a version that must have existed but that no client saw, so a write of unknown
     // outcome must have made it. Such a write can fill any gap after its start if it names no
     // version (`anywhere`). A write or delete that names a version can only fill the gap at that
@@ -217,7 +222,7 @@ fn fill_gaps(states: &BTreeMap<u64, State>, unknown: &UnknownWrites, ends: &[Tim
     for ((ver, state), end) in states.iter().zip(ends) {
         let (last, val) = before;
         before = (*ver, state.val);
-        if state.maker.is_none_or(|maker| !maker.next) || *ver == last + 1 {
+        if state.source.is_none_or(|source| !source.is_unversioned) || *ver == last + 1 {
             continue;
         }
         if *ver == 0 {

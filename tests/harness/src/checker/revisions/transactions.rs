@@ -1,9 +1,11 @@
 //! Checks transactions: every answer must match the state at its revision, and every revision must
 //! have exactly one cause.
 
-use super::history::{Act, History, LeaseId, Op, Outcome, Record, Request, Response, Revision, Txn, TxnResponse, Val};
-use super::map::{Evaluation, Map, all_ops, deletion, done_ops, has_written, revisions_read};
-use super::order::Order;
+use super::history::{
+    Act, History, KeyRecord, LeaseId, Op, Outcome, Request, Response, Revision, Txn, TxnResponse, Val,
+};
+use super::map::{Evaluation, KeyMap, all_ops, deletion, done_ops, has_written, revisions_read};
+use super::order::SerialOrder;
 use super::require;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +19,7 @@ pub(super) struct Causes<'h> {
     pub(super) unchecked: usize,
 }
 
-pub(super) fn check<'h>(history: &'h History, order: &Order<'_>, causes: &mut Causes<'h>) -> Result<(), String> {
+pub(super) fn check<'h>(history: &'h History, order: &SerialOrder<'_>, causes: &mut Causes<'h>) -> Result<(), String> {
     for request in &history.requests {
         let Outcome::Done { revision, response } = &request.outcome else { continue };
         let seen = order.seen.before(request.begin);
@@ -30,10 +32,10 @@ pub(super) fn check<'h>(history: &'h History, order: &Order<'_>, causes: &mut Ca
         {
             return Err(format!("two writes have one revision: {other:?} and {request:?}"));
         }
-        let is_checked = judge_answer(order, txn, *revision, response).map_err(|why| format!("{why}: {request:?}"))?;
+        let is_checked = check_answer(order, txn, *revision, response).map_err(|why| format!("{why}: {request:?}"))?;
         causes.unchecked += usize::from(!is_checked);
     }
-    explain_the_rest(history, order, causes)?;
+    explain_unanswered_revisions(history, order, causes)?;
     for (revision, request) in &causes.requests {
         let seen = order.seen.reached_at(*revision);
         require!(request.begin <= seen, "revision {revision} was seen at {seen}, before its cause {request:?}");
@@ -43,7 +45,12 @@ pub(super) fn check<'h>(history: &'h History, order: &Order<'_>, causes: &mut Ca
 
 /// Compares an answer with the reference model. Returns false if the comparison was incomplete,
 /// because a state that it needs falls into a gap.
-fn judge_answer(order: &Order<'_>, txn: &Txn, revision: Revision, response: &TxnResponse) -> Result<bool, String> {
+fn check_answer(
+    order: &SerialOrder<'_>,
+    txn: &Txn,
+    revision: Revision,
+    response: &TxnResponse,
+) -> Result<bool, String> {
     let has_written = has_written(txn, response);
     let before = revision - Revision::from(has_written);
     require!(revisions_read(txn, response).iter().all(|read| *read <= before), "a future revision was read");
@@ -60,13 +67,17 @@ fn judge_answer(order: &Order<'_>, txn: &Txn, revision: Revision, response: &Txn
 }
 
 /// Whether `request` makes the events of `revision` out of the state before it.
-fn explains(order: &Order<'_>, request: &Request, state: &Map, revision: Revision) -> bool {
+fn explains(order: &SerialOrder<'_>, request: &Request, state: &KeyMap, revision: Revision) -> bool {
     let mut evaluation = Evaluation::new(state, revision - 1, &|_| None);
     request.txn().map(|txn| evaluation.txn(txn)).is_some() && order.has_events(revision, &evaluation.writes)
 }
 
 /// Finds the causes of the revisions that no answer names: requests of unknown outcome, and leases.
-fn explain_the_rest<'h>(history: &'h History, order: &Order<'_>, causes: &mut Causes<'h>) -> Result<(), String> {
+fn explain_unanswered_revisions<'h>(
+    history: &'h History,
+    order: &SerialOrder<'_>,
+    causes: &mut Causes<'h>,
+) -> Result<(), String> {
     let mut writers: BTreeMap<Val, usize> = BTreeMap::new();
     let mut deletes = Vec::new();
     for (index, request) in history.requests.iter().enumerate() {
@@ -100,19 +111,19 @@ fn explain_the_rest<'h>(history: &'h History, order: &Order<'_>, causes: &mut Ca
             if !is_deleted {
                 let lease = state.get(&events[0].key).map_or(0, |record| record.lease);
                 let leased = state.values().filter(|record| record.lease == lease);
-                let deletions: Vec<Record> = leased.map(|record| deletion(&record.key, revision)).collect();
+                let deletions: Vec<KeyRecord> = leased.map(|record| deletion(&record.key, revision)).collect();
                 let is_lease = lease != 0 && order.has_events(revision, &deletions);
                 require!(is_lease, "{events:?} is neither a request nor all keys of a lease, in {state:?}");
                 causes.ended_leases.push((lease, revision));
             }
         }
     }
-    judge_values(history, &writers)
+    check_values(history, &writers)
 }
 
 /// Checks that each value that was read comes from a write that may have been applied. This check
 /// also covers gaps.
-fn judge_values(history: &History, writers: &BTreeMap<Val, usize>) -> Result<(), String> {
+fn check_values(history: &History, writers: &BTreeMap<Val, usize>) -> Result<(), String> {
     for request in &history.requests {
         let (Some(txn), Outcome::Done { response: Some(response), .. }) = (request.txn(), &request.outcome) else {
             continue;

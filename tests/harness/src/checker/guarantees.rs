@@ -2,18 +2,18 @@
 //! to an earlier state. A listing or a backup shows the state of one moment. Two keys that clients
 //! always write in one command (a *pair*) change together.
 
-use super::history::{Act, Cut, Entry, History, Listing, Operation, Outcome, Time, Val};
+use super::history::{Act, Backup, Entry, History, Listing, Operation, Outcome, Time, Val};
 use std::collections::BTreeMap;
 
 /// The known states of one key.
 #[derive(Default)]
-pub(super) struct Known {
+pub(super) struct KeyTimeline {
     /// Maps each version that a client read or wrote to the start time of the write that made it (0
     /// if unknown), and to the value written.
-    made: BTreeMap<u64, (Time, Val)>,
+    writes_by_version: BTreeMap<u64, (Time, Val)>,
     /// The end times of all operations except local reads, in ascending order. Each is paired with
     /// the highest version that any client had seen by then.
-    shown: Vec<(Time, u64)>,
+    highest_by_end_time: Vec<(Time, u64)>,
     /// The writes of unknown outcome, by start time.
     unknown: Vec<UnknownWrite>,
 }
@@ -36,11 +36,11 @@ struct Presence {
 /// `presence` starts from the highest version of a key that a client had been answered with, and
 /// examines at most this many later versions. This assumes that no more than this many writes to
 /// the key are concurrent.
-const AHEAD: usize = 64;
+const LOOKAHEAD_MAX: usize = 64;
 
-impl Known {
-    pub(super) fn of(operations: &[Operation]) -> Known {
-        let mut known = Known::default();
+impl KeyTimeline {
+    pub(super) fn new(operations: &[Operation]) -> KeyTimeline {
+        let mut known = KeyTimeline::default();
         let unknown = |operation: &&Operation| operation.outcome == Outcome::Unknown;
         for operation in operations.iter().filter(unknown) {
             if let Act::Write { val, ver } = operation.act {
@@ -52,7 +52,7 @@ impl Known {
         for Operation { begin, end, act, outcome, .. } in operations {
             let ver = match (act, outcome) {
                 (Act::Write { val, .. }, Outcome::Applied(ver)) => {
-                    known.made.insert(*ver, (*begin, *val));
+                    known.writes_by_version.insert(*ver, (*begin, *val));
                     *ver
                 }
                 (_, Outcome::Seen(Entry { val, ver })) => {
@@ -60,18 +60,18 @@ impl Known {
                     // 0, so for an absent key the write cannot be identified, and the time is left
                     // at 0.
                     let begin = begins.get(val).filter(|_| *val != 0).copied().unwrap_or(0);
-                    known.made.entry(*ver).or_insert((begin, *val));
+                    known.writes_by_version.entry(*ver).or_insert((begin, *val));
                     *ver
                 }
                 _ => continue,
             };
             if *act != Act::Local {
-                known.shown.push((*end, ver));
+                known.highest_by_end_time.push((*end, ver));
             }
         }
-        known.shown.sort_unstable();
+        known.highest_by_end_time.sort_unstable();
         let mut highest = 0;
-        for (_, ver) in &mut known.shown {
+        for (_, ver) in &mut known.highest_by_end_time {
             highest = highest.max(*ver);
             *ver = highest;
         }
@@ -80,18 +80,20 @@ impl Known {
 
     /// The highest version that some client had been answered with before `time`.
     fn answered_before(&self, time: Time) -> u64 {
-        let count = self.shown.partition_point(|(end, _)| *end < time);
-        count.checked_sub(1).map_or(0, |index| self.shown[index].1)
+        let count = self.highest_by_end_time.partition_point(|(end, _)| *end < time);
+        count.checked_sub(1).map_or(0, |index| self.highest_by_end_time[index].1)
     }
 
     /// Returns which states the key may have had between `begin` and `end`.
     fn presence(&self, begin: Time, end: Time) -> Presence {
         let least = self.answered_before(begin);
-        let initial_val = self.made.get(&least).map_or(0, |(_, val)| *val);
-        let later = self.made.range(least + 1..).take(AHEAD).filter(|(_, (begun, _))| *begun <= end);
+        let initial_val = self.writes_by_version.get(&least).map_or(0, |(_, val)| *val);
+        let later =
+            self.writes_by_version.range(least + 1..).take(LOOKAHEAD_MAX).filter(|(_, (begun, _))| *begun <= end);
         // Skip the writes of unknown outcome that can no longer take effect at `begin`: the key has
         // already reached the version that the write names, or has already had the write's value.
-        let seen = |val: Val| val != 0 && self.made.range(..=least).any(|(_, (_, written))| *written == val);
+        let seen =
+            |val: Val| val != 0 && self.writes_by_version.range(..=least).any(|(_, (_, written))| *written == val);
         let open = |write: &&UnknownWrite| write.ver.is_none_or(|ver| ver > least) && !seen(write.val);
         let unknown = self.unknown.iter().take_while(|write| write.begin <= end).filter(open).map(|write| write.val);
         let vals = [initial_val].into_iter().chain(later.map(|(_, (_, val))| *val)).chain(unknown);
@@ -104,11 +106,11 @@ impl Known {
     }
 }
 
-pub(super) type Keys = BTreeMap<String, Known>;
+pub(super) type Timelines = BTreeMap<String, KeyTimeline>;
 
 /// Checks that a local read is at least as recent as every earlier answer of the same node, across
 /// keys and restarts.
-pub(super) fn judge_local(history: &History, known: &Keys) -> Result<(), String> {
+pub(super) fn check_local_reads(history: &History, known: &Timelines) -> Result<(), String> {
     let mut nodes: BTreeMap<usize, Vec<(Time, bool, &str, &Operation)>> = BTreeMap::new();
     for (key, operations) in &history.keys {
         let reads = |operation: &&Operation| matches!(operation.act, Act::Read | Act::Local);
@@ -147,7 +149,7 @@ pub(super) fn judge_local(history: &History, known: &Keys) -> Result<(), String>
             }
             let returned = highest.entry(key).or_default();
             *returned = entry.ver.max(*returned);
-            let write = known.get(key).and_then(|known| known.made.get(&entry.ver));
+            let write = known.get(key).and_then(|known| known.writes_by_version.get(&entry.ver));
             begun = begun.max(write.map_or(0, |(begin, _)| *begin));
         }
     }
@@ -157,7 +159,7 @@ pub(super) fn judge_local(history: &History, known: &Keys) -> Result<(), String>
 /// Checks each listing. A listed key must possibly have had a value at some moment during the
 /// request, and an omitted key with the prefix must possibly have been absent. Of two keys that are
 /// always written together (see `partner`), both or neither must be listed.
-pub(super) fn judge_listings(listings: &[Listing], known: &Keys) -> Result<(), String> {
+pub(super) fn check_listings(listings: &[Listing], known: &Timelines) -> Result<(), String> {
     for listing in listings {
         if let Some(unwritten) = listing.keys.iter().find(|key| !known.contains_key(*key)) {
             return Err(format!("{unwritten:?} was listed, and nobody wrote it: {listing:?}"));
@@ -195,11 +197,12 @@ pub(super) fn partner(key: &str) -> Option<String> {
 
 /// Checks that backups taken at the same slot are equal, and that versions never fall as the slot
 /// rises. Also checks that a backup taken later never shows an earlier slot.
-pub(super) fn judge_cuts(cuts: &[Cut]) -> Result<(), String> {
-    let describe =
-        |cut: &Cut| format!("the backup of node {} at slot {}, {}–{} µs", cut.node, cut.slot, cut.begin, cut.end);
-    let mut by_slot: Vec<&Cut> = cuts.iter().collect();
-    by_slot.sort_by_key(|cut| cut.slot);
+pub(super) fn check_backups(backups: &[Backup]) -> Result<(), String> {
+    let describe = |backup: &Backup| {
+        format!("the backup of node {} at slot {}, {}–{} µs", backup.node, backup.slot, backup.begin, backup.end)
+    };
+    let mut by_slot: Vec<&Backup> = backups.iter().collect();
+    by_slot.sort_by_key(|backup| backup.slot);
     for pair in by_slot.windows(2) {
         let earlier = pair[0];
         let later = pair[1];
@@ -216,26 +219,26 @@ pub(super) fn judge_cuts(cuts: &[Cut]) -> Result<(), String> {
             return Err(format!("the version of {key} fell: {}", describe_both()));
         }
     }
-    let mut latest: Option<(&Cut, Time)> = None;
-    let mut by_begin: Vec<&Cut> = cuts.iter().collect();
-    by_begin.sort_by_key(|cut| cut.begin);
+    let mut latest: Option<(&Backup, Time)> = None;
+    let mut by_begin: Vec<&Backup> = backups.iter().collect();
+    by_begin.sort_by_key(|backup| backup.begin);
     let mut by_end = by_begin.clone();
-    by_end.sort_by_key(|cut| cut.end);
+    by_end.sort_by_key(|backup| backup.end);
     let mut ended = by_end.into_iter().peekable();
-    for cut in by_begin {
-        while let Some(before) = ended.next_if(|before| before.end < cut.begin) {
+    for backup in by_begin {
+        while let Some(before) = ended.next_if(|before| before.end < backup.begin) {
             if latest.is_none_or(|(highest, _)| highest.slot < before.slot) {
                 latest = Some((before, before.end));
             }
         }
-        if let Some((before, _)) = latest.filter(|(before, _)| before.slot > cut.slot) {
-            return Err(format!("a backup went back: {}, then {}", describe(before), describe(cut)));
+        if let Some((before, _)) = latest.filter(|(before, _)| before.slot > backup.slot) {
+            return Err(format!("a backup went back: {}, then {}", describe(before), describe(backup)));
         }
-        for (key, entry) in &cut.entries {
+        for (key, entry) in &backup.entries {
             if let Some(other) = partner(key)
-                && cut.entries.get(&other) != Some(entry)
+                && backup.entries.get(&other) != Some(entry)
             {
-                return Err(format!("{key} and {other} are written together, and differ: {}", describe(cut)));
+                return Err(format!("{key} and {other} are written together, and differ: {}", describe(backup)));
             }
         }
     }

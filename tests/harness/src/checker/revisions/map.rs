@@ -1,31 +1,31 @@
 //! The reference model of transactions: evaluates them on a plain map.
 
-use super::history::{Compare, Field, Keys, Op, Record, Relation, Response, Revision, Txn, TxnResponse};
+use super::history::{Compare, Field, KeyRecord, Keys, Op, Relation, Response, Revision, Txn, TxnResponse};
 use std::collections::BTreeMap;
 
 /// The keys that exist.
-pub(super) type Map = BTreeMap<String, Record>;
+pub(super) type KeyMap = BTreeMap<String, KeyRecord>;
 
 /// Evaluates a transaction on the state at one revision.
 pub(super) struct Evaluation<'a> {
-    before: &'a Map,
+    before: &'a KeyMap,
     revision: Revision,
     /// The state at an old revision, if it is known.
-    old: &'a dyn Fn(Revision) -> Option<Map>,
-    after: Map,
+    old: &'a dyn Fn(Revision) -> Option<KeyMap>,
+    after: KeyMap,
     /// The events, in their order.
-    pub(super) writes: Vec<Record>,
+    pub(super) writes: Vec<KeyRecord>,
     /// Whether a read named an old revision whose state is unknown. The response is then
     /// incomplete.
     pub(super) is_partial: bool,
 }
 
-fn select<'m>(map: &'m Map, keys: &'m Keys) -> impl Iterator<Item = &'m Record> {
+fn select<'m>(map: &'m KeyMap, keys: &'m Keys) -> impl Iterator<Item = &'m KeyRecord> {
     map.values().filter(|record| keys.contains(&record.key))
 }
 
-fn holds(compare: &Compare, map: &Map) -> bool {
-    let holds = |record: &Record| {
+fn holds(compare: &Compare, map: &KeyMap) -> bool {
+    let holds = |record: &KeyRecord| {
         let field = match compare.field {
             Field::Val => record.val as i64,
             Field::Version => record.version,
@@ -42,18 +42,18 @@ fn holds(compare: &Compare, map: &Map) -> bool {
     };
     match select(map, &compare.keys).next() {
         Some(_) => select(map, &compare.keys).all(holds),
-        None => compare.field != Field::Val && holds(&Record::default()),
+        None => compare.field != Field::Val && holds(&KeyRecord::default()),
     }
 }
 
 /// The event that deletes `key`.
-pub(super) fn deletion(key: &str, revision: Revision) -> Record {
-    Record { key: key.to_owned(), mod_revision: revision, ..Record::default() }
+pub(super) fn deletion(key: &str, revision: Revision) -> KeyRecord {
+    KeyRecord { key: key.to_owned(), mod_revision: revision, ..KeyRecord::default() }
 }
 
 impl<'a> Evaluation<'a> {
     /// `before` is the state at `revision`.
-    pub(super) fn new(before: &'a Map, revision: Revision, old: &'a dyn Fn(Revision) -> Option<Map>) -> Self {
+    pub(super) fn new(before: &'a KeyMap, revision: Revision, old: &'a dyn Fn(Revision) -> Option<KeyMap>) -> Self {
         Evaluation { before, revision, old, after: before.clone(), writes: Vec::new(), is_partial: false }
     }
 
@@ -70,7 +70,7 @@ impl<'a> Evaluation<'a> {
                 let old = (*revision > 0).then(|| (self.old)(*revision));
                 self.is_partial |= old == Some(None);
                 let old = old.flatten();
-                let mut records: Vec<Record> = select(old.as_ref().unwrap_or(&self.after), keys).cloned().collect();
+                let mut records: Vec<KeyRecord> = select(old.as_ref().unwrap_or(&self.after), keys).cloned().collect();
                 let count = records.len();
                 records.truncate(if *limit == 0 { count } else { *limit });
                 Response::Get { records, count }
@@ -78,14 +78,20 @@ impl<'a> Evaluation<'a> {
             Op::Put { key, val, lease } => {
                 let (create_revision, version) =
                     self.after.get(key).map_or((next, 1), |record| (record.create_revision, record.version + 1));
-                let record =
-                    Record { key: key.clone(), val: *val, create_revision, mod_revision: next, version, lease: *lease };
+                let record = KeyRecord {
+                    key: key.clone(),
+                    val: *val,
+                    create_revision,
+                    mod_revision: next,
+                    version,
+                    lease: *lease,
+                };
                 self.after.insert(key.clone(), record.clone());
                 self.writes.push(record);
                 Response::Put
             }
             Op::Delete(keys) => {
-                let deletions: Vec<Record> = select(&self.after, keys).map(|it| deletion(&it.key, next)).collect();
+                let deletions: Vec<KeyRecord> = select(&self.after, keys).map(|it| deletion(&it.key, next)).collect();
                 self.after.retain(|key, _| !keys.contains(key));
                 let count = deletions.len();
                 self.writes.extend(deletions);

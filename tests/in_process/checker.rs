@@ -1,39 +1,39 @@
-//! Tests `paxos_harness::judge`, the checker of client histories. It must reject incorrect
+//! Tests `paxos_harness::checker`, the checker of client histories. It must reject incorrect
 //! histories. On random histories of one key, it must agree with a naive checker.
 
-use super::naive_judge::is_linearizable;
+use super::naive_checker::is_linearizable;
 use Outcome::{Applied, Refused, Seen, Unknown};
-use paxos_harness::judge;
-use paxos_harness::judge::history::{Act, Cut, Entry, History, Listing, NEVER, Operation, Outcome, Time};
-use paxos_harness::judge::linearizable::check_key;
+use paxos_harness::checker;
+use paxos_harness::checker::history::{Act, Backup, Entry, History, Listing, NEVER, Operation, Outcome, Time};
+use paxos_harness::checker::linearizable::check_key;
 use paxos_harness::random::Random;
 
-fn of(times: (Time, Time), act: Act, outcome: Outcome) -> Operation {
+fn operation_at(times: (Time, Time), act: Act, outcome: Outcome) -> Operation {
     Operation { node: 0, begin: times.0, end: times.1, act, outcome }
 }
 
 fn put(times: (Time, Time), val: u64, outcome: Outcome) -> Operation {
-    of(times, Act::Write { val, ver: None }, outcome)
+    operation_at(times, Act::Write { val, ver: None }, outcome)
 }
 
 fn put_at(times: (Time, Time), val: u64, ver: u64, outcome: Outcome) -> Operation {
-    of(times, Act::Write { val, ver: Some(ver) }, outcome)
+    operation_at(times, Act::Write { val, ver: Some(ver) }, outcome)
 }
 
 fn read(times: (Time, Time), val: u64, ver: u64) -> Operation {
-    of(times, Act::Read, Seen(Entry { val, ver }))
+    operation_at(times, Act::Read, Seen(Entry { val, ver }))
 }
 
 fn local(times: (Time, Time), val: u64, ver: u64) -> Operation {
-    of(times, Act::Local, Seen(Entry { val, ver }))
+    operation_at(times, Act::Local, Seen(Entry { val, ver }))
 }
 
-fn holds(operations: &[Operation]) {
+fn assert_accepted(operations: &[Operation]) {
     assert_eq!(check_key(operations, false), Ok(()), "{operations:?}");
     assert!(is_linearizable(operations, false), "{operations:?}");
 }
 
-fn fails(operations: &[Operation], word: &str) {
+fn assert_rejected(operations: &[Operation], word: &str) {
     let why = check_key(operations, false).expect_err("the history is wrong");
     assert!(why.contains(word), "{why}");
     assert!(!is_linearizable(operations, false), "{operations:?}");
@@ -42,53 +42,62 @@ fn fails(operations: &[Operation], word: &str) {
 #[test]
 fn stale_reads_are_refuted() {
     let first = put((0, 1), 1, Applied(1));
-    holds(&[first, put((2, 5), 2, Applied(2)), read((3, 4), 1, 1), read((4, 6), 2, 2)]);
-    fails(&[first, put((2, 3), 2, Applied(2)), read((4, 5), 1, 1)], "old state");
-    fails(&[first, put((2, 9), 2, Applied(2)), read((3, 4), 2, 2), read((5, 6), 1, 1)], "old state");
-    fails(&[first, put((2, 9), 2, Unknown), read((3, 4), 2, 2), read((5, 6), 1, 1)], "old state");
-    fails(&[first, put((2, 3), 2, Applied(2)), put_at((4, 5), 3, 1, Seen(Entry { val: 1, ver: 1 }))], "old state");
-    fails(&[read((0, 1), 2, 1), put((2, 3), 2, Applied(1))], "before its write began");
+    assert_accepted(&[first, put((2, 5), 2, Applied(2)), read((3, 4), 1, 1), read((4, 6), 2, 2)]);
+    assert_rejected(&[first, put((2, 3), 2, Applied(2)), read((4, 5), 1, 1)], "old state");
+    assert_rejected(&[first, put((2, 9), 2, Applied(2)), read((3, 4), 2, 2), read((5, 6), 1, 1)], "old state");
+    assert_rejected(&[first, put((2, 9), 2, Unknown), read((3, 4), 2, 2), read((5, 6), 1, 1)], "old state");
+    assert_rejected(
+        &[first, put((2, 3), 2, Applied(2)), put_at((4, 5), 3, 1, Seen(Entry { val: 1, ver: 1 }))],
+        "old state",
+    );
+    assert_rejected(&[read((0, 1), 2, 1), put((2, 3), 2, Applied(1))], "before its write began");
 }
 
 #[test]
 fn lost_writes_are_refuted() {
-    fails(&[put((0, 1), 1, Applied(1)), read((2, 3), 0, 0)], "old state");
-    fails(&[put((0, 1), 1, Applied(1)), put((2, 3), 2, Applied(1))], "has the values");
-    fails(&[put((0, 1), 1, Applied(1)), read((2, 3), 0, 2)], "nobody deleted it");
+    assert_rejected(&[put((0, 1), 1, Applied(1)), read((2, 3), 0, 0)], "old state");
+    assert_rejected(&[put((0, 1), 1, Applied(1)), put((2, 3), 2, Applied(1))], "has the values");
+    assert_rejected(&[put((0, 1), 1, Applied(1)), read((2, 3), 0, 2)], "nobody deleted it");
 }
 
 #[test]
 fn a_write_that_is_applied_twice_is_refuted() {
-    fails(&[put((0, 1), 1, Applied(1)), put((2, 3), 2, Applied(3))], "applied twice");
-    fails(&[put((0, 1), 1, Unknown), put((2, 3), 2, Applied(3))], "applied twice");
-    holds(&[put((0, 1), 1, Unknown), put((0, 1), 3, Unknown), put((2, 3), 2, Applied(3))]);
-    fails(&[put((0, 1), 1, Unknown), put((5, 6), 3, Unknown), put((2, 3), 2, Applied(3))], "applied twice");
-    fails(&[put((0, 9), 1, Unknown), read((2, 3), 1, 1), read((4, 5), 1, 2)], "applied at version 1 and again");
+    assert_rejected(&[put((0, 1), 1, Applied(1)), put((2, 3), 2, Applied(3))], "applied twice");
+    assert_rejected(&[put((0, 1), 1, Unknown), put((2, 3), 2, Applied(3))], "applied twice");
+    assert_accepted(&[put((0, 1), 1, Unknown), put((0, 1), 3, Unknown), put((2, 3), 2, Applied(3))]);
+    assert_rejected(&[put((0, 1), 1, Unknown), put((5, 6), 3, Unknown), put((2, 3), 2, Applied(3))], "applied twice");
+    assert_rejected(
+        &[put((0, 9), 1, Unknown), read((2, 3), 1, 1), read((4, 5), 1, 2)],
+        "applied at version 1 and again",
+    );
 }
 
 #[test]
 fn a_refused_write_that_takes_effect_is_refuted() {
-    fails(&[put((0, 1), 1, Refused), read((2, 3), 1, 1)], "nobody wrote");
-    fails(&[put((0, 1), 1, Refused), put((2, 3), 2, Applied(2))], "what was refused");
-    holds(&[put((0, 1), 1, Refused), put((2, 3), 2, Applied(1))]);
+    assert_rejected(&[put((0, 1), 1, Refused), read((2, 3), 1, 1)], "nobody wrote");
+    assert_rejected(&[put((0, 1), 1, Refused), put((2, 3), 2, Applied(2))], "what was refused");
+    assert_accepted(&[put((0, 1), 1, Refused), put((2, 3), 2, Applied(1))]);
 }
 
 #[test]
 fn a_write_of_unknown_outcome_may_take_effect_at_any_later_time() {
     let late = put((0, NEVER), 1, Unknown);
-    holds(&[late, put((1, 2), 2, Applied(1)), read((3, 4), 2, 1)]);
-    holds(&[late, put((1, 2), 2, Applied(1)), put((5, 6), 3, Applied(3))]);
-    holds(&[late, put((1, 2), 2, Applied(1)), read((3, 4), 1, 2)]);
-    fails(&[put_at((0, NEVER), 1, 1, Unknown), put((1, 2), 2, Applied(1)), read((3, 4), 1, 2)], "not written there");
+    assert_accepted(&[late, put((1, 2), 2, Applied(1)), read((3, 4), 2, 1)]);
+    assert_accepted(&[late, put((1, 2), 2, Applied(1)), put((5, 6), 3, Applied(3))]);
+    assert_accepted(&[late, put((1, 2), 2, Applied(1)), read((3, 4), 1, 2)]);
+    assert_rejected(
+        &[put_at((0, NEVER), 1, 1, Unknown), put((1, 2), 2, Applied(1)), read((3, 4), 1, 2)],
+        "not written there",
+    );
 }
 
 #[test]
 fn a_conflict_must_show_the_current_entry() {
     let first = put_at((0, 1), 1, 5, Applied(5));
-    holds(&[first, put_at((2, 3), 2, 5, Seen(Entry { val: 1, ver: 5 }))]);
-    fails(&[first, put_at((2, 3), 2, 6, Seen(Entry { val: 1, ver: 5 }))], "no greater");
-    fails(&[first, put_at((2, 3), 2, 4, Applied(4))], "old state");
-    fails(&[first, put_at((2, 3), 2, 6, Applied(7))], "another version");
+    assert_accepted(&[first, put_at((2, 3), 2, 5, Seen(Entry { val: 1, ver: 5 }))]);
+    assert_rejected(&[first, put_at((2, 3), 2, 6, Seen(Entry { val: 1, ver: 5 }))], "no greater");
+    assert_rejected(&[first, put_at((2, 3), 2, 4, Applied(4))], "old state");
+    assert_rejected(&[first, put_at((2, 3), 2, 6, Applied(7))], "another version");
 }
 
 #[test]
@@ -96,7 +105,7 @@ fn only_an_absent_key_may_rise_with_the_floor() {
     let deleted = [put_at((0, 1), 1, 1, Applied(1)), put_at((2, 3), 0, 2, Applied(2))];
     let risen = [deleted[0], deleted[1], read((4, 5), 0, 7), put((6, 7), 2, Applied(8))];
     assert_eq!(check_key(&risen, true), Ok(()));
-    fails(&risen, "nobody deleted it");
+    assert_rejected(&risen, "nobody deleted it");
     let present = [deleted[0], put((2, 3), 2, Applied(9))];
     assert!(check_key(&present, true).is_err());
 }
@@ -104,19 +113,19 @@ fn only_an_absent_key_may_rise_with_the_floor() {
 #[test]
 fn local_reads_may_be_stale_but_never_invented_or_going_back() {
     let writes = [put((0, 1), 1, Applied(1)), put((2, 3), 2, Applied(2))];
-    holds(&[writes[0], writes[1], local((4, 5), 1, 1)]);
-    fails(&[writes[0], writes[1], local((4, 5), 3, 1)], "has the values");
-    fails(&[writes[0], put((4, 5), 2, Applied(2)), local((2, 3), 2, 2)], "before its write began");
+    assert_accepted(&[writes[0], writes[1], local((4, 5), 1, 1)]);
+    assert_rejected(&[writes[0], writes[1], local((4, 5), 3, 1)], "has the values");
+    assert_rejected(&[writes[0], put((4, 5), 2, Applied(2)), local((2, 3), 2, 2)], "before its write began");
     let back = [writes[0], writes[1], local((4, 5), 2, 2), local((6, 7), 1, 1)];
-    refuted(&history(&[("k", &back)]), "went back");
+    assert_one_violation(&history(&[("k", &back)]), "went back");
     let behind = [writes[0], writes[1], read((4, 5), 2, 2), local((6, 7), 1, 1)];
-    refuted(&history(&[("k", &behind)]), "went back");
+    assert_one_violation(&history(&[("k", &behind)]), "went back");
     // The write to `k` is answered, and then the write to `l` begins. A local read at the node sees
     // the write to `l`. So the checker must reject a later local read there that misses the write
     // to `k`.
     let first = [writes[0], local((6, 7), 0, 0)];
     let second = [put((2, 3), 2, Applied(1)), local((4, 5), 2, 1)];
-    refuted(&history(&[("k", &first), ("l", &second)]), "went back");
+    assert_one_violation(&history(&[("k", &first), ("l", &second)]), "went back");
 }
 
 fn history(keys: &[(&str, &[Operation])]) -> History {
@@ -128,8 +137,8 @@ fn history(keys: &[(&str, &[Operation])]) -> History {
 }
 
 /// Asserts that exactly one guarantee is violated, and that the explanation contains `word`.
-fn refuted(history: &History, word: &str) {
-    let verdicts = judge::check_history(history, true);
+fn assert_one_violation(history: &History, word: &str) {
+    let verdicts = checker::check_history(history, true);
     let why: Vec<String> = verdicts.into_iter().filter_map(|(_, verdict)| verdict.err()).collect();
     assert!(matches!(why.as_slice(), [why] if why.contains(word)), "{why:?}");
 }
@@ -145,20 +154,20 @@ fn inconsistent_listings_and_backups_are_refuted() {
         prefix: "",
         keys: keys.iter().map(|key| (*key).to_owned()).collect(),
     };
-    let with = |listings: &[Listing], cuts: &[Cut]| {
+    let with = |listings: &[Listing], backups: &[Backup]| {
         let mut history = history(&[("a", &written), ("b", &absent), ("pair-0-a", &written), ("pair-0-b", &written)]);
         history.listings.extend_from_slice(listings);
-        history.cuts.extend_from_slice(cuts);
+        history.backups.extend_from_slice(backups);
         history
     };
     let good = listing(&["a", "pair-0-a", "pair-0-b"]);
-    assert!(judge::check_history(&with(&[good], &[]), true).iter().all(|(_, verdict)| verdict.is_ok()));
-    refuted(&with(&[listing(&["pair-0-a", "pair-0-b"])], &[]), "a cannot have been absent");
-    refuted(&with(&[listing(&["a", "b", "pair-0-a", "pair-0-b"])], &[]), "b cannot have been there");
-    refuted(&with(&[listing(&["a", "c", "pair-0-a", "pair-0-b"])], &[]), "nobody wrote it");
+    assert!(checker::check_history(&with(&[good], &[]), true).iter().all(|(_, verdict)| verdict.is_ok()));
+    assert_one_violation(&with(&[listing(&["pair-0-a", "pair-0-b"])], &[]), "a cannot have been absent");
+    assert_one_violation(&with(&[listing(&["a", "b", "pair-0-a", "pair-0-b"])], &[]), "b cannot have been there");
+    assert_one_violation(&with(&[listing(&["a", "c", "pair-0-a", "pair-0-b"])], &[]), "nobody wrote it");
 
     let entry = |val| Entry { val, ver: 1 };
-    let cut = |slot, times: (Time, Time), checksum: &str| Cut {
+    let backup = |slot, times: (Time, Time), checksum: &str| Backup {
         node: 0,
         begin: times.0,
         end: times.1,
@@ -167,13 +176,13 @@ fn inconsistent_listings_and_backups_are_refuted() {
         entries: ["a", "pair-0-a", "pair-0-b"].map(|key| (key.to_owned(), entry(1))).into(),
         checksum: checksum.into(),
     };
-    let cuts = [cut(5, (4, 5), "x"), cut(6, (6, 7), "y")];
-    assert!(judge::check_history(&with(&[], &cuts), true).iter().all(|(_, verdict)| verdict.is_ok()));
-    refuted(&with(&[], &[cut(5, (4, 5), "x"), cut(5, (4, 5), "y")]), "different states");
-    refuted(&with(&[], &[cut(6, (4, 5), "x"), cut(5, (6, 7), "y")]), "went back");
+    let backups = [backup(5, (4, 5), "x"), backup(6, (6, 7), "y")];
+    assert!(checker::check_history(&with(&[], &backups), true).iter().all(|(_, verdict)| verdict.is_ok()));
+    assert_one_violation(&with(&[], &[backup(5, (4, 5), "x"), backup(5, (4, 5), "y")]), "different states");
+    assert_one_violation(&with(&[], &[backup(6, (4, 5), "x"), backup(5, (6, 7), "y")]), "went back");
     let mut torn = history(&[("pair-0-a", &[put_at((0, 9), 1, 1, Applied(1))]), ("pair-0-b", &[])]);
-    torn.cuts.push(Cut { entries: [("pair-0-a".to_owned(), entry(1))].into(), ..cut(5, (4, 5), "x") });
-    refuted(&torn, "differ");
+    torn.backups.push(Backup { entries: [("pair-0-a".to_owned(), entry(1))].into(), ..backup(5, (4, 5), "x") });
+    assert_one_violation(&torn, "differ");
 }
 
 /// A random history of a few operations. Most of these histories are then altered in one place, so
@@ -199,7 +208,7 @@ fn random_history(random: &mut Random, floor: bool) -> Vec<Operation> {
         let mut outcome = Seen(state);
         if let Act::Write { val, ver } = act {
             if random.percent(15) {
-                operations.push(of((begin, end), act, if random.percent(50) { Unknown } else { Refused }));
+                operations.push(operation_at((begin, end), act, if random.percent(50) { Unknown } else { Refused }));
                 continue;
             }
             let made = ver.unwrap_or(state.ver + 1);
@@ -211,7 +220,7 @@ fn random_history(random: &mut Random, floor: bool) -> Vec<Operation> {
                 outcome = Unknown;
             }
         }
-        operations.push(of((begin, end), act, outcome));
+        operations.push(operation_at((begin, end), act, outcome));
     }
     if random.percent(85) {
         let index = random.below(operations.len() as u64) as usize;
@@ -262,7 +271,7 @@ fn a_hundred_thousand_operations_are_checked_within_seconds() {
         }
     }
     let begin = std::time::Instant::now();
-    let verdicts = judge::check_history(&history(&[("k", &operations)]), true);
+    let verdicts = checker::check_history(&history(&[("k", &operations)]), true);
     assert!(verdicts.iter().all(|(_, verdict)| verdict.is_ok()), "{verdicts:?}");
     assert!(begin.elapsed() < std::time::Duration::from_secs(20), "{:?}", begin.elapsed());
 }

@@ -15,11 +15,11 @@ mod watches;
 
 use super::Verdict;
 use history::{Act, CompactedNotice, History, Outcome, Request, Revision, Time, User};
-use order::Order;
+use order::SerialOrder;
 use std::collections::BTreeMap;
 
 /// How often each of [`counts`] occurred.
-pub type Exercised = BTreeMap<&'static str, usize>;
+pub type CaseCounts = BTreeMap<&'static str, usize>;
 
 pub const SERIAL: &str = "transactions are strictly serializable, and revisions never go back";
 pub const WATCHES: &str = "watches are ordered, unique, complete, atomic and resumable, and their progress is true";
@@ -39,22 +39,22 @@ macro_rules! require {
 use require;
 
 /// Checks a history against each guarantee, and counts what it has exercised.
-pub fn check_history(history: &History) -> (Vec<Verdict>, Exercised) {
-    let order = Order::from_history(history);
+pub fn check_history(history: &History) -> (Vec<Verdict>, CaseCounts) {
+    let order = SerialOrder::from_history(history);
     let mut causes = transactions::Causes::default();
     let verdicts = vec![
         (SERIAL, transactions::check(history, &order, &mut causes)),
         (WATCHES, watches::check(history, &order)),
-        (COMPACTION, judge_compaction(history, &order)),
+        (COMPACTION, check_compaction(history, &order)),
         (LEASES, leases::check(history, &order, &causes.ended_leases)),
-        (PERMISSIONS, judge_permissions(history, &order, &causes.requests)),
+        (PERMISSIONS, check_permissions(history, &order, &causes.requests)),
     ];
     (verdicts, counts::count_cases(history, &order, &causes))
 }
 
-fn judge_compaction(history: &History, order: &Order<'_>) -> Result<(), String> {
+fn check_compaction(history: &History, order: &SerialOrder<'_>) -> Result<(), String> {
     let compactions = |counts: fn(&Request) -> Option<Time>| {
-        order::Highest::new(history.requests.iter().filter_map(|request| match request.act {
+        order::RunningMaximum::new(history.requests.iter().filter_map(|request| match request.act {
             Act::Compact(revision) => Some((counts(request)?, revision)),
             _ => None,
         }))
@@ -95,13 +95,14 @@ fn judge_compaction(history: &History, order: &Order<'_>) -> Result<(), String> 
     Ok(())
 }
 
-fn judge_permissions(
+fn check_permissions(
     history: &History,
-    order: &Order<'_>,
+    order: &SerialOrder<'_>,
     causes: &BTreeMap<Revision, &Request>,
 ) -> Result<(), String> {
     let is_banned = |user: Option<User>, begin: Time, end: Time| {
-        user.is_some() && history.bans.iter().any(|ban| Some(ban.user) == user && ban.from < begin && end < ban.until)
+        user.is_some()
+            && history.denial_periods.iter().any(|ban| Some(ban.user) == user && ban.from < begin && end < ban.until)
     };
     for request in &history.requests {
         // A local read may precede the removal, and a lease without keys needs no permission.

@@ -1,10 +1,10 @@
 //! Counts the cases that a history has exercised. A guarantee holds vacuously if its case never
 //! occurred.
 
-use super::Exercised;
+use super::CaseCounts;
 use super::history::{Act, History, Outcome, Request, Response};
 use super::map::{has_written, revisions_read};
-use super::order::Order;
+use super::order::SerialOrder;
 use super::transactions::Causes;
 use std::collections::BTreeSet;
 
@@ -56,7 +56,7 @@ fn names(request: &Request) -> Vec<&'static str> {
 }
 
 /// Counts the cases in `history`. Cases that never occurred have no entry.
-pub(super) fn count_cases(history: &History, order: &Order<'_>, causes: &Causes<'_>) -> Exercised {
+pub(super) fn count_cases(history: &History, order: &SerialOrder<'_>, causes: &Causes<'_>) -> CaseCounts {
     let watches = || history.watches.iter();
     let batches = || watches().flat_map(|watch| &watch.batches);
     let stops: BTreeSet<_> = watches().filter_map(|watch| Some((watch.batches.last()?.next, watch.node))).collect();
@@ -67,7 +67,7 @@ pub(super) fn count_cases(history: &History, order: &Order<'_>, causes: &Causes<
     let revokes = history.requests.iter().filter(|request| request.may_be_done());
     let revoked: BTreeSet<_> =
         revokes.filter_map(|it| if let Act::Revoke(lease) = it.act { Some(lease) } else { None }).collect();
-    let mut counts = Exercised::from([
+    let mut counts = CaseCounts::from([
         (UNKNOWN_BUT_DONE, causes.requests.values().filter(|request| request.revision().is_none()).count()),
         (COMPACTED, watches().filter(|watch| watch.compacted.is_some()).count()),
         (REVISIONS, order.events.len()),
@@ -75,7 +75,7 @@ pub(super) fn count_cases(history: &History, order: &Order<'_>, causes: &Causes<
         (PROGRESS, batches().filter(|batch| batch.events.is_empty()).count()),
         (RESUMED, resumed.count()),
         (EXPIRIES, causes.ended_leases.iter().filter(|(lease, _)| !revoked.contains(lease)).count()),
-        (BANS, history.bans.len()),
+        (BANS, history.denial_periods.len()),
         (UNCHECKED, causes.unchecked),
     ]);
     history.requests.iter().flat_map(names).for_each(|name| *counts.entry(name).or_default() += 1);
