@@ -78,8 +78,9 @@ async fn change_response(call: &Call) -> MemberListResponse {
 /// Validates a member's peer URLs, and returns the `host:port` of the first one, which peers dial.
 fn peer_address(urls: &[String]) -> Result<String, Status> {
     let address = |url: &String| {
-        let address = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"));
-        address.filter(|address| check_address(address).is_ok()).map(str::to_owned)
+        let (scheme, address) = url.split_once("://")?;
+        let is_http = scheme.eq_ignore_ascii_case("http") || scheme.eq_ignore_ascii_case("https");
+        (is_http && check_address(address).is_ok()).then(|| address.to_owned())
     };
     let are_valid = urls.iter().all(|url| address(url).is_some()) && urls.join(",").len() <= LABEL_BYTES_MAX;
     let invalid = Code::InvalidArgument.with_text("etcdserver: given member URLs are invalid");

@@ -42,7 +42,11 @@ fn members_connect_and_join_with_a_separate_client_certificate() {
     (0..2).for_each(|n| members.start(n, &list, &flags));
     (0..2).for_each(|n| members.until_ready(n));
     members.put(0, "old");
-    members.post(0, "cluster/member/add", serde_json::json!({"peerURLs": [members.peers[2]]}));
+    members.post(
+        0,
+        "cluster/member/add",
+        serde_json::json!({"peerURLs": [members.peers[2].replace("https", "HTTPS")]}),
+    );
     members.start(2, &members.list(0..3), &[&flags[..], &["--initial-cluster-state=existing"]].concat());
     members.until_ready(2);
     assert!(members.has_key(2, "old"));
@@ -88,6 +92,34 @@ fn a_client_certificate_may_have_only_a_name_that_resolves_to_the_caller() {
     let flags = [&SERVER[..], &CLIENT, &["--peer-trusted-ca-file=ca.pem"]].concat();
     (0..2).for_each(|n| members.start(n, &list, &flags));
     (0..2).for_each(|n| members.until_ready(n));
+}
+
+#[test]
+fn a_client_certificate_may_have_only_a_wildcard_name() {
+    let mut members = with_certificates(2, &["*.shop.test"]);
+    let list = members.list(0..2);
+    let flags = [&SERVER[..], &CLIENT, &["--peer-trusted-ca-file=ca.pem"]].concat();
+    (0..2).for_each(|n| members.start(n, &list, &flags));
+    (0..2).for_each(|n| members.until_ready(n));
+}
+
+#[test]
+fn one_member_may_get_a_separate_client_certificate_before_the_others() {
+    for (peer_host, client_host) in [("127.0.0.1", "localhost"), ("localhost", "127.0.0.1")] {
+        let mut members = Members::new(2);
+        let peer_url = format!("https://{peer_host}");
+        members.peers.iter_mut().for_each(|url| *url = url.replace("http://127.0.0.1", &peer_url));
+        let write = |file: &str, text: String| fs::write(members.cluster.directory.path().join(file), text).unwrap();
+        let (ca, ca_text) = authority("ca", |_| ());
+        write("ca.pem", ca_text);
+        write("server.pem", certificate(&ca, &[peer_host], &[Usage::ServerAuth, Usage::ClientAuth]));
+        write("client.pem", certificate(&ca, &[client_host], &[Usage::ClientAuth]));
+        let list = members.list(0..2);
+        let flags = [&SERVER[..], &["--peer-trusted-ca-file=ca.pem"]].concat();
+        members.start(0, &list, &flags);
+        members.start(1, &list, &[&flags[..], &CLIENT].concat());
+        (0..2).for_each(|n| members.until_ready(n));
+    }
 }
 
 #[test]

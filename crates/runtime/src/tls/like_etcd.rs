@@ -107,17 +107,24 @@ pub(super) fn check_source(chain: &Chain, from: IpAddr) -> Result<(), String> {
     ))
 }
 
-/// Returns whether a DNS name in the certificate resolves to `address`.
-pub(super) async fn has_name_resolving_to(chain: &Chain, address: IpAddr) -> bool {
-    let Some(Ok(CertificateInfo { names, .. })) = chain.first().map(|certificate| CertificateInfo::parse(certificate))
-    else {
+/// Returns whether the certificate lists `address`, or has a DNS name that resolves to it.
+pub(super) async fn names_address(chain: &Chain, address: IpAddr) -> bool {
+    let Some(Ok(certificate)) = chain.first().map(|certificate| CertificateInfo::parse(certificate)) else {
         return false;
     };
-    for name in names.iter().filter(|name| !name.starts_with('*')) {
-        let mut found = lookup_host((name.as_str(), 0)).await.into_iter().flatten();
-        if found.any(|found| found.ip().to_canonical() == address.to_canonical()) {
+    if certificate.addresses.iter().any(|listed| listed.to_canonical() == address.to_canonical()) {
+        return true;
+    }
+    for name in certificate.names.iter().filter(|name| !name.starts_with('*')) {
+        if resolves_to(name, address).await {
             return true;
         }
     }
     false
+}
+
+/// Returns whether `host`, a DNS name or an IP address, resolves to `address`.
+pub(super) async fn resolves_to(host: &str, address: IpAddr) -> bool {
+    let mut found = lookup_host((host.trim_matches(['[', ']']), 0)).await.into_iter().flatten();
+    found.any(|found| found.ip().to_canonical() == address.to_canonical())
 }

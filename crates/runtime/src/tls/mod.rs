@@ -202,12 +202,21 @@ impl Tls {
         rules::is_valid_for_any_host(self.rules(), chain) || rules::has_host(chain, host)
     }
 
-    /// Returns whether a DNS name in `chain` resolves to `caller`, the IP address that a peer
-    /// connects from. This is the fallback for a certificate that does not name the peer's
-    /// advertised host. etcd has the same fallback, and separate client certificates rely on it if
-    /// the peer URLs contain IP addresses.
-    pub(crate) async fn resolves_to_caller(&self, chain: &Chain, caller: IpAddr) -> bool {
-        self.rules().outgoing.is_some() && like_etcd::has_name_resolving_to(chain, caller).await
+    /// Returns whether `chain` names `caller`, the IP address that a peer connects from. etcd checks
+    /// only this. Here it is the fallback for a certificate that does not name the peer's `host`, as
+    /// separate client certificates often do not.
+    ///
+    /// Unless this node has a separate client certificate too, `host` must also resolve to
+    /// `caller`. Otherwise any machine with a certificate of the CA could pose as a member.
+    pub(crate) async fn certifies_caller(&self, chain: &Chain, caller: IpAddr, host: Option<&str>) -> bool {
+        if !self.rules().is_like_etcd || !like_etcd::names_address(chain, caller).await {
+            return false;
+        }
+        match host {
+            _ if self.rules().outgoing.is_some() => true,
+            Some(host) => like_etcd::resolves_to(host, caller).await,
+            None => false,
+        }
     }
 
     /// Applies the [`TlsRules`] to the certificate chain of an incoming connection, after the

@@ -46,12 +46,13 @@ pub(super) fn has_host(chain: &Chain, host: &str) -> bool {
 /// Returns whether a peer that connects with `chain` is exempt from the check of its host. The
 /// chain must already be verified.
 pub(super) fn is_valid_for_any_host(rules: &TlsRules, chain: &Chain) -> bool {
-    // Separate client certificates often name no host, and etcd accepts them. In a cluster that
+    // Separate client certificates often name no particular host, and etcd accepts them. In a cluster that
     // does not use separate client certificates, a certificate without a host probably belongs to a
     // user.
     let names_no_host = || {
         let content = chain.first().and_then(|certificate| CertificateInfo::parse(certificate).ok());
-        content.is_some_and(|content| content.names.is_empty() && content.addresses.is_empty())
+        let is_wildcard = |name: &String| name.starts_with('*');
+        content.is_some_and(|content| content.names.iter().all(is_wildcard) && content.addresses.is_empty())
     };
     let has_shared_name = rules.shared_name.as_ref().is_some_and(|name| has_host(chain, name));
     rules.allows_any_peer_host || has_shared_name || rules.outgoing.is_some() && names_no_host()

@@ -478,15 +478,16 @@ async fn accept_handshake(
     };
     let chain = stream.certificates();
     // Called after the other checks, so that only a peer that needs it depends on a name server.
-    let resolves_to_caller = async || match (&pins.tls, &chain) {
-        (Some(tls), Some(chain)) => tls.resolves_to_caller(chain, caller).await,
+    let certifies_caller = async |host: Option<&str>| match (&pins.tls, &chain) {
+        (Some(tls), Some(chain)) => tls.certifies_caller(chain, caller, host).await,
         _ => false,
     };
     if let Some(question) = joining::decode_request(&hello) {
         let address = &question.address;
         // A node that asks whether this one has a cluster names this node's address.
         let asks_about_this_node = *address == pins.roster.own_address();
-        if !asks_about_this_node && !certifies_host(&stream, address) && !resolves_to_caller().await {
+        let host = split(address).map(|(host, _)| host);
+        if !asks_about_this_node && !certifies_host(&stream, address) && !certifies_caller(host).await {
             return Err((
                 "certificate",
                 format!("it asks to join at {address:?}, which its certificate does not name"),
@@ -498,11 +499,13 @@ async fn accept_handshake(
         Handshake::read(&hello).ok_or_else(|| ("introduction", "its first frame is not a handshake".to_owned()))?;
     let hello = &peer.hello;
     // Check the certificate before anything is recorded about the peer.
-    let is_certified = match (&pins.tls, stream.certificates()) {
-        (Some(tls), Some(chain)) => tls.is_node(&chain, hello.from, pins.roster.host(hello.from, book).as_deref()),
+    let is_certified = match (&pins.tls, &chain) {
+        (Some(tls), Some(chain)) => {
+            let host = pins.roster.host(hello.from, book);
+            tls.is_node(chain, hello.from, host.as_deref()) || certifies_caller(host.as_deref()).await
+        }
         _ => true,
     };
-    let is_certified = is_certified || resolves_to_caller().await;
     let mut name_check = book.check_names(hello, peer.advertised.cluster_id != 0, pins);
     // The log forgets the host of a removed node, which must still learn of its removal.
     let is_removed = !is_certified
