@@ -2,7 +2,7 @@
 //! nested sections.
 
 use super::flags::Values;
-use super::table::{self, Flag};
+use super::table::{self, Flag, Handling};
 use super::yaml::{self, Yaml};
 
 /// The paths of the keys whose values are nested maps.
@@ -44,11 +44,14 @@ fn is_duration(flag: &str) -> bool {
     flag.ends_with("notify-interval") || matches!(flag, "discovery-dial-timeout" | "discovery-request-timeout")
 }
 
-/// Parses an integer in any of YAML's notations, such as `8_000`, `8e3` or `0x1f40`.
+/// Parses an integer in any of YAML's notations, such as `8_000`, `8e3` or `0x1f40`. As in etcd, a
+/// leading zero means octal.
 fn parse_integer(text: &str) -> Option<i128> {
     let digits = text.replace('_', "");
-    if let Some(hexadecimal) = digits.strip_prefix("0x") {
-        return i128::from_str_radix(hexadecimal, 16).ok();
+    for (prefix, radix) in [("0x", 16), ("0b", 2), ("0o", 8), ("0", 8)] {
+        if let Some(Ok(number)) = digits.strip_prefix(prefix).map(|rest| i128::from_str_radix(rest, radix)) {
+            return Some(number);
+        }
     }
     let as_float = || digits.parse::<f64>().ok().filter(|number| number.fract() == 0.0).map(|number| number as i128);
     digits.parse().ok().or_else(as_float)
@@ -120,6 +123,11 @@ fn read_section(section: &str, map: &Yaml, values: &mut Values, notes: &mut Vec<
         if SECTIONS.contains(&&*path) {
             read_section(&path, value, values, notes)?;
         } else if let Some(flag) = flag_in(section, key) {
+            // Some flags are not keys of etcd's file, so etcd starts whatever their value is.
+            if matches!(value, Yaml::Map(_)) && !flag.row.affects_security && flag.row.handling != Handling::Honoured {
+                notes.push(format!("the key {path:?} of the configuration file has no effect"));
+                continue;
+            }
             let text = text_of(flag, value)?;
             // etcd reads a section's options only inside that section, so they override keys at the
             // top level.

@@ -1,9 +1,11 @@
 //! Parses YAML as etcd's library does, which accepts more than the standard allows.
 
-use libyaml_safer::{Document, NodeData, Parser, ScalarStyle};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use libyaml_safer::{EventData, Parser, ScalarStyle};
 use std::collections::BTreeMap;
 
-/// An alias can refer to the map that contains it, so the depth needs a limit.
+/// Values are parsed and dropped recursively, so their nesting needs a limit.
 const DEPTH_MAX: usize = 64;
 /// Aliases of aliases multiply, so a short file can stand for very many values.
 const VALUES_MAX: usize = 1_000_000;
@@ -12,7 +14,7 @@ const VALUES_MAX: usize = 1_000_000;
 #[derive(Clone, Debug)]
 pub(crate) enum Yaml {
     Null,
-    /// A scalar as text. Its key determines whether it is a number, a boolean or a string.
+    /// Whether the text is a number, a boolean or a string depends on its key.
     Scalar(String),
     List(Vec<Yaml>),
     /// As in etcd, keys are case-insensitive, and the last of two equal keys wins.
@@ -21,55 +23,95 @@ pub(crate) enum Yaml {
 
 /// Parses the first document in `text`.
 pub(crate) fn parse(text: &str) -> Result<Yaml, String> {
-    // Append a line break, because the parser panics if the input ends at certain tokens.
+    // The parser panics at some tokens if the input ends there.
     let text = format!("{text}\n");
     let mut parser = Parser::new();
     parser.set_input(text.as_bytes());
-    let document = Document::load(&mut parser).map_err(|error| error.to_string())?;
-    let root_index = 1;
-    Resolver { document: &document, values: 0 }.resolve(root_index, 0)
+    let mut reader = Reader { parser, anchors: BTreeMap::new(), values: 0 };
+    Ok(reader.next_value(0)?.unwrap_or(Yaml::Null))
 }
 
-struct Resolver<'a> {
-    document: &'a Document,
-    /// The number of values resolved so far.
+/// Builds values from the parser's events. The parser's own loader refuses an anchor that is
+/// defined twice, whereas etcd uses its latest definition.
+struct Reader<'a> {
+    parser: Parser<&'a [u8]>,
+    anchors: BTreeMap<String, Yaml>,
+    /// The number of values built so far, including copies.
     values: usize,
 }
 
-impl Resolver<'_> {
-    fn resolve(&mut self, index: i32, depth: usize) -> Result<Yaml, String> {
+impl Reader<'_> {
+    /// Returns the next value, or `None` at the end of the enclosing list, map or file.
+    fn next_value(&mut self, depth: usize) -> Result<Option<Yaml>, String> {
+        self.count(&Yaml::Null, depth)?;
+        let (anchor, value) = match self.parser.parse().map_err(|error| error.to_string())?.data {
+            EventData::StreamStart { .. } | EventData::DocumentStart { .. } => return self.next_value(depth),
+            EventData::SequenceEnd | EventData::MappingEnd | EventData::DocumentEnd { .. } | EventData::StreamEnd => {
+                return Ok(None);
+            }
+            EventData::Alias { anchor } => {
+                let value = self.anchors.get(&anchor).cloned();
+                let value = value.ok_or_else(|| format!("the alias *{anchor} has no complete value before it"))?;
+                self.count(&value, depth)?;
+                (None, value)
+            }
+            EventData::Scalar { anchor, tag, value, style, .. } => (anchor, scalar(value, style, tag.as_deref())?),
+            EventData::SequenceStart { anchor, .. } => (anchor, self.rest_of_list(depth + 1)?),
+            EventData::MappingStart { anchor, .. } => (anchor, self.rest_of_map(depth + 1)?),
+        };
+        if let Some(anchor) = anchor {
+            self.count(&value, depth)?;
+            self.anchors.insert(anchor, value.clone());
+        }
+        Ok(Some(value))
+    }
+
+    fn rest_of_list(&mut self, depth: usize) -> Result<Yaml, String> {
+        let mut elements = Vec::new();
+        while let Some(element) = self.next_value(depth)? {
+            elements.push(element);
+        }
+        Ok(Yaml::List(elements))
+    }
+
+    fn rest_of_map(&mut self, depth: usize) -> Result<Yaml, String> {
+        let mut map = BTreeMap::new();
+        while let Some(key) = self.next_value(depth)? {
+            let Yaml::Scalar(key) = key else {
+                return Err("a key is empty, or is a list or a map".into());
+            };
+            let value = self.next_value(depth)?.unwrap_or(Yaml::Null);
+            if key == "<<" {
+                merge(value, &mut map)?;
+            } else {
+                map.insert(key.to_lowercase(), value);
+            }
+        }
+        Ok(Yaml::Map(map))
+    }
+
+    /// Counts `value` and everything in it against the limits.
+    fn count(&mut self, value: &Yaml, depth: usize) -> Result<(), String> {
         self.values += 1;
         if depth > DEPTH_MAX || self.values > VALUES_MAX {
             return Err(format!("it has more than {DEPTH_MAX} levels or {VALUES_MAX} values: check its aliases"));
         }
-        Ok(match self.document.get_node(index).map(|node| &node.data) {
-            None | Some(NodeData::NoNode) => Yaml::Null,
-            Some(NodeData::Scalar { value, style: ScalarStyle::Plain }) if is_null(value) => Yaml::Null,
-            Some(NodeData::Scalar { value, .. }) => Yaml::Scalar(value.clone()),
-            Some(NodeData::Sequence { items, .. }) => {
-                Yaml::List(items.iter().map(|item| self.resolve(*item, depth + 1)).collect::<Result<_, _>>()?)
-            }
-            Some(NodeData::Mapping { pairs, .. }) => {
-                let mut map = BTreeMap::new();
-                for pair in pairs {
-                    let Yaml::Scalar(key) = self.resolve(pair.key, depth + 1)? else {
-                        return Err("a key is empty, or is a list or a map".into());
-                    };
-                    let value = self.resolve(pair.value, depth + 1)?;
-                    if key == "<<" {
-                        merge(value, &mut map)?;
-                    } else {
-                        map.insert(key.to_lowercase(), value);
-                    }
-                }
-                Yaml::Map(map)
-            }
-        })
+        match value {
+            Yaml::Null | Yaml::Scalar(_) => Ok(()),
+            Yaml::List(elements) => elements.iter().try_for_each(|element| self.count(element, depth + 1)),
+            Yaml::Map(entries) => entries.values().try_for_each(|entry| self.count(entry, depth + 1)),
+        }
     }
 }
 
-fn is_null(unquoted: &str) -> bool {
-    matches!(unquoted, "" | "~" | "null" | "Null" | "NULL")
+fn scalar(text: String, style: ScalarStyle, tag: Option<&str>) -> Result<Yaml, String> {
+    if tag == Some("tag:yaml.org,2002:binary") {
+        let bytes = STANDARD.decode(text.replace(char::is_whitespace, ""));
+        let bytes = bytes.map_err(|_| "a value with the tag !!binary is not valid base64")?;
+        return Ok(Yaml::Scalar(String::from_utf8_lossy(&bytes).into()));
+    }
+    let is_null = style == ScalarStyle::Plain && matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
+    Ok(if is_null { Yaml::Null } else { Yaml::Scalar(text) })
 }
 
 /// Adds the entries of the map or maps in `source` to `target`. Earlier maps of a list win.

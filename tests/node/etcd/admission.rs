@@ -206,6 +206,20 @@ fn a_request_without_tls_must_name_a_host_of_the_whitelist() {
 }
 
 #[test]
+fn a_configuration_file_is_read_by_the_rules_of_etcds_yaml() {
+    let mut member = Member::new("http", "http");
+    let url = format!("{}/v3/kv/txn", member.url);
+    for eight in ["010", "0o10", "0b1000", "!!binary OA==", "*twice"] {
+        member.serve_file(&format!("a: &twice 1\nb: &twice 8\nsnapshot: {{schedule: daily}}\nmax-txn-ops: {eight}"));
+        let is_accepted = |operations: usize| {
+            let reads = vec![r#"{"requestRange": {"key": "aw=="}}"#; operations].join(",");
+            member.curl("own", &url, &["-d", &format!(r#"{{"success": [{reads}]}}"#)]).contains("succeeded")
+        };
+        assert!(is_accepted(8) && !is_accepted(9), "{eight}");
+    }
+}
+
+#[test]
 fn any_configuration_file_of_etcd_is_accepted_and_ignored_options_are_logged() {
     let mut member = Member::new("http", "http");
     member.serve_file(
