@@ -5,7 +5,8 @@
 //!
 //! - *Comments and blank lines*: a hunk is placed by its lines of code alone.
 //! - *Old names*: a patch may use the names that files and identifiers had in an earlier release
-//!   (`names.rs`). A line also matches if it has since been wrapped to fit the longer names.
+//!   (`names.rs`, `renamed.rs`). A line also matches if it has since been wrapped to fit the longer
+//!   names.
 //! - *Imports*: if the imports that a hunk changes are gone, the hunk only adds its new ones.
 //! - *Code that moved*: a hunk that does not fit in its own file may fit in another file of the
 //!   same crate.
@@ -30,6 +31,7 @@ mod mirror;
 mod names;
 mod process;
 mod refresh;
+mod renamed;
 #[doc(hidden)]
 pub mod table;
 mod tokens;
@@ -130,7 +132,8 @@ impl Sources<'_> {
         }
         let mut shift = 0;
         for (index, hunk) in diff.hunks.iter().enumerate() {
-            let mut hunk = hunk.with_current_names(&path_in_patch);
+            let source = self.text(&file)?.unwrap_or_default();
+            let mut hunk = renamed::with_new_names(&hunk.with_current_names(&path_in_patch), &file, &source);
             let mut found = self.find(&hunk, &file, shift);
             if let (Err(_), Some(imports)) = (&found, self.text(&file)?.and_then(|text| hunk.as_new_imports(&text))) {
                 found = self.find(&imports, &file, 0);

@@ -1,4 +1,4 @@
-use super::{Change, changes, files, names, refresh::refreshed, stale};
+use super::{Change, changes, files, names, refresh::refreshed, renamed, stale};
 use std::{fs, path::Path};
 
 const LEADER: &str = "\
@@ -289,4 +289,20 @@ fn old_names_are_no_longer_in_use() {
 fn a_workspace_with_tables_has_no_stale_patch() {
     assert_eq!(stale(Path::new(WORKSPACE)), Ok(vec![]));
     assert!(stale(sources(&[]).path()).unwrap_err().starts_with("there is no mutant in "));
+}
+
+#[test]
+fn a_patch_may_use_the_names_of_release_0_5() {
+    let file = "model/consensus/src/replica/paxos/acceptor.rs";
+    let patch = format!(
+        "--- a/{file}\n+++ b/{file}\n@@ -1,2 +1,2 @@\n\
+         -    fn has_room_for_vote(&self, slot: Slot, entry: &Entry<S::Command>, is_repeated: bool) -> bool {{\n\
+         +    fn has_room_for_vote(&self, slot: Slot, entry: &Entry<S::Command>, _: bool) -> bool {{\n         \
+         let durable = &self.state.durable;\n"
+    );
+    let changed = changes(&patch, Path::new(WORKSPACE)).unwrap();
+    assert!(changed[0].after.contains("fn may_vote(&self, slot: Slot, entry: &Entry<S::Command>, _: bool)"));
+    for rename in renamed::renames() {
+        assert!(Path::new(WORKSPACE).join(rename.path).exists(), "there is no {}", rename.path.display());
+    }
 }
