@@ -43,6 +43,7 @@ const RENAMED: &[(&str, &[&str])] = &[
 /// current path.
 const MOVED: &[(&str, &str)] = &[
     ("identity::introduction", "identity::verification"),
+    ("identity::pin_files", "identity::identity_files"),
     ("identity::probe", "transport::probe"),
     ("node::run", "node::event_loop"),
     ("transport::wire", "wire"),
@@ -54,10 +55,11 @@ const MOVED: &[(&str, &str)] = &[
     ("storage::open_check", "storage::lmdb::open_check"),
     ("storage::space_budget", "storage::space::budget"),
     ("transport::follow", "transport::peers::follow"),
-    ("transport::pin_files", "identity::pin_files"),
+    ("transport::peers::reach", "transport::peers::dial"),
+    ("transport::pin_files", "identity::identity_files"),
     ("transport::pins", "identity::pins"),
     ("transport::predecessors", "identity::predecessors"),
-    ("transport::reach", "transport::peers::reach"),
+    ("transport::reach", "transport::peers::dial"),
 ];
 
 /// Starts logging. `RUST_LOG`, if set, overrides `level`.
@@ -133,7 +135,7 @@ mod tests {
             "paxos_node::serve=off,paxos::daemon::serve=off"
         );
         let filter = with_moved_modules("paxos_runtime::transport::pins=debug,paxos_runtime::transport=off");
-        assert!(filter.contains("identity::pins=debug") && filter.contains("identity::pin_files=off"), "{filter}");
+        assert!(filter.contains("identity::pins=debug") && filter.contains("identity::identity_files=off"), "{filter}");
         let moved = MOVED.iter().map(|(_, new)| format!("paxos_runtime::{new}"));
         for name in RENAMED.iter().flat_map(|(_, names)| *names).map(ToString::to_string).chain(moved) {
             let path = name.replace("paxos_runtime::", "crates/runtime/src/").replace("paxos::", "src/");
