@@ -36,7 +36,7 @@ fn a_node_recovers_without_a_restart_after_a_meta_page_write_runs_out_of_space()
     let unknown = put("b".repeat(1 << 20));
     assert!(matches!(unknown, Attempt::Answer(504, _)), "nobody can know whether the write is done: {unknown:?}");
     let read = until("read", || sender.get(store, "/kvstore/k", 500));
-    until("LMDB to write the page again", || nodes.log_tail(0).contains("is completed").then_some(()));
+    until("LMDB to write the page again", || nodes.log_tail(0).contains("completing a commit").then_some(()));
     let value = read["val"].as_str().expect("a value");
     assert!(value == "a" || value.len() == 1 << 20, "{value:.9}");
     nodes.shim(0).full(false).unwrap();

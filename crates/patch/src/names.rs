@@ -63,7 +63,7 @@ pub(super) const IDENTIFIERS: [(&str, &str); 18] = [
     ("on_part", "on_snapshot_chunk"),
     ("resend_gateway", "resend_requests"),
     ("send_part", "send_snapshot_chunk"),
-    ("settle", "answer_passed_over"),
+    ("settle", "answer_writes_in_snapshot"),
 ];
 
 /// Expressions that are written in another way: before, and now.

@@ -89,15 +89,12 @@ impl<S: StateMachine> Compaction<S> {
         }
         let stored_slot = stored.snapshot.applied;
         let new_slot = value.snapshot.applied;
-        let keeps_stored_snapshot = if new_slot > stored_slot {
-            match pace {
-                SnapshotPace::AtOnce => false,
-                SnapshotPace::InParts => self.is_gradual(disk, stored, value),
-                SnapshotPace::Compacting(_) => true,
-            }
-        } else {
-            new_slot < stored_slot
+        let mut postpones_snapshot = || match pace {
+            SnapshotPace::AtOnce => false,
+            SnapshotPace::InParts => self.is_gradual(disk, stored, value),
+            SnapshotPace::Compacting(_) => true,
         };
+        let keeps_stored_snapshot = new_slot < stored_slot || (new_slot > stored_slot && postpones_snapshot());
         if !keeps_stored_snapshot && value.first() >= stored.first() {
             return value.clone();
         }

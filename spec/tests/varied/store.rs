@@ -84,15 +84,15 @@ fn every_field_of_requests_and_of_stored_items_is_varied() {
 #[test]
 fn every_constant_has_a_mutant() {
     let exempt = [
-        ("BY_AGE", "a marker"),
+        ("RETAIN_BY_AGE", "a marker"),
         ("DRAFT", "a name"),
-        ("FEW_RECORDS", "only decides how a watch of one key finds its events"),
+        ("LINKED_RECORDS_MAX", "only decides how a watch of one key finds its events"),
         ("NEWEST_LEVEL", "a name"),
         ("LEVEL_4", "a name; `store-owners` and `cluster-rebuilt` tell the levels apart"),
         ("LEVEL_3", "a name; `store-at-level-2` and `store-owners` tell the levels apart"),
         ("LEVEL", "a name; each scope begins with the raise to it"),
         ("LOWEST", "a bound below all positions"),
-        ("NOBODY", "a marker"),
+        ("ANONYMOUS_OWNER", "a marker"),
         ("PAGE_RECORDS", "only decides how much memory the history takes"),
         ("TABLE_FOLLOWS", "a marker; the stores of the releases fix it"),
         ("VISIT_BYTES", "only decides where a batch of events ends"),
